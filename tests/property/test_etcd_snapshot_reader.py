@@ -17,7 +17,6 @@ from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
 from oarlock.etcd_snapshot.errors import UnusableSnapshot
 from oarlock.etcd_snapshot.import_warnings import import_warnings
 from oarlock.etcd_snapshot.importer import import_snapshot
-from oarlock.etcd_snapshot.users import token_commands
 from oarlock.kv import KvMachine
 from oarlock.machine.verify import inspect
 
@@ -46,8 +45,8 @@ def convert(directory: Path, snapshot: bytes) -> None:
     (directory / "backup").unlink(missing_ok=True)
     with (directory / "etcd").open("rb") as file:
         reader = SnapshotReader(file)
-        summary = import_snapshot(reader, directory / "backup", b"", lambda _: lambda *_: None)
-        assert all(line.isprintable() for line in (*token_commands(reader), *import_warnings(reader, summary)))
+        summary = import_snapshot(reader, directory / "backup", b"", lambda _: lambda *_: None, with_users=True)
+        assert all(line.isprintable() for line in import_warnings(reader, summary))
     inspect(directory / "backup", KvMachine())
 
 

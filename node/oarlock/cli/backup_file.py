@@ -44,13 +44,13 @@ class BackupFile(NamedTuple):
 
 
 @contextlib.contextmanager
-def open_backup(name: str, prefix: str = "") -> Iterator[BackupFile]:
+def open_backup(name: str, prefix: str = "", *, with_users: bool = False) -> Iterator[BackupFile]:
     """Verifies the whole backup at `name` (`-` for stdin) and yields it. Raises CommandError.
 
-    The yielded path is valid until the block exits.
+    The yielded path is valid until the block exits. `with_users` also converts the users of an etcd snapshot.
     """
     try:
-        with as_file(name) as source, _as_backup(name, source, prefix) as (path, etcd):
+        with as_file(name) as source, _as_backup(name, source, prefix, with_users=with_users) as (path, etcd):
             # Inspect before hashing, because the first page is enough to reject a file that is not a backup.
             report = verify_backup(name, path, prefix)
             with path.open("rb") as file:
@@ -62,7 +62,7 @@ def open_backup(name: str, prefix: str = "") -> Iterator[BackupFile]:
 
 
 @contextlib.contextmanager
-def _as_backup(name: str, path: Path, prefix: str) -> Iterator[tuple[Path, EtcdSource | None]]:
+def _as_backup(name: str, path: Path, prefix: str, *, with_users: bool) -> Iterator[tuple[Path, EtcdSource | None]]:
     with path.open("rb") as file:
         head = file.read(HEAD_BYTES)
     if not is_bbolt(head):
@@ -72,7 +72,7 @@ def _as_backup(name: str, path: Path, prefix: str) -> Iterator[tuple[Path, EtcdS
         return
     from oarlock.cli.etcd_snapshot_file import convert_to_backup
 
-    with convert_to_backup(name, path, prefix) as (backup, source):
+    with convert_to_backup(name, path, prefix, with_users=with_users) as (backup, source):
         if backup.stat().st_size > LARGE_BYTES:
             print_note("verifying the converted data")
         yield backup, source

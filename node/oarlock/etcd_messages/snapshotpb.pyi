@@ -26,6 +26,7 @@ class Lease(Message):
     ) -> None: ...
 
 class User(Message):
+    password: bytes
     @property
     def roles(self) -> RepeatedScalarFieldContainer[bytes]: ...
     @property
@@ -33,6 +34,7 @@ class User(Message):
     def __init__(
         self,
         *,
+        password: bytes | None = ...,
         roles: Iterable[bytes] | None = ...,
         options: authpb.UserAddOptions | None = ...,
     ) -> None: ...

@@ -16,6 +16,16 @@ class DamagedSnapshot(UnusableSnapshot):
         super().__init__(f"the etcd snapshot is damaged ({reason}); use an intact copy or a different snapshot")
 
 
+class UnusableUsers(UnusableSnapshot):
+    """The keys can be imported, but the users and roles exceed Oarlock's limits."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(
+            f"etcd's users cannot be imported, because {reason}; change that in etcd and take a new snapshot, or"
+            " restore without --keep-tokens"
+        )
+
+
 class BeyondLimits(UnusableSnapshot):
     """The snapshot is intact, but some of its records exceed Oarlock's limits.
 

@@ -13,11 +13,13 @@ from typing import Final, NamedTuple
 
 from oarlock.etcd_snapshot import bbolt_writer, layout
 from oarlock.etcd_snapshot.export_buckets import Progress, buckets_of, leases_of, revisions_of
+from oarlock.etcd_snapshot.users import auth_buckets
 from oarlock.kv import KvMachine, get
 from oarlock.kv.commands import queue_key
 from oarlock.kv.encoding import unescape
 from oarlock.kv.leases import QUEUES, unpack
 from oarlock.machine import Trees
+from oarlock.machine.auth import AuthState
 from oarlock.machine.verify import opened_state
 
 CHUNK_BYTES: Final = 256 << 10
@@ -42,7 +44,7 @@ def _ignore_progress(done: int, total: int) -> None:
 def plan_export(path: Path, progress: Progress = _ignore_progress) -> ExportPlan:
     """Reads the backup to find the size of the exported file. Raises WrongState, StateOutOfSpace or OSError."""
     with opened_state(path, KvMachine()) as (trees, access):
-        shape = bbolt_writer.measure(buckets_of(trees, progress, has_permissions=access.on))
+        shape = bbolt_writer.measure(_buckets(trees, access, progress))
         return ExportPlan(shape, revisions_of(trees).current, tuple(_warnings(trees, shape.size_bytes)))
 
 
@@ -50,7 +52,7 @@ def export_chunks(path: Path, plan: ExportPlan, progress: Progress = _ignore_pro
     """Yields the snapshot file in parts. The last part is the SHA-256. Raises the same errors as `plan_export`."""
     digest, chunk = hashlib.sha256(), bytearray()
     with opened_state(path, KvMachine()) as (trees, access):
-        for page in bbolt_writer.pages(buckets_of(trees, progress, has_permissions=access.on), plan.shape):
+        for page in bbolt_writer.pages(_buckets(trees, access, progress), plan.shape):
             if len(chunk) >= CHUNK_BYTES:
                 yield bytes(chunk)
                 chunk.clear()
@@ -58,6 +60,10 @@ def export_chunks(path: Path, plan: ExportPlan, progress: Progress = _ignore_pro
             chunk += page
     yield bytes(chunk)
     yield digest.digest()
+
+
+def _buckets(trees: Trees, access: AuthState, progress: Progress) -> bbolt_writer.Buckets:
+    return {**buckets_of(trees, progress, has_permissions=access.on), **auth_buckets(access)}
 
 
 def _warnings(trees: Trees, size_bytes: int) -> Iterator[str]:

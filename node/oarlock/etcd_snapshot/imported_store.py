@@ -10,8 +10,11 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final, Self
 
-from oarlock.cluster_versions import RANGES_SINCE
+from msgspec.structs import replace
+
+from oarlock.cluster_versions import RANGES_SINCE, USERS_SINCE
 from oarlock.etcd_snapshot.decoding import Change
+from oarlock.etcd_snapshot.users import Accounts
 from oarlock.kv import KvMachine
 from oarlock.kv.encoding import (
     DIGEST_BYTES,
@@ -34,11 +37,13 @@ from oarlock.kv.encoding import (
 )
 from oarlock.kv.leases import LeaseTable
 from oarlock.kv.metadata import KEYS, REVISIONS, StoreMetadata, write_metadata
-from oarlock.machine import Trees
+from oarlock.machine import Trees, state_records
 from oarlock.machine.applied_metadata import StatePosition, write_position
-from oarlock.machine.auth import AuthSession, AuthState, SwitchAuth, encode_change
-from oarlock.machine.command import MEMBER, Command
+from oarlock.machine.auth import AuthSession, AuthState
 from oarlock.machine.environment import Environment
+from oarlock.machine.records import activate_checksums
+from oarlock.machine.tree_handles import with_own_trees
+from oarlock.machine.users import store_users
 
 BATCH_VERSIONS: Final = 4096
 BATCH_BYTES: Final = 16 << 20
@@ -49,7 +54,7 @@ _POSITION: Final = StatePosition(index=1, term=1, cluster_version=RANGES_SINCE)
 The import writes no log, but the state is marked as having applied the entry at index 1.
 
 The cluster version is the first that supports etcd's API. An older member does not know that version, and rejects the
-state.
+state. A state with users or roles gets the first version that supports them.
 """
 
 
@@ -82,6 +87,7 @@ class ImportedStore:
         revision: int,
         floor: int,
         permissions: bool,
+        accounts: Accounts,
         on_progress: Callable[[int, int], None],
     ) -> int:
         """Completes the file, and returns the number of keys whose lease is missing from `leases`.
@@ -107,9 +113,15 @@ class ImportedStore:
             digest = (self._digest % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")
             write_metadata(trees, StoreMetadata(revision, floor, 0, 0, digest))
             write_position(trees.txn, own.state, _POSITION)
-            if permissions:
-                enable = Command(encode_change(SwitchAuth(on=True)), by=MEMBER)
-                for _ in AuthSession(trees.txn, own.state, AuthState()).apply(enable, _POSITION.index, 0):
+            auth = AuthSession(trees.txn, own.state, AuthState())
+            auth.switch(_POSITION.index, on=permissions)
+            if accounts.users or accounts.roles:
+                write_position(trees.txn, own.state, replace(_POSITION, cluster_version=USERS_SINCE))
+                activate_checksums(with_own_trees(trees))
+                state_records.activate_checksums(trees.txn, own.state)
+                for role in accounts.roles:
+                    auth.store_role(role.name, role)
+                for _ in store_users(auth, accounts.users):
                     pass
         return self._orphaned
 

@@ -21,6 +21,7 @@ from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
 from oarlock.etcd_snapshot.decoding import Change, decode_change, decode_lease, decode_revision, quoted
 from oarlock.etcd_snapshot.errors import BeyondLimits, DamagedSnapshot, UnusableSnapshot
 from oarlock.etcd_snapshot.imported_store import ImportedStore
+from oarlock.etcd_snapshot.users import Accounts, read_accounts
 from oarlock.kv.encoding import MAX_KEY_BYTES, MAX_VALUE_BYTES
 from oarlock.kv.leases import MAX_LEASES
 
@@ -62,7 +63,12 @@ class _Violations:
 
 
 def import_snapshot(
-    reader: SnapshotReader, target: Path, prefix: bytes, begin_step: Callable[[str], Progress]
+    reader: SnapshotReader,
+    target: Path,
+    prefix: bytes,
+    begin_step: Callable[[str], Progress],
+    *,
+    with_users: bool = False,
 ) -> ImportSummary:
     """Writes a backup to the new file `target`, without syncing it. Only keys that start with `prefix` are included.
 
@@ -70,6 +76,7 @@ def import_snapshot(
     any of these errors, the caller must delete `target`.
     """
     sha256 = verify_snapshot(reader, begin_step)
+    accounts = read_accounts(reader) if with_users else Accounts()
     version = (reader.get(layout.CLUSTER_BUCKET, layout.CLUSTER_VERSION) or b"")[:32].decode("ascii", "replace")
     floor, violations = stored_compact_revision(reader), _Violations()
     if version.startswith(_VERSIONS_THAT_DISCARD_DELETIONS) and _lacks_changes(reader, floor):
@@ -90,6 +97,7 @@ def import_snapshot(
             revision=revision,
             floor=floor,
             permissions=_has_permissions(reader),
+            accounts=accounts,
             on_progress=begin_step("indexing the keys"),
         )
     return ImportSummary(reader.size, sha256, version, floor, versions, len(leases), orphaned)

@@ -1,106 +1,95 @@
-"""Translates the users and roles in an etcd snapshot into `oarlock token create` commands.
-
-A command never grants more than the user had in etcd. Oarlock can grant permissions only for key prefixes. If an etcd
-permission covers a single key, or a range that is not a prefix, it is listed in a shell comment instead.
-"""
+"""Reads the users and roles of an etcd snapshot, and writes them for an export. Password hashes are not changed."""
 
 from __future__ import annotations
 
-import re
-import shlex
-from collections import Counter
 from collections.abc import Iterator, Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from oarlock.etcd_messages import authpb, snapshotpb
 from oarlock.etcd_snapshot import layout
 from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
+from oarlock.etcd_snapshot.bbolt_writer import Buckets, Entry
 from oarlock.etcd_snapshot.decoding import decode_message, quoted
-from oarlock.kv.encoding import MAX_KEY_BYTES, prefix_end
+from oarlock.etcd_snapshot.errors import UnusableUsers
+from oarlock.machine.auth import MAX_NAME_BYTES, MAX_TOKENS, AuthState, Token
+from oarlock.machine.roles import MAX_BOUND_BYTES, MAX_GRANTS, MAX_ROLES, ROOT, Grant, Role, count_grants
+from oarlock.machine.user_commands import MAX_BCRYPT_COST, is_supported_hash
+from oarlock.machine.users import new_user
 
-MAX_BYTES: Final = 8 << 20
-"""Limits the memory and the work for translating etcd's users.
-
-The limit applies separately to the total size of all roles, and to the total size of all users. A user's size includes
-the user's record, the records of the user's roles, and the script lines that are generated for the user.
-"""
-
-MAX_PREFIXES: Final = 32
-"""A token can have this many prefixes for reading, and as many for writing."""
-
-_FIRST_TOKEN: Final = b"admin"  # `oarlock auth enable` gives this name to its token by default.
-_RENAME_FIRST_TOKEN: Final = (
-    "# The user 'admin' needs the token name 'admin', so give the first token a different name:"
-    " oarlock auth enable --name NAME"
-)
-_TOKEN_NAME: Final = re.compile(rb"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
-_OPTIONS: Final = {0: ("--read",), 1: ("--write",), 2: ("--read", "--write")}
-_ROOT_ROLE: Final = b"root"
-_NO_END: Final = b"\0"
-_TOO_MANY: Final = "# The remaining users are omitted, because the snapshot has too many users or permissions."
+MAX_BYTES: Final = 64 << 20  # the total size of all users, and separately of all roles
 
 
-def token_commands(reader: SnapshotReader) -> list[str]:
-    """Returns the lines of a shell script that creates tokens for etcd's users. Raises UnusableSnapshot or OSError."""
-    roles, size = {}, 0
-    for name, record in reader.items(layout.ROLES_BUCKET):
-        roles[name], size = record, size + len(name) + len(record)
-        if size > MAX_BYTES:
-            return [_TOO_MANY]
-    lines = [_RENAME_FIRST_TOKEN] if _FIRST_TOKEN in reader.keys(layout.USERS_BUCKET) else []
+class Accounts(NamedTuple):
+    users: tuple[Token, ...] = ()
+    roles: tuple[Role, ...] = ()
+
+
+def read_accounts(reader: SnapshotReader) -> Accounts:
+    """Raises UnusableUsers if a user or a role exceeds a limit. Can also raise UnusableSnapshot or OSError."""
+    roles = {name: _role(name, record) for name, record in _records(reader, layout.ROLES_BUCKET, "role", MAX_ROLES)}
+    users = (_user(name, record, roles) for name, record in _records(reader, layout.USERS_BUCKET, "user", MAX_TOKENS))
+    return Accounts(tuple(users), tuple(roles.values()))
+
+
+def _records(reader: SnapshotReader, bucket: bytes, kind: str, limit: int) -> Iterator[tuple[str, bytes]]:
     size = 0
-    for name, record in reader.items(layout.USERS_BUCKET):
-        user = decode_message(snapshotpb.User, record)
-        size += len(name) + len(record) + sum(len(roles.get(role, b"")) for role in user.roles)
-        if size > MAX_BYTES:
-            return [*lines, _TOO_MANY]
-        for line in _lines_for(name, user, roles):
-            size += len(line)
-            if size > MAX_BYTES:
-                return [*lines, _TOO_MANY]
-            lines.append(line)
-    return lines
+    for count, (key, record) in enumerate(reader.items(bucket), 1):
+        size += len(record)
+        if count > limit or size > MAX_BYTES:
+            raise UnusableUsers(f"there are more than {limit} {kind}s, or they have more than {MAX_BYTES} bytes")
+        name = key.decode(errors="replace")
+        if name.encode() != key or not 0 < len(key) <= MAX_NAME_BYTES:
+            raise UnusableUsers(f"the name of the {kind} {quoted(key)} is not 1 to {MAX_NAME_BYTES} bytes of UTF-8")
+        yield name, record
 
 
-def _lines_for(name: bytes, user: snapshotpb.User, roles: Mapping[bytes, bytes]) -> Iterator[str]:
-    options: dict[str, None] = {}  # This is an ordered set.
-    if _ROOT_ROLE in user.roles:
-        options["--admin"] = None
-    else:
-        for role in user.roles:
-            for permission in decode_message(authpb.Role, roles.get(role, b"")).keyPermission:
-                granted = _OPTIONS.get(permission.permType, ())
-                key, end = permission.key, permission.range_end
-                if (prefix := _prefix(key, end)) is not None:
-                    options |= {f"{option} {shlex.quote(prefix)}": None for option in granted}
-                else:
-                    keys = f"the keys from {quoted(key)} to {quoted(end)}" if end else f"the key {quoted(key)}"
-                    yield f"# Choose a prefix for the user {quoted(name)}, who also had {' '.join(granted)} for {keys}."
-    if not options:
-        yield f"# The user {quoted(name)} has no permission for a prefix."
-        return
-    if user.options.no_password:  # A user without a password is identified by a client certificate.
-        options["--certificate"] = None
-    arguments = " ".join(options)
-    if not _TOKEN_NAME.fullmatch(name):
-        yield f"# {quoted(name)} is not a valid token name. Choose one: oarlock token create NAME {arguments}"
-    elif max(Counter(option.partition(" ")[0] for option in options).values()) > MAX_PREFIXES:
-        yield (
-            f"# A token can have at most {MAX_PREFIXES} prefixes for each of --read and --write. Combine the prefixes"
-            f" of this command: oarlock token create {name.decode()} {arguments}"
-        )
-    else:
-        yield f"oarlock token create {name.decode()} {arguments}"
+def _role(name: str, record: bytes) -> Role:
+    permissions = decode_message(authpb.Role, record).keyPermission
+    if len(permissions) > MAX_GRANTS:
+        raise UnusableUsers(f"the role {name!r} has more than {MAX_GRANTS} permissions")
+    grants = [Grant(permission.permType, permission.key, permission.range_end) for permission in permissions]
+    if any(grant.is_too_long for grant in grants):
+        raise UnusableUsers(f"the role {name!r} has a permission with a key of more than {MAX_BOUND_BYTES} bytes")
+    # Older releases of etcd stored invalid ranges, such as one with an empty key. They must not become permissions.
+    return Role(name, tuple(grant for grant in grants if grant.is_valid))
 
 
-def _prefix(key: bytes, end: bytes) -> str | None:
-    """Returns the prefix that covers exactly the etcd key range from `key` to `end`.
+def _user(name: str, record: bytes, roles: Mapping[str, Role]) -> Token:
+    user = decode_message(snapshotpb.User, record)
+    granted = {role.decode(errors="surrogateescape") for role in user.roles}
+    names = tuple(sorted(role for role in granted if role == ROOT or role in roles))
+    if count_grants(names, roles) > MAX_GRANTS:
+        raise UnusableUsers(f"the roles of the user {name!r} have more than {MAX_GRANTS} permissions")
+    password_hash = None if user.options.no_password else user.password
+    if password_hash and not is_supported_hash(password_hash):
+        raise UnusableUsers(f"the password of the user {name!r} has no bcrypt hash with a cost up to {MAX_BCRYPT_COST}")
+    return new_user(name, password_hash, names)
 
-    Returns None if no such prefix exists, or if the prefix cannot be typed in a shell.
-    """
-    if end == _NO_END and key in (b"", b"\0"):
-        return ""
-    if end != prefix_end(key) or len(key) > MAX_KEY_BYTES:
-        return None
-    text = key.decode(errors="surrogateescape")
-    return text if text.isprintable() else None
+
+def is_enabled_in_export(access: AuthState) -> bool:
+    """Returns True if the restored etcd will require authentication. Without a root user, nobody could manage it."""
+    root = access.tokens.get(ROOT)
+    return access.on and root is not None and root.is_user and ROOT in root.roles
+
+
+def auth_buckets(access: AuthState) -> Buckets:
+    """Returns etcd's buckets for authentication. Tokens that are not users are omitted."""
+    tokens, roles = access.tokens, access.roles
+    return {
+        layout.AUTH_BUCKET: [(layout.AUTH_ENABLED, b"\1")] if is_enabled_in_export(access) else [],
+        layout.USERS_BUCKET: (_user_entry(tokens[name]) for name in sorted(tokens) if tokens[name].is_user),
+        layout.ROLES_BUCKET: (_role_entry(roles[name]) for name in sorted(roles)),
+    }
+
+
+def _user_entry(user: Token) -> Entry:
+    options = authpb.UserAddOptions(no_password=user.password_hash is None)
+    message = authpb.User(name=user.name.encode(), password=user.password_hash, roles=user.roles, options=options)
+    return message.name, message.SerializeToString()
+
+
+def _role_entry(role: Role) -> Entry:
+    message = authpb.Role(name=role.name.encode())
+    for grant in role.grants:
+        message.keyPermission.add(permType=grant.kind, key=grant.key, range_end=grant.end)
+    return message.name, message.SerializeToString()

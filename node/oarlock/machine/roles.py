@@ -11,7 +11,7 @@ from msgspec import Struct
 from oarlock.machine.permissions import Permissions
 
 ROOT: Final = "root"
-"""The role that makes a token an administrator, whether or not the role was created. etcd's first user has this name."""
+"""The role that makes a token an administrator, whether or not the role was created. It also names a user."""
 READ, WRITE, READ_WRITE = 0, 1, 2
 MAX_ROLES: Final = 1000
 MAX_GRANTS: Final = 1024

@@ -54,8 +54,8 @@ class Leases:
     async def describe(self, context: RequestContext, lease: int, *, with_keys: bool = True) -> LeaseDetails:
         """Returns the lease's TTL, its remaining time, and the first page of its keys.
 
-        If `with_keys` is True, a user must have permission to read the keys, and any other token must have permission to
-        use the lease. If `with_keys` is False, no keys are returned, and no permission is needed.
+        If `with_keys` is True, a user must have permission to read the keys, and any other token must have permission
+        to use the lease. If `with_keys` is False, no keys are returned, and no permission is needed.
         """
         check_version(self._node)
         ttl_ms, remaining_ms = numbers_of(check_ok(await self._consensus.ask_leader(TimeLeft(lease))).body)
@@ -70,7 +70,7 @@ class Leases:
         return LeaseDetails(lease, ttl_ms, remaining_ms, keys[:PAGE_SIZE], more_keys=len(keys) > PAGE_SIZE)
 
     def keys_after(self, context: RequestContext, lease: int, after: bytes) -> list[bytes]:
-        """Returns the next page of a lease's keys. Call `describe` first, which checks the permission for the lease."""
+        """Returns the next page of a lease's keys. Only a user's permissions are checked, so see `describe`."""
         with self._node.environment.reader() as trees:
             return _checked_keys(keys_of(trees, lease, PAGE_SIZE, after), context.caller.permissions)
 
@@ -87,11 +87,19 @@ class Leases:
 
         A position is a number that gives a lease's place in that order. The page starts after the position `after`. All
         positions are positive, so 0 requests the first page.
+
+        If `must_read_keys` is True, the calling code must pass each lease to `keys_after` before it reveals the lease.
         """
-        context.caller.check_admin()
+        if not must_read_keys(context):
+            context.caller.check_admin()
         await self._consensus.wait_until_fresh(context, freshness)
         with self._node.environment.reader() as trees:
             return leases_granted_after(trees, after, PAGE_SIZE)
+
+
+def must_read_keys(context: RequestContext) -> bool:
+    """Returns True for a user who, as in etcd, may list the leases only with permission to read all their keys."""
+    return context.caller.permissions is not None and is_restricted_user(context.caller.permissions)
 
 
 def _checked_keys(keys: list[bytes], allowed: Permissions | None) -> list[bytes]:

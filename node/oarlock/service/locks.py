@@ -201,7 +201,7 @@ class Locks:
             if (error := self._node.clients.rejection(Kind.STREAM)) is not None:
                 raise error
             await asyncio.sleep(RETRY_SECONDS)
-        if result.status in (Status.UNAUTHORIZED, Status.REPLACED):
+        if result.status in (Status.UNAUTHORIZED, Status.REPLACED, Status.FORBIDDEN):
             raise error_for(result)
         if result.status == Status.STALE_FENCE:
             raise _entry_lost_error()

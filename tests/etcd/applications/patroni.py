@@ -15,6 +15,8 @@ from tests.etcd.applications.patroni_hosts import SCOPE, TTL_SECONDS, PatroniHos
 from tests.etcd.applications.processes import until
 from tests.etcd.applications.store import NAMES, Store, idle_members, three_members
 from tests.support import manual
+from tests.support.etcd_client import EtcdClient
+from tests.support.etcd_users import PASSWORD, add_user, enable_with_root
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -144,7 +146,11 @@ async def test_paused_cluster_moves_from_etcd_without_restarting_postgresql(tmp_
     async with idle_members(tmp_path, tls=True) as store, two_hosts(tmp_path, tmp_path / "ca.pem") as hosts:
         primary, replica = hosts
         with real_etcd.running(tmp_path / "etcd") as etcd:
-            await start(hosts, f"etcd3: {{hosts: {etcd.endpoint}}}")
+            with EtcdClient(etcd.url) as client:
+                add_user(client, "patroni", ("READWRITE", b"/service/", b"/service0"))
+                enable_with_root(client)
+            store.variables.update(ETCDCTL_USER="root", ETCDCTL_PASSWORD=PASSWORD)
+            await start(hosts, f"etcd3: {{hosts: {etcd.endpoint}, username: patroni, password: {PASSWORD}}}")
             await write_replicated_row(hosts, "in etcd")
             await primary.patronictl("edit-config", "--force", "--set", "maximum_lag_on_failover=7654321")
             before = await roles(hosts)
@@ -155,8 +161,8 @@ async def test_paused_cluster_moves_from_etcd_without_restarting_postgresql(tmp_
 
         await store.import_from_etcd()
         await write_replicated_row(hosts, "moving")
-        await store.enable_authentication()
-        section = await section_of_the_guide(store)
+        assert "Authentication Status: true" in await store.shell("etcdctl auth status")
+        section = store.localize(manual.code_blocks(GUIDE["Patroni"], "yaml")[0]).replace("TOKEN", PASSWORD)
         for host in hosts:
             host.configure(section)
             host.start()

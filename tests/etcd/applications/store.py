@@ -77,7 +77,7 @@ class Store:
             await self.cluster.answering(name)
         commands = [
             f"export OARLOCK_TOKEN_FILE=token OARLOCK_PEERS={first.peer_url}",
-            "oarlock cluster bootstrap --from etcd.snapshot --keep-revision --min-voters 3",
+            "oarlock cluster bootstrap --from etcd.snapshot --keep-revision --keep-tokens --min-voters 3",
             *(f"oarlock member add {member.peer_url}" for member in others),
         ]
         await self.shell("\n".join(commands))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import random
-import shlex
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -13,10 +12,12 @@ from typing import Any
 import httpx
 import pytest
 from tests.etcd import real_etcd
+from tests.etcd.export import restored_etcd
 from tests.etcd.export.restored_etcd import VERSIONS, server_program
 from tests.integration.cli.support import Shell, running
 from tests.integration.support.shared_cluster import eventually
 from tests.support.etcd_client import EtcdClient, status_of
+from tests.support.etcd_users import DENIED, WRONG_PASSWORD, add_user, enable_with_root, log_in
 
 ALL_KEYS = {"key": b"\0", "range_end": b"\0"}
 COMPACTED = ("OUT_OF_RANGE", "etcdserver: mvcc: required revision has been compacted")
@@ -170,22 +171,33 @@ def test_a_restore_after_a_loss_jumps_and_keeps_leases_and_locks(etcd: EtcdClien
         assert waiting.result().key == b"job/a"
 
 
-def test_printed_token_commands_replace_the_users(etcd: EtcdClient, tmp_path: Path) -> None:
-    etcd.call("Put", key=b"app/a", value=b"1")
-    for name in ("root", "web"):
-        etcd.call("UserAdd", name=name, password="password")
-        etcd.call("RoleAdd", name=name)
-        etcd.call("UserGrantRole", user=name, role=name)
-    etcd.call("RoleGrantPermission", name="web", perm={"permType": "READ", "key": b"app/", "range_end": b"app0"})
-    etcd.call("AuthEnable")
-    etcd.metadata = (("token", etcd.call("Authenticate", name="root", password="password").token),)
+def check_users(client: EtcdClient) -> None:
+    """Checks the users of the following test, and leaves the client logged in as root."""
+    assert status_of(log_in, client, "wéb", "wrong") == WRONG_PASSWORD
+    assert status_of(client.call, "Range", key=b"b") == ("INVALID_ARGUMENT", "etcdserver: user name is empty")
+    log_in(client, "wéb")
+    assert client.call("Range", key=b"a", range_end=b"d").kvs[0].value == b"1"
+    client.call("Put", key=b"one")
+    for method, key in (("Put", b"b"), ("Put", b"one/"), ("Range", b"one"), ("Range", b"d")):
+        assert status_of(client.call, method, key=key) == DENIED
+    log_in(client, "root")
+    assert {"peer", "root", "wéb"} <= set(client.call("UserList").users)
+    assert client.call("Range", **ALL_KEYS).count == 2
+
+
+def test_users_keep_their_passwords_in_an_import_and_an_export(version: str, etcd: EtcdClient, tmp_path: Path) -> None:
+    etcd.call("Put", key=b"b", value=b"1")
+    add_user(etcd, "wéb", ("READ", b"a", b"bb"), ("READ", b"bb", b"d"), ("WRITE", b"one", b""))
+    etcd.call("UserAdd", name="peer", options={"no_password": True})
+    enable_with_root(etcd)
+    check_users(etcd)
     file = save(etcd, tmp_path / "etcd.snapshot")
-    with restored(tmp_path, 1, "--from", file) as (shell, url), EtcdClient(url) as oarlock:
-        assert status_of(oarlock.call, "Range", key=b"app/a") == ("INVALID_ARGUMENT", "etcdserver: user name is empty")
-        commands = json.loads(shell("snapshot", "inspect", file, "--json"))["token_commands"]
-        assert commands == ["oarlock token create root --admin", "oarlock token create web --read app/"]
-        shell.environment["OARLOCK_CLIENT_TOKEN"] = shell("auth", "enable")
-        _, password = (shell(*shlex.split(command)[1:]) for command in commands)
-        oarlock.metadata = (("token", oarlock.call("Authenticate", name="web", password=password).token),)
-        assert oarlock.call("Range", key=b"app/a").kvs[0].value == b"1"
-        assert status_of(oarlock.call, "Put", key=b"app/a")[0] == "PERMISSION_DENIED"
+    with restored(tmp_path, 2, "--from", file, "--keep-tokens") as (shell, url), EtcdClient(url) as oarlock:
+        check_users(oarlock)
+        add_user(oarlock, "later")
+        shell("auth", "enable")  # This issues a token, which is not exported.
+        save(oarlock, tmp_path / "exported.snapshot")
+    with restored_etcd.restored(version, tmp_path / "exported.snapshot", tmp_path / "back") as back:
+        check_users(back)
+        assert back.call("UserList").users == ["later", "peer", "root", "wéb"]
+        assert log_in(back, "later")

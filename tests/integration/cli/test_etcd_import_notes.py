@@ -36,5 +36,5 @@ def test_planned_move_mentions_only_the_users_of_etcd(tmp_path: Path) -> None:
     file.write_bytes(etcd_snapshot([put(7, b"a")], auth=AUTH_ON, authUsers=[user(b"root", "root")]))
     with running(tmp_path, 1) as members:
         notes = notes_of(Shell(tmp_path, members), "cluster", "bootstrap", "--from", str(file), "--keep-revision")
-    assert "the commands that create a token for each of etcd's users" in notes
-    assert [text for text in ("--keep-tokens", "jumped", "exported") if text in notes] == []
+    assert "roles and passwords instead, restore with --keep-tokens" in notes
+    assert [text for text in ("no effect", "jumped", "exported") if text in notes] == []

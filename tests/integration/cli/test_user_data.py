@@ -82,7 +82,8 @@ def test_name_never_selects_another_resource(shell: Shell) -> None:
     shell.output("put", "kept", "1")
     shell.output("token", "create", "web", "--read", "a")
     for name in ("web#2", "web?x", "web/", "web\r", "w%65b", "../kv/kept", "..", ""):
-        assert shell.run("token", "revoke", name).returncode == USAGE
+        result = shell.run("token", "revoke", name)  # A user can have any of these names.
+        assert result.returncode == USAGE or b"does not exist" in result.stderr
         assert shell.run("lease", "revoke", name).returncode == USAGE
     assert shell.output("get", "kept") == b"1"
     shell.output("token", "revoke", "web")

@@ -91,10 +91,13 @@ OPERATIONS = [
 ]
 EMPTY_RANGE = span(b"b", b"a")  # A watch on this range is rejected, so its stream stays without watchers.
 WITH_FOREIGN_LEASE = {"key": b"app/k", "lease": FOREIGN_LEASE}
-NOT_SUPPORTED = """
+USER_MANAGEMENT = """
     Auth.AuthEnable Auth.AuthDisable Auth.UserAdd Auth.UserGet Auth.UserList Auth.UserDelete Auth.UserChangePassword
     Auth.UserGrantRole Auth.UserRevokeRole Auth.RoleAdd Auth.RoleGet Auth.RoleList Auth.RoleDelete
-    Auth.RoleGrantPermission Auth.RoleRevokePermission Cluster.MemberAdd Cluster.MemberRemove Cluster.MemberUpdate
+    Auth.RoleGrantPermission Auth.RoleRevokePermission
+"""
+NOT_SUPPORTED = """
+    Cluster.MemberAdd Cluster.MemberRemove Cluster.MemberUpdate
     Cluster.MemberPromote Maintenance.Downgrade Health.Watch Health.List
 """
 
@@ -155,6 +158,7 @@ CASES = [
     Case("Maintenance.Snapshot", {}, DENIED),
     Case("Maintenance.MoveLeader", {"targetID": 1}, DENIED),
     Case("Auth.AuthStatus", {}, DENIED),
+    *(Case(method, {}, DENIED) for method in USER_MANAGEMENT.split()),
     Case("Auth.Authenticate", {"name": "narrow", "password": "wrong"}, "INVALID_ARGUMENT", public=True),
     Case("Health.Check", {}, OK, public=True),
     *(Case(method, {}, UNSUPPORTED, public=True) for method in NOT_SUPPORTED.split()),

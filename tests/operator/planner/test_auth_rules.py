@@ -86,6 +86,8 @@ def decide(
         (seen(ROOT, ISSUED, users=(raftuser(deletionTimestamp="now"),)), True, RevokeToken("raftuser.default.web")),
         (seen(ROOT, ISSUED, known("raftuser.team.x.y")), True, RevokeToken("raftuser.team.x")),
         (seen(ROOT, ISSUED, known("mine.x")), True, None),
+        (seen(ROOT, ISSUED, known("raftuser.from.etcd.x", user=True), known("root.x", user=True)), True, None),
+        (seen(ROOT, known(WEB, read=["a/", "b/"], roles=["more"])), True, IssueToken(USER, hash_token(WEB))),
         (seen(ROOT, ISSUED), True, None),
         (seen(ROOT, web=THEIRS), True, None),
         (seen(ROOT, failures={USER.key: "no"}), True, None),

@@ -14,17 +14,17 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.support.etcd_snapshot_files import Entry, etcd_snapshot, lease, put
+from tests.support.etcd_snapshot_files import etcd_snapshot, lease, put
 from tests.support.process_cluster import OARLOCK
-from tests.unit.cli.support import AUTH_ON, run, user
+from tests.unit.cli.support import run
 from tests.unit.machine.support import OLD
 from typer.testing import CliRunner
 
 from oarlock.cli.app import build_app
 from oarlock.cli.backup_file import open_backup
 from oarlock.cli.output import FAILED, USAGE
-from oarlock.etcd_messages import authpb, etcdserverpb, snapshotpb
-from oarlock.etcd_snapshot import layout, users
+from oarlock.etcd_messages import etcdserverpb
+from oarlock.etcd_snapshot import layout
 
 
 @pytest.fixture(autouse=True)
@@ -36,17 +36,12 @@ def temporary(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]
     assert list(directory.iterdir()) == []
 
 
-def role(name: bytes, *permissions: tuple[str, bytes, bytes]) -> Entry:
-    granted = [authpb.Permission(permType=kind, key=key, range_end=end) for kind, key, end in permissions]
-    return name, authpb.Role(name=name, keyPermission=granted).SerializeToString()
-
-
 def test_inspect_describes_an_etcd_snapshot() -> None:
     changes = [put(2, b"a", lease=1), put(5, b"b", lease=2)]
     snapshot = etcd_snapshot(changes, lease=[lease(1, 60)], cluster=[(b"clusterVersion", b"3.5.0")])
     result = run("snapshot", "inspect", "-", stdin=snapshot)
     expected = {"format": "etcd", "etcd_version": "3.5.0", "revision": 5, "keys": 2, "leases": 1, "orphaned_keys": 1}
-    expected |= {"size_bytes": len(snapshot), "access_rights": False, "token_commands": []}
+    expected |= {"size_bytes": len(snapshot), "access_rights": False, "users": 0, "roles": 0}
     assert {name: json.loads(result.stdout)[name] for name in expected} == expected
     assert result.stderr == "warning: keys whose lease is missing from the snapshot will never expire (1 found)\n"
 
@@ -69,47 +64,6 @@ def test_a_raised_compaction_revision_causes_a_warning() -> None:
     assert "revision 6 becomes the compaction revision" in run("snapshot", "inspect", "-", stdin=snapshot).stderr
 
 
-def test_a_role_name_need_not_be_utf_8() -> None:
-    users = [(b"web", snapshotpb.User(roles=[b"\xff"]).SerializeToString())]
-    snapshot = etcd_snapshot([], auth=AUTH_ON, authUsers=users, authRoles=[role(b"\xff", ("READ", b"a", b"b"))])
-    commands = json.loads(run("snapshot", "inspect", "-", stdin=snapshot).stdout)["token_commands"]
-    assert commands == ["oarlock token create web --read a"]
-
-
-def test_a_user_called_admin_does_not_collide_with_the_first_token() -> None:
-    snapshot = etcd_snapshot([], auth=AUTH_ON, authUsers=[user(b"Zoe", "root"), user(b"admin", "root")])
-    first, *others = json.loads(run("snapshot", "inspect", "-", stdin=snapshot).stdout)["token_commands"]
-    assert first.endswith("oarlock auth enable --name NAME")
-    assert others == ["oarlock token create Zoe --admin", "oarlock token create admin --admin"]
-
-
-@pytest.mark.parametrize(("count", "start"), [(32, "oarlock token create"), (33, "# A token can have at most 32")])
-def test_a_command_with_too_many_prefixes_becomes_a_comment(count: int, start: str) -> None:
-    many = role(b"many", *(("READWRITE", b"%d/" % number, b"%d0" % number) for number in range(count)))
-    snapshot = etcd_snapshot([], auth=AUTH_ON, authUsers=[user(b"web", "many")], authRoles=[many])
-    (line,) = json.loads(run("snapshot", "inspect", "-", stdin=snapshot).stdout)["token_commands"]
-    assert (line.startswith(start), line.count("/ --write")) == (True, count)
-
-
-def test_token_commands_never_grant_more_than_etcd_did() -> None:
-    roles = [role(b"all", ("READ", b"\0", b"\0")), role(b"app", ("READWRITE", b"it's/", b"it's0"))]
-    roles += [role(b"odd", ("WRITE", b"one", b""), ("READ", b"a", b"\0"), ("READ", b"\n", b"\x0b"))]
-    accounts = [user(b"root", "root"), user(b"web", "app", "all", "gone"), user(b"odd", "odd")]
-    accounts += [user(b"peer", "all", options={"no_password": True}), user(b"x\n$(y)", "root")]
-    snapshot = etcd_snapshot([], auth=AUTH_ON, authUsers=accounts, authRoles=roles)
-    printed = CliRunner().invoke(build_app(), ["snapshot", "inspect", "-"], input=snapshot).stdout
-    assert printed.partition("\n\n")[2].splitlines()[1:] == [
-        "# Choose a prefix for the user 'odd', who also had --write for the key 'one'.",
-        r"# Choose a prefix for the user 'odd', who also had --read for the keys from 'a' to '\x00'.",
-        r"# Choose a prefix for the user 'odd', who also had --read for the keys from '\n' to '\x0b'.",
-        "# The user 'odd' has no permission for a prefix.",
-        "oarlock token create peer --read '' --certificate",
-        "oarlock token create root --admin",
-        """oarlock token create web --read 'it'"'"'s/' --write 'it'"'"'s/' --read ''""",
-        r"# 'x\n$(y)' is not a valid token name. Choose one: oarlock token create NAME --admin",
-    ]
-
-
 def test_inspect_explains_why_an_exported_file_requires_authentication() -> None:
     snapshot = etcd_snapshot([], oarlock=[(layout.PERMISSIONS, layout.PERMISSIONS_ON)])
     result = CliRunner().invoke(build_app(), ["snapshot", "inspect", "-"], input=snapshot)
@@ -125,13 +79,6 @@ def test_the_error_for_an_archive_names_the_file_to_import(tmp_path: Path) -> No
     result = run("snapshot", "inspect", str(tmp_path / "backup.tar"))
     assert (result.exit_code, "that `etcdctl snapshot save` wrote, not an archive" in result.stderr) == (FAILED, True)
     assert "not an archive" not in run("snapshot", "inspect", str(OLD)).stderr
-
-
-def test_the_list_of_token_commands_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(users, "MAX_BYTES", 200)
-    snapshot = etcd_snapshot([], auth=AUTH_ON, authUsers=[user(b"u%d" % n, "root") for n in range(10)])
-    *commands, last = json.loads(run("snapshot", "inspect", "-", stdin=snapshot).stdout)["token_commands"]
-    assert (len(commands), "users are omitted" in last) == (4, True)
 
 
 def test_keys_beyond_the_limits_are_listed_before_the_error() -> None:

@@ -24,6 +24,7 @@ from oarlock.machine.auth import AuthChange, IssueToken, SwitchAuth, digest_of, 
 from oarlock.machine.command import MEMBER
 from oarlock.machine.permissions import Permissions
 from oarlock.machine.restore import RestoredState, restore
+from oarlock.machine.user_commands import AddRole, AddUser, encode_user_command
 from oarlock.machine.verify import inspect, inspect_any
 from oarlock.raft.types import Configuration, Member
 from oarlock.revision_jump import EPOCH_SECONDS, MARGIN, PER_SECOND
@@ -189,6 +190,17 @@ def test_restore_keeps_authentication_enabled_and_drops_tokens_unless_asked(
     assert answer.status == (Status.CREATED if keep_tokens else Status.UNAUTHORIZED)
     again = change(new, IssueToken("other", digest_of(b"other.s3cret"), Permissions()))
     assert int.from_bytes(again.body, "big") > web
+
+
+@pytest.mark.parametrize("keep_tokens", [False, True])
+def test_restore_keeps_or_drops_users_and_roles_together(kv: Driver, opened: list[Driver], keep_tokens: bool) -> None:
+    kv.version(5)
+    for change in (AddUser("web", b"hash"), AddRole("app")):
+        kv.command(Command(encode_user_command(change), by=MEMBER, of_access=True))
+    path = saved(kv)
+    restored(path, keep_tokens=keep_tokens)
+    access = continued(path, opened).environment.access
+    assert [*access.tokens, *access.roles] == (["web", "app"] if keep_tokens else [])
 
 
 def test_retry_of_a_command_in_the_backup_is_not_applied_twice(kv: Driver, opened: list[Driver]) -> None:

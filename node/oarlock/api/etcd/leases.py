@@ -13,6 +13,7 @@ from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.lease_ids import signed, unsigned
 from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.service.errors import ServiceError
+from oarlock.service.leases import must_read_keys
 from oarlock.service.long_operations import LongOperation
 from oarlock.service.store import Store
 from oarlock.service.types import LINEARIZABLE, STALE
@@ -138,12 +139,20 @@ class LeaseService:
         listed_ids: set[int] = set()  # A lease that is granted again during the listing also appears on a later page.
         with LongOperation(self._consensus.node.scheduler, rpc.usage, rpc.disconnected) as operation:
             while page:
+                for _position, lease in page if must_read_keys(rpc.context) else ():
+                    await self._check_keys(rpc, operation, lease)
                 leases = [pb.LeaseStatus(ID=signed(lease)) for _, lease in page if lease not in listed_ids]
                 listed_ids.update(lease for _, lease in page)
                 parts.append(pb.LeaseLeasesResponse(leases=leases).SerializeToString())
                 await _keep_part(operation, parts[-1])
                 page = await self._leases.page_by_grant(rpc.context, page[-1][0], STALE)
         return b"".join(parts)
+
+    async def _check_keys(self, rpc: Rpc, operation: LongOperation, lease: int) -> None:
+        keys = [b""]
+        while keys:
+            await operation.share_loop()
+            keys = self._leases.keys_after(rpc.context, lease, keys[-1])
 
 
 async def _keep_part(operation: LongOperation, part: bytes) -> None:

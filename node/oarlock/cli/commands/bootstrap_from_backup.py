@@ -42,8 +42,8 @@ def restore(
             raise CommandError(EXTRACTED_NEEDS_JUMP, reason="bad_backup")
         if keep_tokens:
             print_note("warning: --keep-tokens also revives the tokens that were revoked after the restored point")
-    if keep_tokens and backup.etcd is not None:
-        print_note("warning: --keep-tokens has no effect, because a snapshot in etcd's format contains no tokens")
+    if keep_tokens and backup.etcd is not None and not (backup.etcd.users or backup.etcd.roles):
+        print_note("warning: --keep-tokens has no effect, because this snapshot contains no users or roles")
     sent = _supported_jump(admin, url, jump, report.head.revision)
     if backup.size > LARGE_BYTES:
         print_note(f"sending {backup.size} bytes to {url}, which verifies them again")
@@ -92,8 +92,10 @@ def restore(
             f"the revision jumped from {report.head.revision} to {restored.revision} and the history was discarded,"
             " because --keep-revision was not given; clients must list their keys again before they watch"
         )
-    if report.access.on and backup.etcd is not None:
-        print_note(_missing_tokens_note(has_users=bool(backup.etcd.token_commands)))
+    if keep_tokens and backup.etcd is not None and backup.etcd.users:
+        print_note(f"imported etcd's users ({backup.etcd.users}) and roles ({backup.etcd.roles}), with their passwords")
+    elif report.access.on and backup.etcd is not None:
+        print_note(_missing_tokens_note(has_users=bool(backup.etcd.users)))
     elif report.access.on and not keep_tokens:
         print_note(
             "authentication is enabled, and the tokens in the backup are not valid: run `oarlock auth enable` to issue"
@@ -125,8 +127,8 @@ def _missing_tokens_note(*, has_users: bool) -> str:
     if has_users:
         return (
             "authentication is enabled, and the cluster has no tokens: when all members have joined, run `oarlock auth"
-            " enable` to issue an administrator token. `oarlock snapshot inspect` prints the commands that create a"
-            " token for each of etcd's users"
+            " enable` to issue an administrator token. To keep etcd's users, roles and passwords instead, restore with"
+            " --keep-tokens"
         )
     return (
         "authentication is enabled, because it was enabled in the Oarlock cluster that exported this data. The new"

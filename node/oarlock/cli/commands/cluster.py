@@ -58,7 +58,7 @@ def bootstrap(
     ] = None,
     prefix: Annotated[str, typer.Option(help="With --from, restore only the keys with this prefix.")] = "",
     keep_tokens: Annotated[
-        bool, typer.Option("--keep-tokens", help="With --from, let the new cluster accept the backup's client tokens.")
+        bool, typer.Option("--keep-tokens", help="With --from, keep the backup's client tokens, users and roles.")
     ] = False,
     keep_revision: Annotated[
         bool,
@@ -118,7 +118,7 @@ def bootstrap(
             url, "/admin/bootstrap", body, BootstrapResponse, what=f"bootstrap (--request-id {request})"
         )
     else:
-        with open_backup(backup, prefix) as source:
+        with open_backup(backup, prefix, with_users=keep_tokens) as source:
             response = restore(
                 admin, url, source, body, prefix=prefix, keep_tokens=keep_tokens, keep_revision=keep_revision, jump=jump
             )

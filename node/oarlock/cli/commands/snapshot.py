@@ -127,7 +127,7 @@ def inspect(
     depends only on the keys and values, so a cluster that is restored from this backup reports the same hash.
 
     For an etcd snapshot, the command checks that Oarlock can import the snapshot. This check needs temporary space in
-    TMPDIR. If etcd had authentication enabled, the command also prints an `oarlock token create` command for each user.
+    TMPDIR. The command also warns if etcd's users and roles cannot be imported.
 
     Examples:
 
@@ -150,12 +150,12 @@ def inspect(
         "sha256": backup.sha256,
         "content_hash": report.content.content_hash,
     }
-    commands = []
     if backup.etcd is not None:
-        summary, commands = backup.etcd.summary, backup.etcd.token_commands if report.access.on else []
+        summary = backup.etcd.summary
         facts = {"format": "etcd", **facts, **summary._asdict(), "etcd_version": summary.etcd_version or None}
+        facts |= {"users": backup.etcd.users, "roles": backup.etcd.roles}
     if output is Output.JSON:
-        print_result(json.dumps(facts if backup.etcd is None else {**facts, "token_commands": commands}, indent=2))
+        print_result(json.dumps(facts, indent=2))
         return
     rows = []
     for name, fact in facts.items():
@@ -163,10 +163,8 @@ def inspect(
             text = {True: "on", False: "off"}[fact] if isinstance(fact, bool) else str(fact)
             rows.append((name.replace("_", " "), text))
     print_result(table(rows))
-    if commands:
-        print_result(
-            "\n".join(["", "# After the restore, run `oarlock auth enable` and then these commands:", *commands])
-        )
+    if backup.etcd is not None and backup.etcd.users:
+        print_note("to keep etcd's users, roles and passwords, restore with --keep-tokens")
     elif backup.etcd is not None and report.access.on:
         print_note(
             "the data was exported from an Oarlock cluster that had authentication enabled, but the file has no tokens;"

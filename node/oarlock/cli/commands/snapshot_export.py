@@ -31,9 +31,9 @@ def export(
 ) -> None:
     """Convert a backup into a snapshot file that etcd can restore.
 
-    The file contains the keys, their history, the leases and the revision. It contains no client tokens, so the
-    restored etcd is open to every client. The command needs no running cluster. An existing file is replaced only if
-    the conversion succeeds.
+    The file contains the keys, their history, the leases, the revision, the users and the roles. It contains no client
+    tokens. The restored etcd is open to every client, unless authentication is enabled and the user root has the role
+    root. The command needs no running cluster. An existing file is replaced only if the conversion succeeds.
 
     Examples:
 
@@ -47,8 +47,18 @@ def export(
     with open_target(file) as out, open_backup(backup) as verified:
         plan = _convert(backup, verified, file, out)
     print_note(f"exported {plan.size_bytes} bytes to {file} (the store at revision {plan.revision})")
-    for warning in (OPEN_WARNING, *plan.warnings):
+    for warning in (*_auth_warnings(verified), *plan.warnings):
         print_note(f"warning: {warning}")
+
+
+def _auth_warnings(backup: BackupFile) -> list[str]:
+    from oarlock.etcd_snapshot.users import is_enabled_in_export
+
+    access = backup.report.access
+    if not is_enabled_in_export(access):
+        return [OPEN_WARNING]
+    count = sum(not token.is_user for token in access.tokens.values())
+    return [f"tokens are not exported ({count} found), so their clients need users in etcd"] if count else []
 
 
 def _convert(name: str, backup: BackupFile, file: str, out: BinaryIO) -> ExportPlan:

@@ -35,7 +35,7 @@ def apply_revoke(store: WritableStore, revoke: RevokeLease, context: ApplyContex
     lease, record = revoke.lease, store.leases.get(revoke.lease)
     if revoke.term not in (0, context.term) or record is None or revoke.order not in (0, record.order):
         return store.result(Status.LEASE_NOT_FOUND)
-    if not (yield from _may_revoke(store, lease, context.permissions)):
+    if not (yield from may_revoke(store, lease, context.permissions)):
         return store.result(Status.FORBIDDEN)
     if revoke.term:  # Only the leader sets the term, when the lease has expired.
         store.change_record = as_lease_expiry(store.change_record)
@@ -48,7 +48,7 @@ def apply_revoke(store: WritableStore, revoke: RevokeLease, context: ApplyContex
     return store.result(Status.OK, pack_number(count))
 
 
-def _may_revoke(store: WritableStore, lease: int, permissions: Permissions | None) -> Generator[None, None, bool]:
+def may_revoke(store: WritableStore, lease: int, permissions: Permissions | None) -> Generator[None, None, bool]:
     """As in etcd, a user needs permission to write every key of the lease. For other tokens, one key is enough."""
     if permissions is None or not is_restricted_user(permissions):
         return may_use_lease(store.trees, lease, permissions)

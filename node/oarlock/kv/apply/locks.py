@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from oarlock.kv.apply.leases import check_lease
+from oarlock.kv.apply.leases import check_lease, may_revoke
 from oarlock.kv.apply.store import RevisionWriter, Work, WritableStore
 from oarlock.kv.commands import DeleteKeys, Enter, Hold, Leave, pack_number, pack_numbers, queue_key
 from oarlock.kv.encoding import MAX_KEY_BYTES, MAX_VALUE_BYTES, escape
 from oarlock.kv.leases import token_of
 from oarlock.machine import ApplyContext, Result, Status
+from oarlock.machine.roles import is_restricted_user
 
 
 def apply_enter(store: WritableStore, enter: Enter, context: ApplyContext) -> Result:
@@ -29,12 +30,16 @@ def apply_enter(store: WritableStore, enter: Enter, context: ApplyContext) -> Re
     return store.result(Status.CREATED if holds else Status.OK, pack_numbers((token, enter.lease)))
 
 
-def apply_hold(store: WritableStore, hold: Hold, context: ApplyContext) -> Result:
+def apply_hold(store: WritableStore, hold: Hold, context: ApplyContext) -> Work:
     if len(hold.value or b"") > MAX_VALUE_BYTES:
         return store.result(Status.INVALID)
     holder = store.leases.holder(hold.name)
     if holder is None or holder.token != hold.token:
         return store.result(Status.STALE_FENCE)
+    allowed = context.permissions
+    is_restricted = bool(hold.ttl_ms) and allowed is not None and is_restricted_user(allowed)
+    if is_restricted and not (yield from may_revoke(store, holder.lease, allowed)):  # A short TTL also ends a lease.
+        return store.result(Status.FORBIDDEN)
     lease = store.leases.get(holder.lease)
     if hold.ttl_ms and lease is not None:
         store.leases.grant(holder.lease, hold.ttl_ms, single_key=lease.single_key)

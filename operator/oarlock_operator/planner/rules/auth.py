@@ -115,7 +115,8 @@ def is_certificate_registered(user: User, name: str, access: ObservedAuth) -> bo
 def has_same_permissions(user: User, token_info: TokenModel) -> bool:
     desired = (user.spec.read, user.spec.write, user.spec.lock, user.spec.call)
     granted = (token_info.read, token_info.write, token_info.lock, token_info.call)
-    return not (token_info.admin or token_info.expires_at) and all(map(lambda a, b: set(a) == set(b), desired, granted))
+    has_extras = token_info.admin or token_info.expires_at or token_info.roles
+    return not has_extras and all(map(lambda a, b: set(a) == set(b), desired, granted))
 
 
 def list_accepted_users(cluster: Cluster, access: ObservedAuth) -> list[User]:
@@ -154,7 +155,7 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth
 def _plan_revocations(cluster: Cluster, users: list[User], access: ObservedAuth) -> Iterator[tuple[AuthStep, str]]:
     if access.users is not None:
         desired = {name for user in users for name in _list_kept_tokens(cluster, user, access)} | access.unread
-        for name in sorted(access.tokens):
+        for name in sorted(name for name, token in access.tokens.items() if not token.user):  # etcd's users are kept.
             if name.startswith(names.USER_TOKENS) and desired.isdisjoint((name, certificate_prefix_of(name))):
                 yield RevokeToken(name), f"token {name} does not belong to any RaftUser that may access this cluster"
 
