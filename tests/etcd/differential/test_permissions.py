@@ -1,7 +1,7 @@
 """Sends the same random permission changes and requests to a real etcd and to Oarlock, and compares the verdicts.
 
 The requests avoid the differences that docs/reference/etcd-compatibility.md lists for users: no two grants start at the
-same key, and only root attaches keys to leases.
+same key, only root attaches keys to leases, and every watched range has an end.
 """
 
 from __future__ import annotations
@@ -125,7 +125,7 @@ def test_random_permission_changes_and_requests_get_the_same_verdicts(seed: int,
         for step, request in enumerate(requests(random.Random(seed))):
             (user, method, fields), expected = request, etcd.verdict(*request)
             assert oarlock.verdict(*request) == expected, (step, request)
-            if method == "Range" and expected[0] in ("OK", DENIED[0]):
+            if method == "Range" and fields["range_end"] != b"\0" and expected[0] in ("OK", DENIED[0]):
                 assert oarlock.may_watch(user, fields) == etcd.may_watch(user, fields), (step, request)
             if user != "root":
                 seen.add((method, expected[0]))

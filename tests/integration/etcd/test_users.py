@@ -106,7 +106,7 @@ def test_a_permission_for_one_key_does_not_cover_it_as_a_prefix(single: tuple[Sh
         assert status_of(client.call, "LeaseTimeToLive", ID=lease, keys=True) == DENIED
     expected = {"PUT kv/one": 201, "GET kv/one": 200, "GET locks/job": 200, "GET browse?prefix=job/": 200}
     denied = [f"GET {route}?prefix=one/" for route in ("kv", "browse", "usage", "watch")]
-    denied += ["DELETE kv?prefix=one/", "GET locks/one", "GET locks/drop/lock", "GET tokens"]
+    denied += ["DELETE kv?prefix=one/", "GET locks/one", "GET locks/drop%2Flock", "GET tokens"]
     denied += [f"{method} leases/{lease:x}" for method in ("GET", "DELETE")]
     for request, status in (expected | dict.fromkeys(denied, 403)).items():
         method, path = request.split()
