@@ -59,7 +59,7 @@ SECTIONS: tuple[tuple[str, str, tuple[Any, ...]], ...] = (
     (
         "State machines",
         "Import these names from `oarlock.typed`. All except `Context` are also available from `oarlock`.",
-        (typed.Machine, typed.Table, typed.Value, typed.Index, typed.command, typed.query, typed.Context),
+        (typed.Machine, typed.Table, typed.Value, typed.Index, typed.Page, typed.command, typed.query, typed.Context),
     ),
     (
         "Embedded members",

@@ -42,7 +42,7 @@ def _checker(declared: Any, *, is_prefix: bool = False) -> Callable[[Any], bool]
             and (len(value) <= len(checks) if is_prefix else len(value) == len(checks))
             and all(check(_stored(part)) for check, part in zip(checks, value, strict=False))
         )
-    cls = type(None) if declared is None else declared
+    cls: type = type(None) if declared is None else declared
     groups = {_group(type(_stored(member))) for member in cls} if issubclass(cls, enum.Enum) else {_group(cls)}
     return lambda value: _group(type(value)) in groups
 
