@@ -18,7 +18,7 @@ from tests.support.live_board import LiveBoard, Recorder
 from tests.support.slow_queries import Control, Reports
 from tests.support.waiting import async_wait_until
 
-from oarlock.runtime.queries.jobs import Group, QueryJob
+from oarlock.runtime.queries.jobs import Group, Outcome, QueryJob
 from oarlock.runtime.queries.waiting import MAX_GROUP_THREADS, MAX_THREADS, WaitingJobs, may_start
 from oarlock.service.auth import ANONYMOUS
 from oarlock.typed import TypedMachine
@@ -59,14 +59,24 @@ async def bench(tmp_path: Path) -> AsyncIterator[Bench]:
 
 
 async def test_slow_query_sees_one_state_while_commands_and_queries_complete(bench: Bench) -> None:
-    revision, slow, same_batch = bench.node.revision, bench.send("gated"), bench.send("get")
-    assert (await same_batch).json()["result"] == 1
+    revision, slow = bench.node.revision, bench.send("gated")
     await bench.started()
     for value in range(2, 6):
         await bench.do("put", value=value)
         assert await bench.query("get") == value
     bench.control.gate.set()
     assert (await slow).json() == {"result": [1, 1], "revision": revision}
+
+
+async def test_slow_query_does_not_hold_back_the_rest_of_its_batch(bench: Bench) -> None:
+    outcomes: list[Outcome] = []
+    bench.node.scheduler.occupy()
+    for work in (lambda _: "before", lambda _: bench.control.gate.wait(), lambda _: "after"):
+        bench.node.queries.submit(QueryJob(Group("ann", "any"), id, work, outcomes.append))
+    await async_wait_until(lambda: len(outcomes) == 2)
+    bench.control.gate.set()
+    await async_wait_until(lambda: len(outcomes) == 3)
+    assert ({outcomes[0].value, outcomes[1].value}, outcomes[2].value) == ({"before", "after"}, True)
 
 
 async def test_transaction_of_a_blocked_query_is_closed_at_the_limit(bench: Bench) -> None:

@@ -62,10 +62,16 @@ class QueryRunner:
         self._is_scheduled = self._is_closed = False
 
     def submit(self, job: QueryJob) -> None:
-        """Queues a job. Its outcome arrives in a later callback."""
+        """Queues a job. Unless the scheduler is busy, the outcome may arrive before this method returns."""
         job.expires_at = self._loop.time() + self.timeout_seconds + (LIVE_WAIT_SECONDS if job.group.is_live else 0.0)
         self.waiting.queue_of(job.group).append(job)
-        self._schedule()
+        if (scheduler := self._scheduler).is_busy:
+            self._schedule()
+            return
+        scheduler.occupy()  # The other jobs of this iteration form one batch.
+        started_at = scheduler.clock()
+        self._step()
+        scheduler.spend(scheduler.clock() - started_at)
 
     def close(self) -> None:
         """Fails all queries, including later ones. It does not wait for their threads."""
