@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from oarlock.version import __version__ as __version__
 
 if TYPE_CHECKING:
+    from oarlock.codec import Removed as Removed
     from oarlock.embedded import Member as Member
     from oarlock.embedded import problem as problem
     from oarlock.errors import Error as Error
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from oarlock.typed import query as query
 
 _PUBLIC = {
+    "Removed": "oarlock.codec",
     **dict.fromkeys(("Error", "MachineError", "NotYet", "Rejected"), "oarlock.errors"),
     **dict.fromkeys(("Member", "problem"), "oarlock.embedded"),
     **dict.fromkeys(("Index", "Machine", "Page", "Retry", "Table", "Value", "command", "query"), "oarlock.typed"),
@@ -41,6 +43,7 @@ __all__ = [
     "NotYet",
     "Page",
     "Rejected",
+    "Removed",
     "Retry",
     "Table",
     "Value",

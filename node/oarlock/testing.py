@@ -33,6 +33,7 @@ from oarlock.machine.environment import Environment
 from oarlock.machine.execution import Assignment
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.typed import Machine, TypedMachine
+from oarlock.typed.active_version import ActiveVersion
 from oarlock.typed.call_encoding import call_of, query_of, submitted_call, value_of
 from oarlock.typed.calls import Call, accepts_command_keyword
 from oarlock.typed.execution.timer_commands import Handled
@@ -77,6 +78,7 @@ class LocalMember(Generic[M]):
         self.wall_time = wall_time
         self._directory = tempfile.TemporaryDirectory(prefix="oarlock-")
         self._time_ms = self._term = 0
+        self._active_class = machine
         self._open(machine)
         self._apply(EntryKind.VERSION, msgspec.msgpack.encode(self._machine.version))
         self._activate()
@@ -161,24 +163,56 @@ class LocalMember(Generic[M]):
         if failure is not None:
             raise MachineError(f"the timer for {failure[0]} raised {type(failure[1]).__name__}") from failure[1]
 
-    def upgrade(self, machine: type[M]) -> None:
+    def upgrade(self, machine: type[M], *, activate: bool = True) -> None:
         """Switches to a different version of the state machine class, and runs its `migrate` if that version is newer.
 
         Raises an exception if the class is incompatible with the state. If the version cannot be activated, raises a
         `MachineError` whose cause is the original exception. In both cases, the previous class stays in use.
 
         Once the new class is active, any due timers run, as in `advance`. A failing timer does not undo the upgrade.
+
+        With `activate=False`, the member behaves like an updated leader during a rolling update: the new class runs,
+        but the previous version stays active until you call `activate`. You can also call `roll_back` until then.
         """
         previous: Any = self._machine.cls
         self._environment.close()
         try:
             self._open(machine)
-            self._activate()
+            if activate:
+                self._activate()
         except BaseException:
             self._environment.close()
             self._open(previous)
             raise
+        if machine.version == self._environment.class_version:
+            self._active_class = machine
         self.advance(0)
+
+    def activate(self) -> None:
+        """Activates the version that `upgrade` has deployed with `activate=False`, and runs its `migrate`.
+
+        Raises `MachineError` if that fails. As in a cluster, the new class then keeps running without being active.
+        """
+        current: Any = self._machine.cls
+        self.upgrade(current)
+
+    def roll_back(self) -> None:
+        """Returns to the class of the active version. Raises `RuntimeError` if the current class is already active."""
+        if self._machine.cls is self._active_class:
+            raise RuntimeError(
+                f"version {self._active_class.version} of {self._machine.name} is active, so it cannot be rolled back;"
+                " pass `activate=False` to `upgrade`, or revert the release with a higher `version`"
+            )
+        self.upgrade(self._active_class)
+
+    @property
+    def restricted_tables(self) -> tuple[str, ...]:
+        """The tables that commands cannot write to until the activation, because an index is changed or removed."""
+        return self._active_version().restricted_tables
+
+    def _active_version(self) -> ActiveVersion:
+        with self._environment.reader() as trees:
+            return self._machine.active_version(trees)
 
     def _open(self, machine: type[M]) -> None:
         self._term += 1
@@ -199,7 +233,8 @@ class LocalMember(Generic[M]):
     def _do(self, command: Callable[..., Any], arguments: tuple[Any, ...], named: Mapping[str, Any]) -> Any:
         call = call_of(self._machine.cls, command)
         try:
-            payload = submitted_call(call, call.signature.bind(arguments, named), keyed=False)
+            bound, active = call.signature.bind(arguments, named), self._active_version()
+            payload = submitted_call(call, active.encode_call(call, bound) if active.is_older else bound, keyed=False)
         except InvalidArguments as error:
             raise TypeError(f"{call.name}: {error}") from None
         (result,) = self._run_round([Command(payload)], own_work=False)

@@ -5,14 +5,21 @@ involves pydantic or `annotated_types`.
 """
 
 from oarlock.codec.evolution import can_read, same_defaults
+from oarlock.codec.fitting import Misfit
+from oarlock.codec.generated import Generated
 from oarlock.codec.json_schema import exact_schema_of, schema_of
+from oarlock.codec.removal import Removed
 from oarlock.codec.signature import Arguments, InvalidArguments, Signature, documented_schemas
-from oarlock.codec.values import Codec
+from oarlock.codec.values import Codec, Projection
 
 __all__ = [
     "Arguments",
     "Codec",
+    "Generated",
     "InvalidArguments",
+    "Misfit",
+    "Projection",
+    "Removed",
     "Signature",
     "can_read",
     "documented_schemas",

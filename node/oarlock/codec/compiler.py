@@ -13,7 +13,7 @@ from typing import Annotated, Any
 
 import msgspec
 
-from oarlock.codec import classes, hints
+from oarlock.codec import classes, hints, removal
 from oarlock.codec.containers import Collection, Dict, FixedTuple
 from oarlock.codec.limits import Limited, limits_of
 from oarlock.codec.node import Node, Wrapper, core_of, walk
@@ -118,7 +118,7 @@ class Compiler:
         try:
             node = self._node(declared, path)
         except Unsupported:
-            if not keywords:
+            if not keywords or removal.REMOVED in keywords:
                 raise
             node = ANY  # Release 0.2.0 accepted any class that came with its own schema.
         if metas:
@@ -126,7 +126,9 @@ class Compiler:
             keywords |= {name: text for part in metas for name in documentation if (text := getattr(part, name))}
             limits = {name: limit for part in metas for name, limit in limits_of(part).items()}
             if limits and isinstance(node, Union) and not node.alias:
+                is_removed = keywords.pop(removal.REMOVED, False)
                 node = Union(part if part is NONE else Limited(part, limits, keywords) for part in node.members)
+                node = Limited(node, {}, {removal.REMOVED: True}) if is_removed else node
             else:
                 node = Limited(node, limits, keywords)
         if checked := [part for part in metadata if _is_for_pydantic(part)]:
@@ -266,6 +268,8 @@ def finish_nodes(root: Node) -> list[Node]:
                 f"a defaultdict of `{part.value.name}` cannot be stored, because its default cannot be derived from"
                 " that type; use a dict and `setdefault`"
             )
+    if reason := removal.misuse(nodes):
+        raise Unsupported(reason)
     return nodes
 
 

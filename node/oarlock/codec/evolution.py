@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from oarlock.codec import wire
+from oarlock.codec.removal import count_removed, stored_part
 
 Schema = dict[str, Any]
 
@@ -111,7 +112,8 @@ def _comparisons(old: str, new: str) -> Iterator[tuple[_Comparison, Schema, Sche
     parts = [part for part in ("keys", "values", "value") if part in before]
     if parts != [part for part in ("keys", "values", "value") if part in after]:
         raise ValueError("a table cannot become a value")
-    if before.get("first") != after.get("first"):
+    # A version that removes a field of a `Value` also stores the value, so its initial value is no longer used.
+    if before.get("first") != after.get("first") and not count_removed(old):
         raise ValueError("the initial value differs")
     for old_part, new_part in [(before[part], after[part]) for part in parts] or [(before, after)]:
         comparison = _Comparison(old_part.get("$defs", {}), new_part.get("$defs", {}))
@@ -173,7 +175,7 @@ class _Comparison:
         return False
 
     def _reads_one(self, before: Alternative, after: Alternative) -> bool:
-        old, new = before.schema, after.schema
+        old, new = stored_part(before.schema), after.schema
         if before.is_defined and after.is_defined:
             if (before.name, after.name) in self._assumed:
                 return True
@@ -222,7 +224,7 @@ class _Comparison:
             if (before.name, after.name) in self._assumed:
                 return True
             self._assumed.add((before.name, after.name))
-        old, new = before.schema, after.schema
+        old, new = stored_part(before.schema), after.schema
         pairs = list(zip(old.get("prefixItems", []), new.get("prefixItems", []), strict=False))
         pairs += [(part, new.get("properties", {}).get(name)) for name, part in old.get("properties", {}).items()]
         pairs += [(old.get(keyword), new.get(keyword)) for keyword in ("items", "additionalProperties", "x-keys")]

@@ -1,18 +1,19 @@
-"""Checks that an older version of the state machine class can read a value without losing any of its data."""
+"""Compares a value with the schema of the active class version, and finds the fields that this version omits."""
 
 from __future__ import annotations
 
 import functools
 import json
-from typing import Any
+from typing import Any, NamedTuple
 
 from oarlock.codec import wire
 from oarlock.codec.containers import Collection, Dict, FixedTuple
 from oarlock.codec.evolution import Alternative, Schema, alternatives_of
 from oarlock.codec.json_schema import LENGTH_SUFFIXES, NUMBER_KEYWORDS, definition_name
 from oarlock.codec.limits import violation
-from oarlock.codec.node import Mode, Node, Wrapper, core_of
-from oarlock.codec.records import Field, Fielded
+from oarlock.codec.node import Mismatch, Mode, Node, Wrapper, core_of
+from oarlock.codec.records import Field, Fielded, Record
+from oarlock.codec.removal import is_removed, stored_part
 from oarlock.codec.scalars import Binary, Constants, constant_of
 from oarlock.codec.unions import Union, identifies_itself
 from oarlock.codec.wire import MAX_DEPTH
@@ -20,32 +21,43 @@ from oarlock.codec.wire import MAX_DEPTH
 _CHECK_EVERY_ELEMENT = Mode()
 
 
-@functools.lru_cache(maxsize=256)
-def parse_older_schema(schema: str) -> OlderSchema:
-    return OlderSchema(json.loads(schema))
+_parse = functools.lru_cache(maxsize=256)(json.loads)
 
 
-class OlderSchema:
-    """Checks whether an older version of the state machine class can read a value. `root` is that version's schema.
+class Misfit(ValueError):
+    """A value cannot be converted to the form of a schema without losing data. The message is the field's name."""
 
-    The methods take Python objects, as `Node.read` returns them, and not encoded data.
+
+class Added(NamedTuple):
+    """A field of the object `owner` that the schema lacks."""
+
+    owner: Any
+    field: Field
+    item: Any
+    holds_default: bool
+
+    def plain(self) -> Any:
+        try:
+            return self.field.node.write(self.item, MAX_DEPTH, _CHECK_EVERY_ELEMENT)
+        except Mismatch:  # A default need not have the declared type.
+            return None
+
+
+class Fitting:
+    """Compares one value with a schema. The value is a Python object, as `Node.read` returns it.
+
+    The constructor raises Misfit if the schema does not allow the value, even without the fields that the schema lacks.
+    `omitted` has those fields, for `Mode.omitted`. `added` lists them too, except for the fields that are removed.
     """
 
-    def __init__(self, root: Schema) -> None:
-        self.root, self._definitions = root, root.get("$defs", {})
-
-    def first_misfit(self, node: Fielded, arguments: dict[str, Any]) -> str:
-        """Returns the name of the first argument that would make the older version of the command reject the call.
-
-        The older version rejects an argument that it cannot read, and also a call that omits a required argument.
-        Returns an empty string if the older version accepts the call.
-        """
-        schema = self._definitions.get(self.root.get("$ref", "").rpartition("/")[2], self.root)
-        old_fields, nodes = schema.get("properties", {}), {field.name: field.node for field in node.fields}
-        for name, value in arguments.items():
-            if name not in old_fields or not self.fits(nodes[name], value, old_fields[name]):
-                return name
-        return next((name for name in schema.get("required", []) if name not in arguments), "")
+    def __init__(self, node: Node, value: Any, schema: str) -> None:
+        root: Schema = _parse(schema)
+        self._definitions = root.get("$defs", {})
+        self.omitted: dict[tuple[Node, int], list[str]] = {}
+        self.added: list[Added] = []
+        self._failed_field = ""
+        if not self.fits(node, value, root):
+            raise Misfit(self._failed_field)
 
     def fits(self, node: Node, value: Any, schema: Schema) -> bool:
         if value is None and schema.get("default", ...) is None:
@@ -72,7 +84,7 @@ class OlderSchema:
         if "enum" in schema:
             return _is_known_constant(node, value, schema["enum"])
         if isinstance(node, Fielded):
-            return self._fits_record(node, value, schema)
+            return self._fits_record(node, value, stored_part(schema))
         if isinstance(node, FixedTuple):
             items = schema.get("prefixItems", [])
             return len(items) == len(value) and all(map(self.fits, node.items, value, items))
@@ -121,14 +133,23 @@ class OlderSchema:
             return False
         values = node.values_of(value)
         present = {node.tag_field, *(field.key for field in node.fields if field.name in values)}
-        if not present.issuperset(schema.get("required", [])):
+        if missing := [key for key in schema.get("required", []) if key not in present]:
+            self._failed_field = missing[0]
             return False
-        return all(self._fits_field(field, values, old_fields) for field in node.fields if field.name in values)
+        for field in node.fields:
+            if field.name in values and not self._fits_field(node, value, field, values, old_fields):
+                self._failed_field = field.name
+                return False
+        return True
 
-    def _fits_field(self, field: Field, values: dict[str, Any], old_schema: Schema) -> bool:
+    def _fits_field(self, node: Fielded, owner: Any, field: Field, values: dict[str, Any], old_schema: Schema) -> bool:
         item = values[field.name]
         if field.key not in old_schema:
-            return field.holds_default(item, values)
+            self.omitted.setdefault((node, id(owner)), []).append(field.key)
+            if is_removed(field):
+                return True
+            self.added.append(Added(owner, field, item, field.holds_default(item, values)))
+            return isinstance(node, Record) and not field.required
         if field.node.classes and type(item) not in field.node.classes and field.holds_default(item, values):
             return True  # A default that does not have the declared type is not stored.
         return self.fits(field.node, item, old_schema[field.key])

@@ -193,6 +193,8 @@ class Model(Record):
             return written | extra
         if extra:
             written[EXTRA_KEY] = extra
+        if mode.omitted:
+            unset = [field for field in unset if field.key not in mode.omitted.get((self, id(value)), ())]
         if unset:
             written[UNSET_KEY] = [field.key for field in unset]
         if value.__pydantic_private__:

@@ -132,6 +132,8 @@ class Mode(msgspec.Struct, frozen=True):
 
     A field is included only if its default factory may return a different value each time.
     """
+    omitted: dict[tuple[Node, int], list[str]] | None = None
+    """Maps the node and the ID of an object to the keys of the fields that `write` omits from that object."""
     sent: dict[int, Sent] | None = None
     attempts: dict[tuple[int, int], tuple[Any, Any]] | None = None
     """Caches the result of each attempt to read a union.

@@ -181,6 +181,11 @@ class Fielded(Node):
         return dict(zip(keys, data, strict=False))
 
 
+def _omit(written: dict[str, Any], keys: Iterable[str]) -> None:
+    for key in keys:
+        written.pop(key, None)
+
+
 class Record(Fielded):
     """A dataclass, a Struct, an attrs class or a named tuple."""
 
@@ -226,6 +231,8 @@ class Record(Fielded):
                         raise error.at(f".{field.name}") from None
                     if mode.json and not mode.request:
                         written[key] = ANY.write(item, MAX_DEPTH, mode)
+        if mode.omitted:
+            _omit(written, mode.omitted.get((self, id(value)), ()))
         return tuple(written.values()) if self.as_array else written
 
     def is_variant(self, value: Any) -> bool:
@@ -356,6 +363,8 @@ class TypedMapping(Fielded):
                 written[key] = item if quick and type(item) in node.passes else node.write(item, depth - 1, mode)
             except Mismatch as error:
                 raise error.at(item_step(key)) from None
+        if mode.omitted:
+            _omit(written, mode.omitted.get((self, id(value)), ()))
         return written
 
     def read(self, data: Any, mode: Mode) -> Any:

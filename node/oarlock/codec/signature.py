@@ -19,7 +19,7 @@ from msgspec import UNSET
 from oarlock.codec import canonical, details, hints, wire
 from oarlock.codec.classes import Declaration
 from oarlock.codec.compiler import Compiler, compile_type, crashes_msgspec, finish_nodes
-from oarlock.codec.fitting import parse_older_schema
+from oarlock.codec.fitting import Fitting
 from oarlock.codec.json_schema import Generator, Schema, canonical_schema
 from oarlock.codec.legacy.encoding import LegacySignature, is_immutable, pack
 from oarlock.codec.limits import Constrained, Limited
@@ -27,7 +27,7 @@ from oarlock.codec.node import REQUEST, RESPONSE, Mismatch, Mode, Sent, changed,
 from oarlock.codec.records import MISSING, Field, Fielded, TypedMapping
 from oarlock.codec.results import Results
 from oarlock.codec.unions import parse_request
-from oarlock.codec.values import Converter
+from oarlock.codec.values import Converter, Projection
 from oarlock.codec.wire import MAX_DEPTH
 
 Arguments: TypeAlias = dict[str, Any]
@@ -98,6 +98,7 @@ class Signature:
         root.fields = [_parameter(compiler, parameter, types.get(parameter.name, Any)) for parameter in parameters]
         nodes = finish_nodes(root)
         self._converter = Converter(root)
+        self.has_removed = self._converter.has_removed
         returns = types.get("return", Any)
         result, self.legacy = compile_type(returns, "the result"), None
         if not crashes_msgspec([*nodes, *walk(result)]):
@@ -311,16 +312,33 @@ class Signature:
                     pairs.append((wire.encode(field.name), data))
         return canonical.as_map(pairs)
 
-    def unknown_to(self, arguments: Arguments, schema: str) -> str:
-        """Checks the arguments against `schema`, which is the signature in an older version of the class.
+    def project(self, data: bytes, schema: str) -> Projection:
+        """Converts encoded arguments to the form of `schema`, which is the signature in the active class version.
 
-        Returns the name of a parameter that the older version cannot handle, or an empty string if there is none. The
-        older version cannot handle a parameter if it would reject the argument or drop a part of it. The same applies
-        if it requires the parameter and the call omits it.
+        Raises Misfit if that version would reject an argument or drop a part of it, or requires an omitted argument.
+        Raises InvalidArguments if the arguments do not match this signature.
         """
-        if schema == self.schema:
-            return ""
-        return parse_older_schema(schema).first_misfit(self._root, self.decode(self.encode(arguments)))
+        if schema == self.schema and not self.has_removed:
+            return Projection(data, [])
+        try:
+            return self._converter.project(data, schema)
+        except Mismatch as error:
+            raise InvalidArguments(error.describe("")) from None
+
+    def new_field(self, arguments: Arguments, schema: str) -> str:
+        """Returns the name of a field that `schema` lacks and that does not hold its default, or an empty string."""
+        added = Fitting(self._root, self.decode(self.encode(arguments)), schema).added if schema != self.schema else ()
+        return next((part.field.name for part in added if not part.holds_default), "")
+
+    def provided_generated_field(self, arguments: Arguments, schema: str) -> str:
+        """Returns the name of a field that `schema` lacks, if the caller has provided it instead of its factory."""
+        sent = arguments.sent if isinstance(arguments, _Received) else {}
+        for owner, field, _, holds_default in Fitting(self._root, arguments, schema).added:
+            is_absent = id(owner) in sent and field.name in sent[id(owner)].absent
+            is_unset = field.name not in getattr(owner, "__pydantic_fields_set__", (field.name,))
+            if field.is_volatile and not (holds_default or is_absent or (is_unset and sent)):
+                return field.name
+        return ""
 
     def run(self, instance: Any, arguments: Arguments) -> Any:
         """Calls the function. Each call gets its own copy of a mutable default."""

@@ -10,24 +10,33 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 import msgspec
 
 from oarlock.codec import canonical, wire
 from oarlock.codec.compiler import compile_type, crashes_msgspec
-from oarlock.codec.fitting import parse_older_schema
+from oarlock.codec.fitting import Fitting, Misfit
+from oarlock.codec.generated import Generated
 from oarlock.codec.json_schema import canonical_schema
 from oarlock.codec.legacy import schema as legacy_schema
 from oarlock.codec.legacy.encoding import LegacyCodec, pack
 from oarlock.codec.node import STORED, Mismatch, Mode, Node, changed, item_step, too_deep, walk
 from oarlock.codec.records import Record
+from oarlock.codec.removal import is_mark
 from oarlock.codec.scalars import Constants
 from oarlock.codec.wire import MAX_DEPTH
 
 T = TypeVar("T")
 
 _VERIFYING = Mode(quick=True, verifying=True)
+
+
+class Projection(NamedTuple):
+    """Encoded data in the form of a given schema, and the omitted fields that have a default factory."""
+
+    data: bytes
+    generated: list[Generated]
 
 
 class Converter:
@@ -41,6 +50,7 @@ class Converter:
         """
         self.root, self.nodes = root, walk(root)
         self.is_hooked = any(node.hooked for node in self.nodes)
+        self.has_removed = any(map(is_mark, self.nodes))
         self.is_native = all(node.native for node in self.nodes)
         self._decode_natively: Callable[[bytes], Any] | None = None
         if declared is not None and self.is_native:
@@ -86,6 +96,29 @@ class Converter:
         except wire.MALFORMED as error:
             raise Mismatch(f"The data is malformed: {error}") from None
 
+    def project(self, data: bytes, schema: str) -> Projection:
+        """Encodes `data` again, with only the fields that `schema` stores.
+
+        Raises Misfit if that would lose anything other than defaults, removed fields and `Projection.generated`.
+        """
+        value = self.decode(data)
+        fitting = Fitting(self.root, value, schema)
+        projected = self.write(value, changed(STORED, omitted=fitting.omitted))
+        restored = added = fitting.added
+        if changed_names := [part.field.name for part in added if not part.holds_default]:
+            # Nothing is lost if a read computes the same value, for example in `__post_init__`.
+            restored = Fitting(self.root, self.decode(projected), schema).added
+            if len(restored) != len(added):
+                raise Misfit(changed_names[0])
+        generated = []
+        for part, default in zip(added, restored, strict=True):
+            if part.field.is_volatile:
+                plain = part.plain()
+                generated.append(Generated(part.field.name, plain, plain if part.holds_default else default.plain()))
+            elif not part.holds_default and part.plain() != default.plain():
+                raise Misfit(part.field.name)
+        return Projection(projected, generated)
+
 
 def _difference(first: Any, second: Any) -> list[str]:
     """Compares two decoded MessagePack values, and returns the keys and indexes that lead to their first difference.
@@ -105,11 +138,13 @@ class Codec(Generic[T]):
     """Encodes and decodes the values of one declared type."""
 
     mutable: bool
-    """True if a value of this type may be modified in place, as a list can."""
+    """True if a value of this type may be modified in place, as a list can, or may lose a removed field."""
     has_defaults: bool
     """True if the type has a field with a default. Stored data may lack such a field."""
     has_generated_defaults: bool
     """True if a field has a default factory that may return a different value each time, such as `uuid4`."""
+    has_removed: bool
+    """True if a field is declared as `Removed`."""
     schema: str
     """The canonical JSON schema."""
     legacy: LegacyCodec[T] | Codec[T]
@@ -126,10 +161,10 @@ class Codec(Generic[T]):
             with suppress(Exception):  # msgspec raises various exceptions for the types that it does not support.
                 self.legacy, self.schema = LegacyCodec(declared), legacy_schema.schema_of(declared)
         self._converter = converter = Converter(root, None if self.legacy is self else declared)
-        self.root = root
+        self.root, self.has_removed = root, converter.has_removed
         if self.legacy is self:
             self.schema = canonical_schema(root)
-        self.mutable = any(node.mutable for node in converter.nodes)
+        self.mutable = self.has_removed or any(node.mutable for node in converter.nodes)
         records = [node for node in converter.nodes if isinstance(node, Record)]
         self.has_defaults = any(not field.required for node in records for field in node.fields)
         self.has_generated_defaults = any(field.is_volatile for node in records for field in node.fields)
@@ -197,5 +232,14 @@ class Codec(Generic[T]):
         """Returns True if a class with the older `schema` can read the value without losing anything."""
         if schema == self.schema:
             return True
-        old = parse_older_schema(schema)
-        return old.fits(self._converter.root, self.decode(self.encode(value)), old.root)
+        try:
+            return all(part.is_default for part in self.project(self.encode(value), schema).generated)
+        except Misfit:
+            return False
+
+    def project(self, data: bytes, schema: str) -> Projection:
+        """Works like `Converter.project`, but raises ValueError if the data does not have the declared type."""
+        try:
+            return self._converter.project(data, schema)
+        except Mismatch as error:
+            raise ValueError(error.describe(self._name)) from None

@@ -82,12 +82,13 @@ class MachineCalls:
         environment, key = self.node.environment, context.idempotency_key
         try:
             with contained_exits:
+                encoded = None
                 if call.name in TIMER_COMMANDS:
                     check_cluster_version(environment.cluster_version, "failed timers")
                 elif (active := self._active_version(environment)).is_older and active.version:
-                    active.check_call(call, arguments)
+                    encoded = active.encode_call(call, arguments)
                 if environment.cluster_version >= self.machine.executes_since:
-                    payload = submitted_call(call, arguments, keyed=bool(key), wait=wait)
+                    payload = submitted_call(call, encoded or arguments, keyed=bool(key), wait=wait)
                 elif wait is None:
                     payload = encode_legacy_call(call, arguments, keyed=bool(key))
                 else:

@@ -3,7 +3,7 @@
 The active version is the version of the class that the cluster has agreed to use. Until a newer version becomes active,
 some members may still run the older class, and any member may be rolled back to it. A newer class must therefore not
 accept or store anything that the older class would drop or fail to read. A call that would do so is rejected with a
-retryable error.
+retryable error. `active_form.py` converts everything else to the active version's form.
 """
 
 from __future__ import annotations
@@ -11,18 +11,27 @@ from __future__ import annotations
 import decimal
 import json
 from collections.abc import Callable, Mapping
-from functools import partial
-from typing import Any, Final
+from functools import lru_cache, partial
+from typing import Final, NamedTuple
 
-from oarlock.codec import same_defaults
+from oarlock.codec import Arguments, Misfit, Projection, same_defaults
 from oarlock.typed.calls import Call
-from oarlock.typed.compatibility import EXECUTED, FUNCTION, INHERITED, comparable_schemas, kind_of, stored_types
+from oarlock.typed.compatibility import (
+    DELETED,
+    EXECUTED,
+    FUNCTION,
+    INHERITED,
+    comparable_schemas,
+    kind_of,
+    stored_types,
+)
 from oarlock.typed.definition import Machine
 from oarlock.typed.errors import VersionNotActive
+from oarlock.typed.function_digest import analyze
 from oarlock.typed.indexes import IndexBuffer, IndexField
 from oarlock.typed.metadata import decode_schema
-from oarlock.typed.rows.buffer import ABSENT, Rows
-from oarlock.typed.rows.source import Changes, RowSource, end_of_table, table_of
+from oarlock.typed.rows.buffer import Rows
+from oarlock.typed.rows.source import RowSource, end_of_table
 from oarlock.typed.tables import Field, TableField
 from oarlock.typed.user_errors import is_ctrl_c
 
@@ -31,6 +40,18 @@ UNFILLED: Final = b"!unfilled\0"
 
 It has one row for each of the class's tables and values whose backfill is unfinished. See execution/default_fill.py.
 """
+
+
+class RowForm(NamedTuple):
+    """The form in which the active version stores a table or a `Value`.
+
+    `values` is the schema of the values, and is empty if that version stores no such rows. `keys` is the schema of the
+    keys, and is empty if this member's class has the same keys.
+    """
+
+    field: Field
+    values: str = ""
+    keys: str = ""
 
 
 class ActiveVersion:
@@ -48,16 +69,15 @@ class ActiveVersion:
         # declared types.
         self.converts = schema.get(EXECUTED, INHERITED) == INHERITED and not self.is_older
         self.converted: set[str] = set()  # the commands for which a conversion has been logged
-        # `check_call` accepts every call of these commands.
+        # `project_call` accepts every call of these commands.
         self.unrestricted = {
             name for name, call in cls._commands.items() if self.has_command(call) and not self.is_older
         }
         old = stored_types(schema)
         changed = [field for name, field in cls._fields.items() if old.get(name, field.schema) != field.schema]
-        self._older_types: dict[bytes, tuple[Field, str]] = {}
-        self._older_keys: dict[bytes, tuple[TableField, str]] = {}
-        for field in cls._fields.values():
-            self._record_older_types(field)
+        # This maps a key prefix to its form, unless this class encodes the rows in that form anyway.
+        self.row_forms = {field.prefix: form for field in cls._fields.values() if (form := self._row_form(field))}
+        self._used_names: dict[str, frozenset[str]] = {}
         self._new_defaults = [field for field in changed if not same_defaults(old[field.name], field.schema)]
         self._indexes: dict[bytes, list[IndexField]] = {}
         self._unusable: dict[str | bytes, Callable[[], Exception]] = {}
@@ -66,16 +86,15 @@ class ActiveVersion:
         with decimal.localcontext(cls._decimal_context):
             self._sort_indexes(source)
 
-    def _record_older_types(self, field: Field) -> None:
-        """If this member's class has changed the types of a table or `Value`, records the types of the active version.
-
-        `check_changes` uses the recorded types to reject writes that the active version cannot read.
-        """
+    def _row_form(self, field: Field) -> RowForm | None:
+        if DELETED + field.name in self.schema or (self.is_older and field.name not in self.schema):
+            return RowForm(field)
         old, new = comparable_schemas(field, self.schema)
-        if old != new:
-            self._older_types[field.prefix] = (field, _value_schema(old))
-            if isinstance(field, TableField) and (keys := json.loads(old)["keys"]) != json.loads(new)["keys"]:
-                self._older_keys[field.prefix] = (field, json.dumps(keys, sort_keys=True))
+        if not (self.is_older and old != new) and not field.codec.has_removed:
+            return None
+        if isinstance(field, TableField) and (keys := json.loads(old)["keys"]) != json.loads(new)["keys"]:
+            return RowForm(field, value_schema(old), json.dumps(keys, sort_keys=True))
+        return RowForm(field, value_schema(old))
 
     def _sort_indexes(self, source: RowSource) -> None:
         """Determines which indexes are usable.
@@ -89,7 +108,7 @@ class ActiveVersion:
             if self.schema.get(name) == index.schema and not has_changed and _matches_sample(index, source):
                 self._indexes.setdefault(index.table.prefix, []).append(index)
             elif self.is_older or name not in self.schema:
-                self._unusable[name] = partial(self._not_active_error, f"the index {name} is new or has changed")
+                self._unusable[name] = partial(self.not_active_error, f"the index {name} is new or has changed")
             else:
                 self._unusable[name] = index.mismatch
         restricted = {
@@ -103,9 +122,9 @@ class ActiveVersion:
     def _write_error(self, index: str) -> Callable[[], Exception] | None:
         """Returns a function that creates the error for a write, if this class cannot maintain an active index."""
         if index not in self.cls._indexes:
-            return partial(self._not_active_error, f"the index {index} is removed")
+            return partial(self.not_active_error, f"the index {index} is removed")
         if self.is_older and not self.schema.get(FUNCTION + index):
-            return partial(self._not_active_error, f"the index {index} has no recorded function, and may have changed")
+            return partial(self.not_active_error, f"the index {index} has no recorded function, and may have changed")
         return self._unusable.get(index)
 
     def index_buffer(self, rows: Rows) -> IndexBuffer | None:
@@ -124,30 +143,50 @@ class ActiveVersion:
     def has_command(self, call: Call) -> bool:
         return call.since <= self.version and (not self.schema or call.name in self.schema)
 
-    def check_call(self, call: Call, arguments: dict[str, Any]) -> None:
-        """Raises VersionNotActive if the active version of the class cannot handle the call.
+    def encode_call(self, call: Call, arguments: Arguments) -> bytes:
+        """Encodes the arguments of a client's call in the active version's form. Raises VersionNotActive."""
+        data, generated = self.project_call(call, arguments)
+        schema = self.schema.get(call.name, call.signature.schema)
+        if self.is_adopted:
+            name = call.signature.provided_generated_field(arguments, schema) if generated else ""
+        else:  # Before cluster version 3, every member executes the call, and would store a different row.
+            name = call.signature.new_field(arguments, schema)
+        if name:
+            raise self.not_active_error(f"an argument of {call.name} has a value for the field {name}, which is new")
+        return data
+
+    def project_call(self, call: Call, arguments: Arguments) -> Projection:
+        """Encodes arguments in the active version's form. Raises VersionNotActive if it cannot handle the call.
 
         That version may lack the command, or may be unable to read the arguments without losing data.
         """
         if call.since > self.cls.version:
             raise VersionNotActive(f"{call.name} requires version {call.since} of {self.cls.__name__}; raise `version`")
         if not self.has_command(call):
-            raise self._not_active_error(f"the command {call.name} is new")
-        if self.is_older and self.schema and (name := call.signature.unknown_to(arguments, self.schema[call.name])):
-            raise self._not_active_error(f"the argument {name} of {call.name} is new or contains something that is new")
+            raise self.not_active_error(f"the command {call.name} is new")
+        signature = call.signature
+        schema = self.schema.get(call.name, signature.schema) if self.is_older else signature.schema
+        try:
+            return signature.project(signature.encode(arguments), schema)
+        except Misfit as name:
+            raise self.not_active_error(
+                f"the argument {name} of {call.name} is new or contains something that is new"
+            ) from None
 
-    def check_changes(self, rows: Rows, changes: Changes) -> None:
-        """Raises VersionNotActive if a changed row contains anything that the active version cannot read."""
-        for key, _, _ in changes if self._older_types else ():
-            field, schema = self._older_types.get(table_of(key), (None, ""))
-            value = rows.cells[key].value
-            if field is not None and value is not ABSENT and not field.codec.fits(value, schema):
-                raise self._not_active_error(
-                    f"the command writes a row of {field.name} with a field or value that is new"
-                )
-            table, schema = self._older_keys.get(table_of(key), (None, ""))
-            if table is not None and value is not ABSENT and not table.key_fits(key, schema):
-                raise self._not_active_error(f"the command writes a row of {table.name} with a kind of key that is new")
+    def used_names(self, call: Call) -> frozenset[str]:
+        """Returns the attribute names in the code of a command and of its helpers."""
+        if call.name not in self._used_names:
+            classes: dict[type, list[str]] = {self.cls: [*self.cls._fields, *self.cls._indexes]}
+            for field in self.cls._fields.values():
+                classes |= field.codec.declared_classes()
+            self._used_names[call.name] = analyze(call.function, classes).names
+        return self._used_names[call.name]
+
+    def missing_table_error(self, field: Field) -> Exception:
+        """Returns the error for a write to a table or `Value` that the active version does not store."""
+        if field.is_removed:
+            return TypeError(f"{field.name} is declared as `Removed`, so a command cannot write to it")
+        return self.not_active_error(f"the command writes to {field.name}, which is new")
 
     def check_defaults(self, source: RowSource) -> None:
         """Raises VersionNotActive if this class changes a default before the old default is fully backfilled."""
@@ -159,7 +198,7 @@ class ActiveVersion:
                     " leader until all rows have been updated"
                 )
 
-    def _not_active_error(self, subject: str) -> VersionNotActive:
+    def not_active_error(self, subject: str) -> VersionNotActive:
         return VersionNotActive(
             f"{subject} in version {self.cls.version} of {self.cls.__name__}, which is not active yet; retry when every"
             " member runs that version, or if they all do, check the leader's log for migration_failed"
@@ -170,7 +209,9 @@ def unfilled_key(field: Field) -> bytes:
     return UNFILLED + field.name.encode()
 
 
-def _value_schema(schema: str) -> str:
+@lru_cache(maxsize=256)
+def value_schema(schema: str) -> str:
+    """Extracts the schema of the values from the schema of a table or a `Value`."""
     parsed = json.loads(schema)
     return json.dumps(parsed["values" if kind_of(schema) == "table" else "value"], sort_keys=True)
 

@@ -37,12 +37,13 @@ def bound_arguments(call: Call, arguments: tuple[Any, ...], named: Mapping[str, 
         return call.signature.bind(arguments, named)
 
 
-def submitted_call(call: Call, arguments: dict[str, Any], *, keyed: bool, wait: Wait | None = None) -> bytes:
-    """Encodes a call for the leader to execute, from cluster version 3 on.
+def submitted_call(call: Call, arguments: dict[str, Any] | bytes, *, keyed: bool, wait: Wait | None = None) -> bytes:
+    """Encodes a call for the leader to execute, from cluster version 3 on. `arguments` may be encoded already.
 
     Raises InvalidArguments if an argument cannot be encoded.
     """
-    return encode(SubmittedCall(call.name, call.signature.encode(arguments), keyed, wait))
+    data = arguments if isinstance(arguments, bytes) else call.signature.encode(arguments)
+    return encode(SubmittedCall(call.name, data, keyed, wait))
 
 
 def encode_legacy_call(call: Call, arguments: dict[str, Any], *, keyed: bool) -> bytes:

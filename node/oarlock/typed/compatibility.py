@@ -12,6 +12,8 @@ cluster version 3 or later, it also has these kinds of entries:
 * An entry that starts with EXACT has the exact schema of a table or value, including a removed one. The ordinary entry
   is less precise, because it must keep the format of release 0.2.0. For example, that format does not distinguish `str`
   from `datetime`.
+* An entry that starts with DELETED names a table or value that the class declares as `Removed`. Its rows have been
+  deleted, so a later version can use the name for any type.
 * An entry that starts with FUNCTION has the digest of an index function. Release 0.3.0 ignores these entries, and does
   not write them. A leader that runs the active version adds them, or replaces them if its own digests differ.
 """
@@ -23,6 +25,7 @@ from typing import Final, Literal
 
 from oarlock.codec import can_read
 from oarlock.codec.legacy.schema import is_same, only_adds_fields
+from oarlock.codec.removal import count_removed
 from oarlock.machine.errors import CannotApply
 from oarlock.typed.definition import Machine
 from oarlock.typed.tables import Field
@@ -31,6 +34,7 @@ EXECUTED: Final = "!executed"
 INHERITED: Final = "inherited"
 RETIRED: Final = "!retired "
 EXACT: Final = "!exact "
+DELETED: Final = "!deleted "
 FUNCTION: Final = "!function "
 
 
@@ -43,11 +47,11 @@ def kind_of(schema: str) -> Literal["table", "value", "index", "other"]:
 
 
 def stored_types(schema: Mapping[str, str]) -> dict[str, str]:
-    """Returns the schemas of all tables and values, including removed ones."""
+    """Returns the schemas of all tables and values, including retired ones, whose rows are kept."""
     return {
         name.removeprefix(RETIRED): type_schema
         for name, type_schema in schema.items()
-        if kind_of(type_schema) in ("table", "value") and not name.startswith(EXACT)
+        if kind_of(type_schema) in ("table", "value") and not name.startswith(EXACT) and DELETED + name not in schema
     }
 
 
@@ -72,6 +76,10 @@ def next_schema(cls: type[Machine], version: int, active: Mapping[str, str]) -> 
     }
     exact = {name: type_schema for name, type_schema in active.items() if name.startswith(EXACT)}
     exact |= {EXACT + name: field.exact_schema for name, field in cls._fields.items()}
+    for name, field in cls._fields.items():
+        if field.is_removed:
+            del exact[EXACT + name]
+            retired[DELETED + name] = ""
     executed = active.get(EXECUTED, INHERITED) if version == cls.version else ""
     return cls._schema() | retired | exact | _function_digests(cls) | {EXECUTED: executed}
 
@@ -113,6 +121,10 @@ def _check_same_exact_types(cls: type[Machine], schema: Mapping[str, str]) -> No
         active = schema.get(EXACT + name, field.exact_schema)
         if not (can_read(active, field.exact_schema) and can_read(field.exact_schema, active)):
             raise _difference_error(cls, name)
+        if count_removed(active) != count_removed(field.exact_schema):
+            raise _difference_error(cls, name)
+        if EXECUTED in schema and field.is_removed != (DELETED + name in schema):
+            raise _difference_error(cls, name)
 
 
 def _difference_error(cls: type[Machine], name: str) -> CannotApply:
@@ -130,8 +142,9 @@ def _check_stored_types(cls: type[Machine], version: int, schema: Mapping[str, s
         if not (kind_of(old) == kind_of(field.schema) and can_read(*comparable_schemas(field, schema))):
             raise CannotApply(
                 f"version {cls.version} of {cls.__name__} cannot read what version {version} has stored in {name}. You"
-                " can add fields with defaults, add Enum members and make a type optional. A Value must keep its"
-                " initial value. For any other change, use a new name and copy the data in `migrate`"
+                " can add fields with defaults, add Enum members and make a type optional. To remove a field, keep it"
+                " for one version, as in `limit: Removed[int] = 0`. A Value must keep its initial value. For any other"
+                " change, use a new name and copy the data in `migrate`"
             )
 
 

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from oarlock.codec.removal import without_mark
 from oarlock.typed import class_constants
 from oarlock.typed.annotations import evaluate, own_annotations
 from oarlock.typed.calls import Call, mark_of
@@ -62,9 +63,11 @@ def own_declarations(cls: type, scope: Mapping[str, Any], *, in_mixin: bool) -> 
     declarations: dict[str, Declaration] = {}
     for name, annotation in own_annotations(cls).items():
         with _name_attribute_in_errors(cls, name):
-            if (
-                declaration := _annotated_declaration(cls, name, evaluate(cls, annotation, scope), in_mixin=in_mixin)
-            ) is not None:
+            declared, is_removed = without_mark(evaluate(cls, annotation, scope))
+            declaration = _annotated_declaration(cls, name, declared, in_mixin=in_mixin)
+            if isinstance(declaration, Field):
+                declaration.is_removed = is_removed
+            if declaration is not None:
                 declarations[name] = declaration
     for name, member in list(vars(cls).items()):
         if (mark := mark_of(member)) is not None:

@@ -56,6 +56,7 @@ class _Walk:
         self._classes = classes
         self._owners: dict[int, Any] = {id(cls): cls for cls in classes}
         self._labels: dict[int, int] = {}  # Owners are numbered in the order in which the code refers to them.
+        self._named_classes: set[int] = set()  # the classes that the code may call
         self._path: list[int] = []
         self._count = 0
 
@@ -81,7 +82,7 @@ class _Walk:
             if owner in self._classes:
                 names -= set(self._classes[owner])
                 names |= {name for name in _INITIALIZERS if self._sets_used_attribute(getattr(owner, name, None))}
-            elif not issubclass(owner, enum.Enum):
+            elif id(owner) in self._named_classes and not issubclass(owner, enum.Enum):
                 names |= {"__init__", "__new__", *_INITIALIZERS}
         for name in sorted(names):
             values = [space[name] for space in spaces if name in space]
@@ -128,10 +129,11 @@ class _Walk:
         if isinstance(value, types.ModuleType):
             return value.__name__ if _is_library(value.__name__) else self._add_owner(value)
         if isinstance(value, type):
+            self._named_classes.add(id(value))
             is_known = _is_library(value.__module__) and value not in self._classes
             return value.__qualname__ if is_known else self._add_owner(value)
         if not _is_library(type(value).__module__) and hasattr(value, "__dict__"):
-            return self._add_owner(value), self.describe(type(value))
+            return self._add_owner(value), self._add_owner(type(value))
         return self.describe((type(value), _content(value)))
 
     def _describe_function(self, function: types.FunctionType) -> object:

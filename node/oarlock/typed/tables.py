@@ -263,6 +263,8 @@ class Field:
     schema: str
     exact_schema: str
     """A more detailed form of `schema`. It distinguishes types that release 0.2.0 could not tell apart."""
+    is_removed = False
+    """True if the whole table or value is declared as `Removed`."""
 
     def __init__(self, name: str, value_type: Any, *, in_mixin: bool) -> None:
         """Raises TypeError for types that cannot be stored."""

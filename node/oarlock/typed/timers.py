@@ -21,7 +21,7 @@ from oarlock.cluster_versions import FAILED_TIMERS_SINCE
 from oarlock.delays import Delay, delay_seconds, to_milliseconds
 from oarlock.errors import Rejected
 from oarlock.typed import key_codec
-from oarlock.typed.active_version import ActiveVersion
+from oarlock.typed.active_form import ActiveForm
 from oarlock.typed.calls import call_of
 from oarlock.typed.command_context import Context
 from oarlock.typed.errors import VersionNotActive
@@ -143,8 +143,8 @@ def check_cluster_version(version: int, feature: str) -> None:
 class TimerBuffer:
     """Starts and cancels the timers of one command or migration. It implements `command_context.Scheduler`."""
 
-    def __init__(self, rows: Rows, active: ActiveVersion, context: Context) -> None:
-        self._rows, self._active, self._index, self._time_ms = rows, active, context.index, round(context._time * 1000)
+    def __init__(self, rows: Rows, form: ActiveForm, context: Context) -> None:
+        self._rows, self._form, self._index, self._time_ms = rows, form, context.index, round(context._time * 1000)
         self._wall_time, self._cluster_version = context._wall_time, context._cluster_version
         self._count = 0
 
@@ -152,14 +152,13 @@ class TimerBuffer:
         self, delay: Delay, command: object, arguments: tuple[Any, ...], named: Mapping[str, Any], key: str | None
     ) -> None:
         due_ms = self._time_ms + to_milliseconds(delay_seconds(delay, self._wall_time, "the delay of a timer"))
-        cls = self._active.cls
+        cls = self._form.active.cls
         call = call_of(cls._commands, command, f"a @command of {cls.__name__}")
         backoff = None
         if isinstance(retry := named.get("retry"), Retry):  # Any other value is an argument of the command.
             check_cluster_version(self._cluster_version, "timers with retries")
             backoff, named = retry._backoff, {name: value for name, value in named.items() if name != "retry"}
-        bound = call.signature.bind(arguments, named)
-        self._active.check_call(call, bound)
+        encoded = self._form.arguments(call, call.signature.bind(arguments, named))
         if key is not None:
             self.cancel(key)
         if self._rows.length(TIMERS) + self._rows.length(FAILED_TIMERS) >= MAX_TIMERS:
@@ -168,7 +167,7 @@ class TimerBuffer:
             )
         self._count += 1
         row = pending_row(due_ms, self._index, self._count)
-        timer = Timer(call.name, call.signature.encode(bound), b"" if key is None else _key_row(key), backoff)
+        timer = Timer(call.name, encoded, b"" if key is None else _key_row(key), backoff)
         self._rows.put(TIMERS, row, timer.encode(), RAW)
         if timer.key_row:
             self._rows.put(TIMER_KEYS, timer.key_row, row, RAW)

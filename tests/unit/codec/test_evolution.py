@@ -13,7 +13,7 @@ import msgspec
 import pydantic
 import pytest
 
-from oarlock.codec import Codec, Signature, can_read, exact_schema_of, same_defaults, schema_of
+from oarlock.codec import Codec, Misfit, Signature, can_read, exact_schema_of, same_defaults, schema_of
 from oarlock.codec.legacy.schema import only_adds_fields
 
 
@@ -174,8 +174,9 @@ def test_argument_that_the_older_signature_would_lose_is_named() -> None:
 
     schema, signature = Signature("paint", old, {}).schema, Signature("paint", new, {})
     known = {"color": MoreColor.R, "count": 1}
-    assert signature.unknown_to(known, schema) == ""
-    assert signature.unknown_to(known | {"note": ""}, schema) == "note"
-    assert signature.unknown_to(known | {"color": MoreColor.G}, schema) == "color"
-    assert signature.unknown_to({"color": MoreColor.R}, schema) == "count"
+    assert signature.decode(signature.project(signature.encode(known), schema).data) == known
+    misfits = {"note": known | {"note": ""}, "color": known | {"color": MoreColor.G}, "count": {"color": MoreColor.R}}
+    for name, arguments in misfits.items():
+        with pytest.raises(Misfit, match=name):
+            signature.project(signature.encode(arguments), schema)
     assert can_read(schema, signature.schema)

@@ -11,13 +11,15 @@ from collections.abc import Mapping
 from typing import Any
 
 from oarlock.codec import InvalidArguments
+from oarlock.typed.active_form import ActiveForm
 from oarlock.typed.active_version import UNFILLED, ActiveVersion, unfilled_key
 from oarlock.typed.command_context import Context
-from oarlock.typed.compatibility import EXACT, RETIRED, kind_of, stored_types
+from oarlock.typed.compatibility import DELETED, EXACT, RETIRED, kind_of, stored_types
 from oarlock.typed.definition import Machine
 from oarlock.typed.errors import CannotActivate
 from oarlock.typed.execution.default_fill import generated_defaults
 from oarlock.typed.execution.invocation import allow_timers
+from oarlock.typed.execution.removals import removed_data
 from oarlock.typed.indexes import ENTRY_VALUE, IndexField, prefix_of
 from oarlock.typed.rows.buffer import Rows
 from oarlock.typed.rows.overlay import Overlay
@@ -40,6 +42,7 @@ def activation_changes(active: ActiveVersion, source: RowSource, context: Contex
         changes.write(generated_defaults(field, changes))
     if 0 < active.version < cls.version:
         changes.write(_run_migration(cls, active.version, changes, context))
+    changes.write(removed_data(cls, changes))
     _check_removed_tables(cls, active.schema, changes)
     _check_timers(cls, changes)
     for name, schema in active.schema.items():
@@ -58,12 +61,18 @@ def _changed_fields(active: ActiveVersion) -> list[Field]:
     3, the function returns every table and value, because they all use the older encoding.
     """
     fields = active.cls._fields.values()
-    return [field for field in fields if not active.is_adopted or active.schema.get(field.name) != field.schema]
+    return [
+        field
+        for field in fields
+        if not active.is_adopted
+        or active.schema.get(field.name) != field.schema
+        or DELETED + field.name in active.schema
+    ]
 
 
 def _run_migration(cls: type[Machine], old: int, source: RowSource, context: Context) -> Changes:
     rows = Rows(source, writable=True)
-    allow_timers(context, rows, ActiveVersion(cls, cls.version, {}, source))
+    allow_timers(context, rows, ActiveForm(ActiveVersion(cls, cls.version, {}, source)))
     state = cls._at(rows, context)
     try:
         for version in range(old, cls.version):
@@ -95,8 +104,8 @@ def _check_removed_tables(cls: type[Machine], schema: Mapping[str, str], source:
         if rows and (empty := [table for table in added if not source.length(table.encode() + b"\0")]):
             raise CannotActivate(
                 f"version {cls.version} removes the table {name}, which has {rows:,} rows, and adds the empty table"
-                f" {empty[0]}; keep {name} in this version, copy or clear its rows in `migrate`, and remove it in the"
-                " next version"
+                f" {empty[0]}; declare {name} as `Removed[Table[...]]` in this version, and copy any rows that you need"
+                " in `migrate`"
             )
 
 
@@ -150,10 +159,11 @@ def _internal_changes(active: ActiveVersion, source: RowSource) -> Changes:
     changes: Changes = []
     for field in _changed_fields(active):
         is_empty = isinstance(field, TableField) and not source.length(field.prefix)
-        if field.codec.has_defaults and not is_empty:
+        if field.codec.has_defaults and not is_empty and not field.is_removed:
             changes.append((unfilled_key(field), source.get(unfilled_key(field)), field.prefix))
     for key, value in scan(source, UNFILLED):
-        if key[len(UNFILLED) :].decode() not in cls._fields:
+        marked = cls._fields.get(key[len(UNFILLED) :].decode())
+        if marked is None or marked.is_removed:
             changes.append((key, value, None))
     for key, value in scan(source, PERIODIC):
         call = cls._commands.get(key[len(PERIODIC) :].decode())

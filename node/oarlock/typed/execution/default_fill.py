@@ -18,6 +18,7 @@ from typing import Final
 
 from oarlock.event_logging import log
 from oarlock.typed.active_version import UNFILLED, ActiveVersion
+from oarlock.typed.execution.removals import without_removed
 from oarlock.typed.rows.source import Changes, RowSource, end_of_table, scan
 from oarlock.typed.tables import Field, ValueField
 from oarlock.typed.user_errors import describe
@@ -48,7 +49,7 @@ def step(active: ActiveVersion, source: RowSource) -> Changes:
             following = key
             break
         size += len(data)
-        if (filled := _fill_defaults(field, data)) != data:
+        if (filled := without_removed(field, _fill_defaults(field, data))) != data:
             changes.append((key, data, filled))
     return [*changes, (mark, resume, following)]
 

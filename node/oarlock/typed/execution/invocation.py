@@ -17,6 +17,7 @@ from oarlock.codec.legacy.encoding import pack
 from oarlock.errors import NotYet, Rejected
 from oarlock.event_logging import log
 from oarlock.machine.command import Status
+from oarlock.typed.active_form import ActiveForm
 from oarlock.typed.active_version import ActiveVersion
 from oarlock.typed.calls import Call
 from oarlock.typed.command_context import Context
@@ -48,10 +49,32 @@ class CannotStore(ValueError):
 def invoke(
     active: ActiveVersion, source: RowSource, call: Call, arguments: bytes, context: Context, *, keyed: bool
 ) -> Outcome:
+    """Runs a command. It runs twice if it has used rows with a generated field that the active version lacks.
+
+    Such a field is not stored. The second run shows whether the command depends on it (see `codec/generated.py`).
+    """
+    first = ActiveForm(active)
+    outcome = _invoke_once(first, source, call, arguments, context, keyed=keyed)
+    if not first.generated or outcome.error is not None or all(part.is_default for part in first.generated):
+        return outcome
+    second, context._random = ActiveForm(active), None
+    repeated = _invoke_once(second, source, call, arguments, context, keyed=keyed)
+    # The runs also differ if the command is random or returns a whole row, so its code must name the field too.
+    used = active.used_names(call) if repeated != outcome else ()
+    for part, again in zip(first.generated, second.generated, strict=False):
+        if part.was_assigned(again) or (part.name in used and not part.is_default):
+            error = active.not_active_error(f"the command uses the field {part.name}, which is new")
+            return failure(error, context.index)
+    return repeated
+
+
+def _invoke_once(
+    form: ActiveForm, source: RowSource, call: Call, arguments: bytes, context: Context, *, keyed: bool
+) -> Outcome:
     rows = Rows(source, writable=True)
     try:
-        with decimal.localcontext(active.cls._decimal_context):
-            body, changes = _run(active, rows, call, arguments, context)
+        with decimal.localcontext(form.active.cls._decimal_context):
+            body, changes = _run(form, rows, call, arguments, context)
         if keyed and len(body) > KEPT_RESULT_BYTES:
             reason = f"the result of a command with an idempotency key can have at most {KEPT_RESULT_BYTES >> 10} KiB"
             raise Rejected(reason, code="result_too_large")
@@ -75,12 +98,12 @@ def failure(error: BaseException, index: int) -> Outcome:
     return Outcome(Status.FAILED, encode_failure("machine_error", description, index), [], error)
 
 
-def allow_timers(context: Context, rows: Rows, active: ActiveVersion) -> None:
-    context._scheduler = TimerBuffer(rows, active, context)
+def allow_timers(context: Context, rows: Rows, form: ActiveForm) -> None:
+    context._scheduler = TimerBuffer(rows, form, context)
 
 
-def _run(active: ActiveVersion, rows: Rows, call: Call, encoded: bytes, context: Context) -> tuple[bytes, Changes]:
-    signature = call.signature
+def _run(form: ActiveForm, rows: Rows, call: Call, encoded: bytes, context: Context) -> tuple[bytes, Changes]:
+    active, signature = form.active, call.signature
     try:
         arguments = signature.decode(encoded)
     except InvalidArguments as error:
@@ -90,8 +113,8 @@ def _run(active: ActiveVersion, rows: Rows, call: Call, encoded: bytes, context:
             ) from None
         raise Rejected(f"invalid arguments for {call.name}: {error}", code="invalid_argument") from None
     if call.name not in active.unrestricted:
-        active.check_call(call, arguments)
-    allow_timers(context, rows, active)
+        form.arguments(call, arguments)
+    allow_timers(context, rows, form)
     indexes = active.index_buffer(rows)
     state = active.cls._at(rows, context, indexes)
     result = signature.run(state, arguments)
@@ -103,8 +126,8 @@ def _run(active: ActiveVersion, rows: Rows, call: Call, encoded: bytes, context:
         if not active.converts:
             raise CannotStore(str(error)) from error
         body, changes = _convert_and_encode(active, rows, call, result, error)
-    if active.is_older:
-        active.check_changes(rows, changes)
+    if active.row_forms:
+        changes = form.changes(rows, changes)
     if indexes is not None:
         changes += indexes.finish(changes)
     return body, changes
