@@ -58,7 +58,8 @@ SECTIONS: tuple[tuple[str, str, tuple[Any, ...]], ...] = (
     ),
     (
         "State machines",
-        "Import these names from `oarlock.typed`. All except `Context` are also available from `oarlock`.",
+        "Import these names from `oarlock.typed`. All except `Context` are also available from `oarlock`. The"
+        " annotation `oarlock.Removed` [removes a field](../guides/state-machine-upgrades.md#remove-a-field).",
         (typed.Machine, typed.Table, typed.Value, typed.Index, typed.Page, typed.command, typed.query, typed.Context),
     ),
     (

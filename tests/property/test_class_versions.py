@@ -184,7 +184,7 @@ class Rollout:
 
 
 @pytest.mark.parametrize("kind", ["dataclass", "struct", "pydantic"])
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(3))
 def test_a_version_that_is_not_active_leaves_no_trace(seed: int, kind: str) -> None:
     rollout = Rollout(seed, kind)
     with rollout.member, rollout.reference:

@@ -11,7 +11,7 @@ from oarlock.typed import metadata, restore
 from oarlock.typed.active_version import ActiveVersion
 from oarlock.typed.apply_session import TypedSession
 from oarlock.typed.command_context import Context
-from oarlock.typed.compatibility import check_version
+from oarlock.typed.compatibility import check_version, function_digests
 from oarlock.typed.definition import Machine
 from oarlock.typed.execution.executor import TypedExecutor
 from oarlock.typed.legacy.context import LegacyContext
@@ -73,6 +73,7 @@ class TypedMachine(RuntimeState):
 
     def check(self, trees: Trees) -> None:
         """Raises `CannotApply` if this member's class is incompatible with the cluster's active class version."""
+        function_digests(self.cls)  # This caches the digests at startup, before any command can change a global.
         if active_version := metadata.read_metadata(trees).version:
             check_version(self.cls, active_version, metadata.read_schema(trees))
 

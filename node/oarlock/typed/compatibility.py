@@ -81,16 +81,17 @@ def next_schema(cls: type[Machine], version: int, active: Mapping[str, str]) -> 
             del exact[EXACT + name]
             retired[DELETED + name] = ""
     executed = active.get(EXECUTED, INHERITED) if version == cls.version else ""
-    return cls._schema() | retired | exact | _function_digests(cls) | {EXECUTED: executed}
+    return cls._schema() | retired | exact | function_digests(cls) | {EXECUTED: executed}
 
 
-def _function_digests(cls: type[Machine]) -> dict[str, str]:
+def function_digests(cls: type[Machine]) -> dict[str, str]:
+    """Returns the FUNCTION entries of a class."""
     return {FUNCTION + name: index.digest for name, index in cls._indexes.items()}
 
 
 def is_recorded(cls: type[Machine], schema: Mapping[str, str]) -> bool:
     """Returns True if a leader that runs the active version as `cls` has nothing to add to the schema."""
-    return EXECUTED in schema and _function_digests(cls).items() <= schema.items()
+    return EXECUTED in schema and function_digests(cls).items() <= schema.items()
 
 
 def check_version(cls: type[Machine], version: int, schema: Mapping[str, str]) -> None:

@@ -30,7 +30,7 @@ _MAX_OBJECTS: Final = 100_000
 
 class Analysis(NamedTuple):
     digest: str
-    """The digest, or an empty string if the function uses too many objects to be analyzed."""
+    """The digest, or an empty string if the function cannot be analyzed."""
     names: frozenset[str]
     """The attribute names, global names and identifier-like strings in the analyzed code."""
 
@@ -40,7 +40,7 @@ def analyze(function: object, classes: Mapping[type, Collection[str]]) -> Analys
     walk = _Walk(classes)
     try:
         parts = walk.describe(function), walk.attributes()
-    except RecursionError:
+    except Exception:  # There are too many objects, or an object such as a lazy proxy cannot be inspected.
         return Analysis("", frozenset(walk.names))
     return Analysis(hashlib.sha256(repr(parts).encode()).hexdigest()[:32], frozenset(walk.names))
 

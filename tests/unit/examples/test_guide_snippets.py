@@ -39,7 +39,9 @@ def test_quick_start_passes_the_test_in_the_guide(scope: dict[str, Any]) -> None
 def test_upgrade_passes_the_test_in_the_guide(scope: dict[str, Any]) -> None:
     scope.update(OldSeats=scope["Seats"], LocalMember=LocalMember)
     run_snippet("state-machine-upgrades.md", "class Seats", scope)
-    run_snippet("state-machine-upgrades.md", "def test_", scope)
+    run_snippet("state-machine-upgrades.md", "def test_the_migration", scope)
+    run_snippet("state-machine-upgrades.md", "def test_the_release", scope)
+    scope["test_the_release_can_be_rolled_back"]()
     scope["test_the_migration_counts_existing_holds"]()
 
 

@@ -150,7 +150,7 @@ def test_only_the_active_function_writes_index_entries():
 
 def test_a_leader_with_the_active_version_records_a_missing_or_different_digest(monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(compatibility, "_function_digests", lambda cls: {})  # Release 0.3.0 wrote such a schema.
+        patch.setattr(compatibility, "function_digests", lambda cls: {})  # Release 0.3.0 wrote such a schema.
         member = LocalMember(first := emails(1, str.lower))
         member.do(first.put, 1, "Ann")
     with member:

@@ -95,6 +95,14 @@ def test_an_unrelated_change_keeps_the_digest(old, new):
     assert digest(SOURCE.replace(old, new), "second") == digest(SOURCE) != ""
 
 
+def test_a_function_that_cannot_be_analyzed_has_no_digest():
+    class Proxy:
+        def __getattribute__(self, name):
+            raise RuntimeError("not configured")
+
+    assert analyze(Proxy(), {}).digest == ""
+
+
 @pytest.mark.slow
 def test_the_digest_is_the_same_in_a_different_process():
     script = f"from {__name__} import *; print(digest(SOURCE))"
