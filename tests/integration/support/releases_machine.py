@@ -3,14 +3,14 @@
 import time
 from dataclasses import dataclass
 
-from oarlock import Index, Machine, Table, command
+from oarlock import Index, Machine, Removed, Table, command
 
 
 def define(number: int, fault: str = "") -> type[Machine]:
     @dataclass
     class User:
         email: str
-        notes: str = ""
+        notes: Removed[str] if fault == "removes" else str = ""
 
     @dataclass
     class Quota:
@@ -26,7 +26,7 @@ def define(number: int, fault: str = "") -> type[Machine]:
     class Users(Machine):
         version = number
         users: Table[int, User]
-        quotas: Table[int, Quota]
+        quotas: Removed[Table[int, Quota]] if fault == "removes" else Table[int, Quota]
         if fault != "no index":
             by_email = Index("users", index_key, unique=True)
         if number > 1:
@@ -52,7 +52,7 @@ def define(number: int, fault: str = "") -> type[Machine]:
     return Users
 
 
-V1, V2 = define(1), define(2)
+V1, V2, REMOVES = define(1), define(2), define(2, "removes")
 RAISES, HANGS, REWRITES = define(2, "raises"), define(2, "hangs"), define(2, "rewrites")
 STRICT, DUPLICATE, NO_INDEX = define(2, "strict"), define(2, "duplicate"), define(2, "no index")
 UNVERSIONED_INDEX, UNVERSIONED_REMOVAL = define(1, "lower"), define(1, "no index")

@@ -88,6 +88,12 @@ def test_a_bad_release_fails_with_its_cause(backup: Path, release: str, code: st
     assert "\x1b" not in result.stdout
 
 
+def test_a_release_that_removes_a_field_and_a_table_passes(tmp_path: Path) -> None:
+    report = json.loads(check(save_backup(tmp_path / "backup", size=5), "REMOVES", "--json").stdout)
+    assert report["problems"] == []
+    assert {"name": "quotas", "rows_before": 3, "rows_after": 0} in report["tables"]
+
+
 def test_a_class_that_is_older_than_the_backup_fails(tmp_path: Path) -> None:
     result = check(save_backup(tmp_path / "backup", releases.V2), "V1")
     assert (result.exit_code, result.stdout.partition(":")[0]) == (1, "incompatible")
