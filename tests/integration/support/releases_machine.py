@@ -7,10 +7,12 @@ from oarlock import Index, Machine, Removed, Table, command
 
 
 def define(number: int, fault: str = "") -> type[Machine]:
+    removes = fault == "removes"
+
     @dataclass
     class User:
         email: str
-        notes: Removed[str] if fault == "removes" else str = ""
+        notes: Removed[str] if removes else str = ""
 
     @dataclass
     class Quota:
@@ -26,7 +28,7 @@ def define(number: int, fault: str = "") -> type[Machine]:
     class Users(Machine):
         version = number
         users: Table[int, User]
-        quotas: Removed[Table[int, Quota]] if fault == "removes" else Table[int, Quota]
+        quotas: Removed[Table[int, Quota]] if removes else Table[int, Quota]
         if fault != "no index":
             by_email = Index("users", index_key, unique=True)
         if number > 1:
