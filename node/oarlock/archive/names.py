@@ -17,6 +17,8 @@ from typing import NamedTuple
 
 from oarlock.peers.log_page import EntryId
 from oarlock.times import format_time, unix_ms
+from oarlock.wire.timelines import split_timeline as split_timeline
+from oarlock.wire.timelines import timeline_name as timeline_name
 
 OWNER = "owner.txt"
 DIGEST_CHARACTERS = 32
@@ -89,18 +91,3 @@ def parse_name(path: str, size: int) -> BaseName | ChunkName | None:
         return BaseName(int(numbers[0]), *end)
     first, last, term, cluster_time_ms = map(int, numbers)
     return ChunkName(first - 1, last, term, cluster_time_ms, *end)
-
-
-def timeline_name(cluster_id: str, branch: int = 1) -> str:
-    """Returns the directory for a cluster ID, whose random suffix makes the result unique.
-
-    A cluster that was rolled back by restoring its disks keeps its ID, and continues in the next branch.
-    """
-    name = re.sub(r"[^A-Za-z0-9]+", "-", cluster_id)[-100:].strip("-")
-    return name if branch == 1 else f"{name}.{branch}"
-
-
-def split_timeline(timeline: str) -> tuple[str, int]:
-    """Returns the name of the first branch, and the number of this branch."""
-    name, _, branch = timeline.partition(".")
-    return (name, int(branch)) if branch.isdecimal() else (timeline, 1)

@@ -199,6 +199,13 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
         having(dependent("RaftBackupSchedule", ("Ready", "False", "BackupFailed"))),
         *("ScheduleNotReady", "edit raftbackupschedule/x"),
     ),
+    "the archive has another owner": (
+        changed(
+            spec={"archive": {"destination": {"s3": {"bucket": "backups"}}}},
+            status={"conditions": [condition("Archiving", "False", "NotOwner")]},
+        ),
+        *("ArchiverFailing", "logs -l oarlock.dev/archiver-of="),
+    ),
     "a user without a cluster": (
         having(dependent("RaftUser", ("Ready", "False", "ClusterNotFound"), cluster="misspelt")),
         *("UserNotReady", "edit raftuser/x"),
