@@ -19,6 +19,8 @@ from tools.metrics import declared_metrics
 from oarlock import Machine, command
 from oarlock.api.metrics.etcd import ETCD_METRICS
 from oarlock.api.prometheus import Exposition
+from oarlock.archive.status_server import StatusApp
+from oarlock.archive.writing.state import ArchiverState
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.typed import TypedMachine
 from oarlock_operator.metrics import Metrics
@@ -85,7 +87,7 @@ async def test_every_released_name_type_label_and_bucket_is_exported(tmp_path: P
 
 
 async def test_the_manual_describes_exactly_the_exported_metrics(tmp_path: Path) -> None:
-    families = [*await member_families(tmp_path), *operator_families()]
+    families = [*await member_families(tmp_path), *operator_families(), *StatusApp(ArchiverState()).collect()]
     described = [*ETCD_METRICS, *(metric for _, metric in declared_metrics())]
     if sys.platform != "linux":
         described = [metric for metric in described if not metric.name.startswith("process_")]
