@@ -261,8 +261,8 @@ class Restore(Destination):
     ] = ""
     keep_tokens: bool = Field(
         default=False,
-        description="Whether the client tokens in the backup remain valid after the restore. The operator issues "
-        "tokens for RaftUsers in either case.",
+        description="Whether the client tokens, users and roles in the backup remain valid after the restore. The "
+        "operator issues tokens for RaftUsers in either case.",
     )
     keep_revision: bool = Field(
         default=False,
