@@ -19,6 +19,7 @@ from oarlock.typed.timers import Timer
 from oarlock.typed.user_errors import describe
 
 SLOW_SECONDS = 0.1
+LOGGED_TIMER_FAILURES = 100  # the limit per minute for each command and event, unless the timer is removed
 KEPT_RESULT_BYTES = 64 << 10
 
 
@@ -47,6 +48,7 @@ class RuntimeState:
         self.active_versions = ActiveVersions(cls)
         self.blocked = BlockedCalls()
         self.activation_failures = 0
+        self._logged_failures: dict[tuple[str, str], tuple[float, int]] = {}  # the start of the minute, and the count
         self.activation_failure = ""  # why the last attempt to activate this member's version failed
         # This holds the name, the index and the start time of the running call from before cluster version 3.
         self.running_legacy_call: tuple[str, int, float] | None = None
@@ -67,13 +69,19 @@ class RuntimeState:
         with suppress(BaseException):  # The log handlers of a program that embeds a member may fail too.
             log.error("command_failed", command=command, index=index, exc_info=error)
 
-    def timer_failed(self, command: str, index: int, error: BaseException, effect: str, **details: object) -> None:
+    def timer_failed(
+        self, command: str, index: int, error: BaseException, effect: str, *, is_kept: bool = False, **details: object
+    ) -> None:
         """Logs that a periodic command, or the last attempt of a timer, raised an exception."""
+        if is_kept and not self._may_log("timer_failed", command):
+            return
         with suppress(BaseException):
             log.error("timer_failed", command=command, index=index, **details, exc_info=error, effect=effect)
 
     def timer_retrying(self, timer: Timer, error: BaseException, pause_ms: int) -> None:
         """Logs that the command of a timer raised an exception, and will run again."""
+        if not self._may_log("timer_retrying", timer.name):
+            return
         with suppress(BaseException):
             log.warning(
                 "timer_retrying",
@@ -83,6 +91,15 @@ class RuntimeState:
                 retry_in_seconds=pause_ms / 1000,
                 exc_info=error,
             )
+
+    def _may_log(self, event: str, command: str) -> bool:
+        """Limits the tracebacks when many timers fail together, because formatting them would delay other timers."""
+        now = self.clock()
+        since, count = self._logged_failures.get((event, command), (now, 0))
+        if now - since >= 60:
+            since, count = now, 0
+        self._logged_failures[event, command] = since, count + 1
+        return count < LOGGED_TIMER_FAILURES
 
     def migration_failed(self, version: int, error: BaseException) -> None:
         """Logs and records that a version of the class could not be activated."""

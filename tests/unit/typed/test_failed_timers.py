@@ -1,6 +1,7 @@
 """Tests how timers fail, back off, and are retried or discarded, on a `LocalMember`."""
 
 from datetime import UTC, datetime
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -8,7 +9,7 @@ from tests.integration.support.billing_machine import Billing
 
 from oarlock import Error, Machine, MachineError, Rejected
 from oarlock.testing import LocalMember
-from oarlock.typed import inspection, timers
+from oarlock.typed import TypedMachine, inspection, runtime_state, timers
 from oarlock.typed.blocked_calls import TOO_LONG, Timeout
 from oarlock.typed.execution import timer_commands
 from oarlock.typed.rows.source import scan
@@ -52,6 +53,16 @@ def test_a_pending_timer_does_not_show_its_secrets(member):
     with member.read() as state:
         (timer,) = inspection.timers(Billing, state._rows.source, 0, b"", 10).rows
     assert msgspec.json.decode(timer["arguments"]) == MASKED
+
+
+def test_the_log_limits_only_the_failures_of_timers_that_are_kept():
+    now = [0.0]
+    machine = TypedMachine(Billing, work_clock=lambda: now[0])
+    for now[0], is_kept, expected in ((0, True, 100), (59, True, 0), (59, False, 101), (60, True, 100)):
+        with patch.object(runtime_state, "log") as log:
+            for index in range(101):
+                machine.timer_failed("pay", index, ValueError(), "", is_kept=is_kept)
+        assert log.error.call_count == expected
 
 
 def test_only_a_rejection_removes_the_timer(member):

@@ -63,7 +63,7 @@ def handle_failure(
         machine.timer_retrying(timer, error, pause_ms)
         return _rescheduled(timer, assignment.time_ms + pause_ms, index)
     effect = f"the timer is kept as the failed timer {index}, until an administrator retries or discards it"
-    machine.timer_failed(timer.name, index, error, effect, key=timer.key)
+    machine.timer_failed(timer.name, index, error, effect, is_kept=True, key=timer.key)
     failure = Failure(timer, _error_text(error), assignment.wall_ms)
     return insertion(failed_row(index), msgspec.msgpack.encode(failure), timer)
 
