@@ -443,9 +443,9 @@ spec:
                         type: boolean
                       keepTokens:
                         default: false
-                        description: Whether the client tokens in the backup remain
-                          valid after the restore. The operator issues tokens for
-                          RaftUsers in either case.
+                        description: Whether the client tokens, users and roles in
+                          the backup remain valid after the restore. The operator
+                          issues tokens for RaftUsers in either case.
                         type: boolean
                       keyPrefix:
                         default: ""

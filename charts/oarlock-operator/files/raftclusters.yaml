@@ -1051,8 +1051,8 @@ spec:
                         type: string
                       keepTokens:
                         default: false
-                        description: Whether the client tokens in the backup remain valid after the restore. The operator
-                          issues tokens for RaftUsers in either case.
+                        description: Whether the client tokens, users and roles in the backup remain valid after the restore.
+                          The operator issues tokens for RaftUsers in either case.
                         type: boolean
                       keepRevision:
                         default: false
