@@ -18,7 +18,7 @@ import re
 import sys
 import zlib
 from collections import defaultdict, deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import groupby
 from typing import Annotated, Any, Final, TypeVar
@@ -74,7 +74,7 @@ def restore(values: Mapping[str, Any], details: Details, *, in_response: bool) -
             return deque(value, maxlen) if len(value) <= maxlen else value
         return value
 
-    traversal = Traversal(visit, _visible_fields if in_response else canonical.field_names)
+    traversal = _traversal(visit, in_response=in_response)
     return {name: traversal.apply(value, name) for name, value in values.items()}
 
 
@@ -113,10 +113,15 @@ def _properties(
             maxlens[path].append(value.maxlen)
         return value
 
-    traversal = Traversal(visit, _visible_fields if in_response else canonical.field_names)
+    traversal = _traversal(visit, in_response=in_response)
     for name, value in values.items():
         traversal.apply(value, name)
     return zones, maxlens
+
+
+def _traversal(visit: Callable[[Any, str], Any], *, in_response: bool) -> Traversal:
+    field_names = _visible_fields if in_response else canonical.field_names
+    return Traversal(visit, field_names, lambda item: canonical.canonical(item, canonical.Options()))
 
 
 @functools.cache

@@ -1,6 +1,6 @@
 """Visits the parts of a Python value, and replaces some of them without modifying the value.
 
-The order of the visits is the same for a value and for the copy that another process has decoded from its JSON.
+With a deterministic `set_order`, a value and the copy that is decoded from its JSON are visited in the same order.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from oarlock.codec import canonical
 from oarlock.codec.containers import COLLECTIONS
 from oarlock.codec.node import is_record
 from oarlock.codec.scalars import PRIMITIVES, SCALARS
@@ -24,8 +23,10 @@ class Traversal(NamedTuple):
 
     A path consists of the names of fields, as in `meeting.start`. It does not include indexes or dict keys.
     """
-    field_names: Callable[[type], Iterable[str]] = canonical.field_names
+    field_names: Callable[[type], Iterable[str]]
     """Returns the names of the fields to visit in a class such as a dataclass."""
+    set_order: Callable[[Any], Any] = id
+    """Returns the key by which the elements of a set are sorted."""
 
     def apply(self, value: Any, path: str) -> Any:
         """Returns the value with its replacements. Only the objects that contain a replacement are copied."""
@@ -44,7 +45,7 @@ class Traversal(NamedTuple):
             return value
         old = value
         if isinstance(value, (set, frozenset)):
-            old = sorted(value, key=lambda item: canonical.canonical(item, canonical.Options()))
+            old = sorted(value, key=self.set_order)
         new = [self.apply(item, path) for item in old]
         if all(before is after for before, after in zip(old, new, strict=True)):
             return value

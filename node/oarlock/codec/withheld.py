@@ -84,7 +84,11 @@ def with_marks(model: Any) -> Any:
         is_secret = isinstance(value, (pydantic.SecretStr, pydantic.SecretBytes))
         return masked(type(value)) if is_secret and value == masked(type(value)) else value
 
-    return Traversal(visit).apply(model, "")
+    return Traversal(visit, _field_names).apply(model, "")
+
+
+def _field_names(cls: type) -> list[str]:
+    return list(getattr(cls, "__pydantic_fields__", None) or getattr(cls, "__dataclass_fields__", ()))
 
 
 def visible_fields(cls: Any) -> tuple[str, ...]:
