@@ -125,7 +125,7 @@ class NodeState:
         self.pins = Pins(lambda: self.active_driver().environment, host.monotonic)
         self.cold_reads = ColdReads(host, PageLoader(self.pins.environment, self.metrics))
         self.queries = QueryRunner(
-            host, self.scheduler, self.metrics, self.pins.environment, settings.query_timeout_seconds
+            host.query_threads, self.scheduler, self.metrics, self.pins.environment, settings.query_timeout_seconds
         )
 
         identity = directory.identity

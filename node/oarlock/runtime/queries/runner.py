@@ -21,9 +21,9 @@ from oarlock.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import is_damage
 from oarlock.runtime.errors import RequestError, stopping
-from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.queries.jobs import Batch, Outcome, QueryJob
+from oarlock.runtime.queries.threads import QueryThreads
 from oarlock.runtime.queries.waiting import WaitingJobs
 from oarlock.runtime.sharing.scheduler import QUERYING, Scheduler
 
@@ -46,7 +46,7 @@ class QueryRunner:
 
     def __init__(
         self,
-        host: Host,
+        threads: type[QueryThreads],
         scheduler: Scheduler,
         metrics: Counters,
         environment: Callable[[], Environment],
@@ -56,7 +56,7 @@ class QueryRunner:
         self.waiting = WaitingJobs()
         self._loop = asyncio.get_running_loop()
         self._scheduler, self._metrics, self._environment = scheduler, metrics, environment
-        self._threads = host.query_threads(self._loop, self._on_late)
+        self._threads = threads(self._loop, self._on_late)
         self._slow: dict[Batch, _SlowQuery] = {}
         self._tick: asyncio.TimerHandle | None = None
         self._is_scheduled = self._is_closed = False

@@ -32,8 +32,9 @@ INLINE_SECONDS: Final = 0.005
 TURN_SECONDS: Final = 0.003
 MIN_CPU_SECONDS: Final = 0.001  # A query that has used less in its turn was mostly waiting, so it is not paused.
 POLL_SECONDS: Final = 0.01
-# The rest after a turn is this multiple of the CPU time that the process has used during the previous rest.
+# The rest after a turn is this multiple of the CPU time that the process has used during a recent rest.
 REST_FACTOR: Final = 8
+DEMAND_DECAY: Final = 0.9  # On a busy host, the event loop may get no CPU time during several rests.
 MAX_IDLE_THREADS: Final = 4
 
 
@@ -207,7 +208,7 @@ class QueryThreads:
             self._preempt_all()
             cpu_before = time.process_time()
             time.sleep(min(time.perf_counter() - started_at, REST_FACTOR * demand_seconds))
-            demand_seconds = time.process_time() - cpu_before
+            demand_seconds = max(time.process_time() - cpu_before, DEMAND_DECAY * demand_seconds)
 
     def _preempt_all(self) -> None:
         with self._lock:  # The lock keeps these threads from ending.
