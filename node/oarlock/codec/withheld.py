@@ -88,7 +88,7 @@ def with_marks(model: Any) -> Any:
 
 
 def _field_names(cls: type) -> list[str]:
-    return list(getattr(cls, "__pydantic_fields__", None) or getattr(cls, "__dataclass_fields__", ()))
+    return list(getattr(cls, "__pydantic_fields__", ()) or getattr(cls, "__dataclass_fields__", ()))
 
 
 def visible_fields(cls: Any) -> tuple[str, ...]:
