@@ -22,7 +22,7 @@ from tests.e2e.cluster import die_with_us
 from tests.support.process_cluster import free_ports
 from tools.kube.prepare import CA, kubeconfig
 
-START_SECONDS = 60.0
+START_SECONDS = 180.0
 
 
 class ApiServer:

@@ -99,23 +99,19 @@ async def test_undo_brings_back_1000_config_maps_with_their_uids(plane: ControlP
     before, time = await plane.objects(), await moment()
     undo = ("undo", "/registry/configmaps/shop/", "--time", time, "--only-deleted", "--yes")
     kubectl = [plane.server.binaries / "kt", "kubectl", f"--kubeconfig={plane.server.kubeconfig}", "-n", "shop"]
-    kubectl += [
-        "get",
-        "configmaps",
-        "--watch",
-        "--output-watch-events",
-        r'-ojsonpath={.type} {.object.metadata.uid}{"\n"}',
-    ]
-    expected: list[str] = []
+    kubectl += ["get", "configmaps", "--watch", "--output-watch-events", "--no-headers", "--chunk-size=0"]
+    expected: list[list[str]] = []
 
     async def watch_reports(kind: str) -> None:
-        expected.extend(f"{kind} {uid}" for uid in before)
-        await until(f"kubectl has printed the {kind} events", lambda: watch.lines() == expected)
+        expected.extend([kind, data["value"]] for data in before.values())
+        await until(f"kubectl prints {kind}", lambda: watch.stdout.read_text().count("\n") >= len(expected))
+        assert [line.split()[:2] for line in watch.lines()] == expected
 
     with running(kubectl, tmp_path / "kubectl", env={"HOME": str(tmp_path)}) as watch:
         await watch_reports("ADDED")
         for source in ((), ("--archive", ARCHIVE)):
-            (await plane.client.delete(CONFIG_MAPS)).raise_for_status()
+            for _ in range(20):  # On a busy host, one request for all objects would time out.
+                (await plane.client.delete(CONFIG_MAPS, params={"limit": 50})).raise_for_status()
             await watch_reports("DELETED")
             if source:
                 compaction = {"revision": await plane.revision()}
@@ -124,6 +120,7 @@ async def test_undo_brings_back_1000_config_maps_with_their_uids(plane: ControlP
                 await asyncio.to_thread(plane.archiver.catch_up)
             assert (await plane.oarlock(*undo, *source))["undone"] == 1000
             assert await plane.objects() == before
+            assert len(set(view_of(await plane.get(CONFIG_MAPS)).values())) == 1000
             await watch_reports("ADDED")
 
 

@@ -63,6 +63,18 @@ def test_a_plan_is_exclusive_and_private_and_survives_an_unconfirmed_replacement
         pass
 
 
+@pytest.mark.parametrize(("one_by_one", "expected"), [(False, [2, 1, 1, 2]), (True, [1] * 6)])
+def test_each_kubernetes_object_gets_its_own_revision(one_by_one: bool, expected: list[int]) -> None:
+    keys, sizes = (b"/a", b"/b", b"/registry/a", b"/registry/b", b"a", b"b"), []
+    with open_plan("objects") as plan:
+        plan.fill("", 1, compare((Version(key, b"", 1, 0) for key in keys), iter(())))
+        plan.header.one_by_one = one_by_one
+        while batch := plan.next_batch():
+            sizes.append(len(batch))
+            plan.mark_undone(step.key for step in batch)
+    assert sizes == expected
+
+
 def test_a_long_listing_reports_its_progress(capsys: pytest.CaptureFixture[str]) -> None:
     assert list(counted("keys", "abc", iter(range(9)).__next__)) == list("abc")
     assert capsys.readouterr().err == "keys: 2\n"

@@ -104,6 +104,9 @@ def undo(
     values: ValuesOption = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Print the whole plan, and change nothing.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+    one_by_one: Annotated[
+        bool, typer.Option("--one-by-one", help="Write each key at its own revision, as is always done in /registry/.")
+    ] = False,
     start_over: Annotated[
         bool, typer.Option("--start-over", help="Make a new plan instead of resuming an unfinished plan.")
     ] = False,
@@ -137,6 +140,7 @@ def undo(
         else:
             with compared(store, source, only_deleted=only_deleted) as comparison:
                 plan.fill(*comparison)
+        plan.header.one_by_one |= one_by_one
         if dry_run:
             for lines in _steps(plan, output, "pending", "leased", "changed", values=values):
                 print_result("\n".join(lines))

@@ -24,6 +24,9 @@ from oarlock.cli.undo.differences import Difference
 
 BATCH_KEYS: Final = 128
 BATCH_BYTES: Final = 1 << 20
+KUBERNETES_PREFIX: Final = b"/registry/"
+"""Each of these keys gets its own revision. A Kubernetes client resumes a watch after the revision of its last event,
+so it would miss the other objects of that revision."""
 
 State: TypeAlias = Literal["pending", "leased", "changed"]
 """A key is still to be written, or it is skipped for one of two reasons. A written key is removed from the plan."""
@@ -43,6 +46,7 @@ class Header(msgspec.Struct):
     revision: int = 0  # the store's revision when the plan was made
     checked_revision: int = 0  # Every key that was created and deleted again up to here has the state "changed".
     undone: int = 0
+    one_by_one: bool = False  # whether every key gets its own revision
 
 
 class Plan:
@@ -89,6 +93,8 @@ class Plan:
         batch: list[Difference] = []
         size = 0
         for step in self.steps("pending"):
+            if self.header.one_by_one or step.key.startswith(KUBERNETES_PREFIX):
+                return batch or [step]
             size += len(step.key) + len(step.earlier or b"")
             if len(batch) == BATCH_KEYS or (batch and size > BATCH_BYTES):
                 break

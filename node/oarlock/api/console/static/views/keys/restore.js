@@ -21,6 +21,7 @@ export const MAX_RESTORED_KEYS = 2000;
 const PREVIEW_KEYS = 10;
 const BATCH_KEYS = 128;
 const BATCH_BYTES = 1 << 20;
+const KUBERNETES_PREFIX = "/registry/";
 
 /**
  * @param {Deletion[]} entries The deletions, latest first.
@@ -85,7 +86,8 @@ function describe(wanted, leased, transactions) {
 }
 
 /**
- * A member omits the sizes after several large values. Such a key gets its own batch.
+ * A member omits the sizes after several large values. Such a key gets its own batch. So does a Kubernetes object,
+ * because a client that resumes a watch would miss the other objects of the same revision.
  * @param {Deletion[]} entries
  */
 function inBatches(entries) {
@@ -93,7 +95,8 @@ function inBatches(entries) {
   const batches = [];
   let bytes = 0;
   for (const entry of entries) {
-    const [last, size] = [batches.at(-1), entry.key.length + (entry.size ?? BATCH_BYTES)];
+    const valueBytes = showKey(entry.key).startsWith(KUBERNETES_PREFIX) ? BATCH_BYTES : entry.size;
+    const [last, size] = [batches.at(-1), entry.key.length + (valueBytes ?? BATCH_BYTES)];
     if (last && last.length < BATCH_KEYS && bytes + size <= BATCH_BYTES) {
       last.push(entry);
       bytes += size;
