@@ -179,7 +179,8 @@ async def _announce(
         with contextlib.suppress(httpx.TransportError):
             if _is_formed(await cluster.status(member.name), len(voters)):
                 member.own_calls += 1
-                if (await cluster.http.post(f"{member.client_url}/v3/kv/range", json={"key": "AA=="})).is_success:
+                response = await cluster.http.post(f"{member.client_url}/v3/kv/range", json={"key": "AA=="})
+                if response.is_success or "invalid auth token" in response.text:  # A test enabled authentication.
                     return send(READY)
         await asyncio.sleep(POLL_SECONDS)
 

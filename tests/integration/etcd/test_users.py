@@ -113,7 +113,7 @@ def test_a_permission_for_one_key_does_not_cover_it_as_a_prefix(single: tuple[Sh
         with shared.http.stream(method, f"{shared.urls[0]}/v1/{path}", headers=headers) as response:
             assert response.status_code == status, request
     listed = shared.http.get(f"{shared.urls[0]}/v1/locks", headers=headers).json()["locks"]
-    assert [lock["name"] for lock in listed] == ["job"]
+    assert [lock["lock"] for lock in listed] == ["job"]
 
 
 def test_a_watch_ends_when_its_role_is_revoked(single: tuple[SharedCluster, EtcdClient]) -> None:
