@@ -93,6 +93,7 @@ def test_every_value_reaches_the_spec() -> None:
         bootstrap={"restore": {"persistentVolumeClaim": {"claimName": "backups", "path": "one"}}},
         job={"priorityClassName": "low"},
         networkPolicy={"enabled": False, "clientsFrom": []},
+        archive={"destination": {"s3": {"bucket": "backups"}}, "keep": "30d"},
         finalBackup="Required",
         finalBackupDestination={"persistentVolumeClaim": {"claimName": "backups"}},
         annotations={"oarlock.dev/paused": "true"},
@@ -126,6 +127,7 @@ def test_every_value_reaches_the_spec() -> None:
         "bootstrap": {"restore": {"persistentVolumeClaim": {"claimName": "backups", "path": "one"}}},
         "job": {"priorityClassName": "low"},
         "networkPolicy": {"enabled": False, "clientsFrom": []},
+        "archive": {"destination": {"s3": {"bucket": "backups"}}, "keep": "30d"},
         "finalBackup": "Required",
         "finalBackupDestination": {"persistentVolumeClaim": {"claimName": "backups"}},
     }

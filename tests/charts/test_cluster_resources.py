@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -18,11 +19,15 @@ from tests.charts.rendering import (
     run,
     sets,
 )
+from tests.operator.builders import NAME, world
 
 from oarlock_operator import names
 from oarlock_operator.api.backup import ScheduleSpec
 from oarlock_operator.api.pod import _RESERVED
+from oarlock_operator.api.spec import Spec
 from oarlock_operator.api.user import UserSpec
+from oarlock_operator.archiver.deployment import build_deployment
+from oarlock_operator.label_selectors import selects
 
 AUTH = {"auth": {"enabled": True}}
 DAILY = {"schedule": "@daily"}
@@ -94,6 +99,18 @@ def test_only_one_monitor_selects_a_member() -> None:
     assert {"key": names.OWN_MONITOR_LABEL, "operator": "DoesNotExist"} in shared["selector"]["matchExpressions"]
     assert own["spec"]["podMetricsEndpoints"] == shared["podMetricsEndpoints"]
     assert own["metadata"]["labels"]["release"] == "kube-prometheus-stack"
+
+
+@pytest.mark.parametrize("own_monitor", ["Always", "Never"])
+def test_exactly_one_monitor_scrapes_the_archiver(own_monitor: str) -> None:
+    archive = {"destination": {"s3": {"bucket": "backups"}}, "job": {"labels": {"team": "shop"}}}
+    made = manifests(CLUSTER, release=NAME, archive=archive, metrics__podMonitor=own_monitor)
+    cluster = replace(world().cluster, spec=Spec.model_validate(made[f"RaftCluster/{NAME}"]["spec"]))
+    pod = build_deployment(replace(world(), cluster=cluster), "a:1", "", {}, None)["spec"]["template"]
+    made |= manifests(OPERATOR, metrics__podMonitor="Always")
+    monitors = [manifest["spec"] for manifest in made.values() if manifest["kind"] == "PodMonitor"]
+    (monitor,) = (monitor for monitor in monitors if selects(monitor["selector"], pod["metadata"]["labels"]))
+    assert monitor["podMetricsEndpoints"][0]["port"] == pod["spec"]["containers"][0]["ports"][0]["name"]
 
 
 def test_monitor_needs_both_the_value_and_the_api() -> None:

@@ -21,6 +21,7 @@ CONFIG = "ConfigMap/op-oarlock-operator-dashboard"
 MONITORS = {
     "ServiceMonitor/op-oarlock-operator",
     "PodMonitor/op-oarlock-operator-members",
+    "PodMonitor/op-oarlock-operator-archiver",
     "PrometheusRule/op-oarlock-operator",
 }
 
