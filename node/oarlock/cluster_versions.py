@@ -36,6 +36,10 @@ REVERT_SINCE: Final = 5
 """The key-value store has the command Revert (rule 55, undo)."""
 USERS_SINCE: Final = 5
 """The log and the state can hold users, roles and password hashes (rule 36, replicated permissions)."""
+LARGE_REQUESTS_SINCE: Final = 5
+"""Values, peer frames and the stored results of transactions can reach the ceilings in `request_limits.py`."""
+OLD_SAMPLES_SINCE: Final = 5
+"""The store keeps the time samples of all its history, so that history can be kept by age (`kv/retention.py`)."""
 
 LATEST_VERSION: Final = 5
 """The highest version that this release supports, for the key-value store and for custom state machines."""

@@ -49,7 +49,7 @@ class CounterMachine(WithoutVersions):
     def query(self, trees: Trees, request: bytes) -> bytes:
         return trees.txn.get(request, b"0", db=trees.named["counts"])
 
-    def housekeeping(self, trees: Trees, time_ms: int, keep_revisions: int | None) -> bytes | None:
+    def housekeeping(self, trees: Trees, time_ms: int, keep_revisions: int | None, keep_ms: int = 0) -> bytes | None:
         return None
 
     def maintenance_due(self, trees: Trees, limits: MaintenanceLimits) -> bool:

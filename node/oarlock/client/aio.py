@@ -254,7 +254,7 @@ class AsyncClient:
 
         If the transaction reads a key and that key changes before the commit, `work` runs again, as often as necessary.
         `work` must therefore have no other side effects. A transaction that writes is limited to 128 written keys and
-        128 read keys. A read-only transaction can read any number of keys.
+        128 read keys, or to the members' `--max-txn-ops`. A read-only transaction can read any number of keys.
         """
 
         @functools.wraps(work)

@@ -9,6 +9,12 @@ from oarlock.etcd_snapshot import layout
 from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
 from oarlock.etcd_snapshot.decoding import decode_message
 from oarlock.etcd_snapshot.importer import ImportSummary, stored_compact_revision
+from oarlock.request_limits import (
+    CEILING_REQUEST_BYTES,
+    CEILING_TXN_OPERATIONS,
+    DEFAULT_REQUEST_BYTES,
+    DEFAULT_TXN_OPERATIONS,
+)
 
 
 def import_warnings(reader: SnapshotReader, summary: ImportSummary) -> Iterator[str]:
@@ -19,6 +25,15 @@ def import_warnings(reader: SnapshotReader, summary: ImportSummary) -> Iterator[
             " its valid checksum; compare the members with `etcdctl endpoint hashkv --cluster`, and use a snapshot of a"
             " member that agrees with the majority"
         )
+    for size, unit, option, default, ceiling in (
+        (summary.max_revision_puts, "keys", "--max-txn-ops", DEFAULT_TXN_OPERATIONS, CEILING_TXN_OPERATIONS),
+        (summary.max_revision_bytes, "bytes", "--max-request-bytes", DEFAULT_REQUEST_BYTES, CEILING_REQUEST_BYTES),
+    ):
+        if size > default:
+            remedy = f"start the members with etcd's value of {option}, up to {ceiling}"
+            if size > ceiling:
+                remedy = f"{option} can be at most {ceiling}, so the client must split such requests"
+            yield f"a client of etcd wrote {size} {unit} in one request, but the default limit is {default}; {remedy}"
     if (stored := stored_compact_revision(reader)) != summary.compact_revision:
         yield (
             f"etcd's compaction discarded the deletions of revision {stored}, and a watch that starts there would"

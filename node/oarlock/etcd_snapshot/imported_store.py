@@ -12,7 +12,7 @@ from typing import Final, Self
 
 from msgspec.structs import replace
 
-from oarlock.cluster_versions import RANGES_SINCE, USERS_SINCE
+from oarlock.cluster_versions import LARGE_REQUESTS_SINCE, RANGES_SINCE, USERS_SINCE
 from oarlock.etcd_snapshot.decoding import Change
 from oarlock.etcd_snapshot.users import Accounts
 from oarlock.kv import KvMachine
@@ -20,6 +20,7 @@ from oarlock.kv.encoding import (
     DIGEST_BYTES,
     DIGEST_MODULUS,
     LEASED,
+    MAX_VALUE_BYTES,
     META,
     REVISION_BYTES,
     TOMBSTONE,
@@ -54,7 +55,7 @@ _POSITION: Final = StatePosition(index=1, term=1, cluster_version=RANGES_SINCE)
 The import writes no log, but the state is marked as having applied the entry at index 1.
 
 The cluster version is the first that supports etcd's API. An older member does not know that version, and rejects the
-state. A state with users or roles gets the first version that supports them.
+state. A state with users, roles or values above 1.5 MiB gets the first version that supports them.
 """
 
 
@@ -67,6 +68,7 @@ class ImportedStore:
         self._batch_bytes = 0
         self._digest = 0
         self._orphaned = 0
+        self._has_large_value = False
 
     def __enter__(self) -> Self:
         return self
@@ -76,6 +78,7 @@ class ImportedStore:
 
     def add(self, change: Change) -> None:
         self._batch.append(change)
+        self._has_large_value |= len(change.value) > MAX_VALUE_BYTES
         self._batch_bytes += len(change.value)
         if len(self._batch) >= BATCH_VERSIONS or self._batch_bytes >= BATCH_BYTES:
             self._flush()
@@ -115,8 +118,9 @@ class ImportedStore:
             write_position(trees.txn, own.state, _POSITION)
             auth = AuthSession(trees.txn, own.state, AuthState())
             auth.switch(_POSITION.index, on=permissions)
-            if accounts.users or accounts.roles:
-                write_position(trees.txn, own.state, replace(_POSITION, cluster_version=USERS_SINCE))
+            if accounts.users or accounts.roles or self._has_large_value:
+                version = max(USERS_SINCE, LARGE_REQUESTS_SINCE)
+                write_position(trees.txn, own.state, replace(_POSITION, cluster_version=version))
                 activate_checksums(with_own_trees(trees))
                 state_records.activate_checksums(trees.txn, own.state)
                 for role in accounts.roles:

@@ -22,8 +22,9 @@ from oarlock.etcd_snapshot.decoding import Change, decode_change, decode_lease, 
 from oarlock.etcd_snapshot.errors import BeyondLimits, DamagedSnapshot, UnusableSnapshot
 from oarlock.etcd_snapshot.imported_store import ImportedStore
 from oarlock.etcd_snapshot.users import Accounts, read_accounts
-from oarlock.kv.encoding import MAX_KEY_BYTES, MAX_VALUE_BYTES
+from oarlock.kv.encoding import MAX_KEY_BYTES
 from oarlock.kv.leases import MAX_LEASES
+from oarlock.request_limits import CEILING_REQUEST_BYTES
 
 MAX_LISTED: Final = 100
 MIN_TTL_SECONDS: Final = 2
@@ -47,6 +48,24 @@ class ImportSummary(NamedTuple):
     versions: int
     leases: int
     orphaned_keys: int  # These keys named a lease that the snapshot lacks, and were imported without a lease.
+    max_revision_puts: int = 0  # the most puts in one revision
+    max_revision_bytes: int = 0  # the largest total size of the keys and values that one revision has put
+
+
+class _LargestRevision:
+    """Measures the requests that etcd's clients have sent. Deletions do not count, because a range can have many."""
+
+    def __init__(self) -> None:
+        self.puts = self.size_bytes = 0
+        self._revision = self._puts = self._bytes = 0
+
+    def add(self, change: Change) -> None:
+        if change.revision != self._revision:
+            self._revision, self._puts, self._bytes = change.revision, 0, 0
+        if not change.deleted:
+            self._puts += 1
+            self._bytes += len(change.key) + len(change.value)
+            self.puts, self.size_bytes = max(self.puts, self._puts), max(self.size_bytes, self._bytes)
 
 
 class _Violations:
@@ -83,6 +102,7 @@ def import_snapshot(
         floor += 1
     leases = _read_leases(reader, violations)
     revision, versions = max(1, floor), 0
+    largest = _LargestRevision()
     with ImportedStore(target) as store:
         for change in read_changes(reader, begin_step("converting the snapshot")):
             revision = max(revision, change.revision)
@@ -90,6 +110,7 @@ def import_snapshot(
             if is_wanted and _check_limits(change, floor, violations) and not violations.count:
                 store.add(change)
                 versions += 1
+                largest.add(change)
         if violations.count:
             raise BeyondLimits(violations.listed, violations.count)
         orphaned = store.finish(
@@ -100,7 +121,9 @@ def import_snapshot(
             accounts=accounts,
             on_progress=begin_step("indexing the keys"),
         )
-    return ImportSummary(reader.size, sha256, version, floor, versions, len(leases), orphaned)
+    return ImportSummary(
+        reader.size, sha256, version, floor, versions, len(leases), orphaned, largest.puts, largest.size_bytes
+    )
 
 
 def verify_snapshot(reader: SnapshotReader, begin_step: Callable[[str], Progress]) -> str:
@@ -187,8 +210,8 @@ def _check_limits(change: Change, floor: int, violations: _Violations) -> bool:
         if change.deleted and change.revision <= floor:
             return False
         excess = f"has {len(change.key)} bytes, but the limit is {MAX_KEY_BYTES}"
-    elif len(change.value) > MAX_VALUE_BYTES:
-        excess = f"has a value of {len(change.value)} bytes, but the limit is {MAX_VALUE_BYTES}"
+    elif len(change.value) > CEILING_REQUEST_BYTES:
+        excess = f"has a value of {len(change.value)} bytes, but the limit is {CEILING_REQUEST_BYTES}"
     else:
         return True
     violations.add(f"the key {quoted(change.key)} at revision {change.revision} {excess}")

@@ -25,7 +25,7 @@ from msgspec import Struct
 from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix
 
 MAX_TXN_DEPTH: Final = 129
-"""The maximum number of levels in a RangeTxn. etcd's limit of 128 operations allows no deeper nesting."""
+"""The maximum number of levels in a RangeTxn. Protobuf's parser rejects a request with deeper nesting."""
 
 
 class Put(Struct, frozen=True, array_like=True, tag=1, gc=False):

@@ -37,6 +37,7 @@ MAX_KEY_BYTES = 1536
 After escaping and with its revision appended, such a key takes 1,749 of the 1,978 bytes that LMDB allows.
 """
 MAX_VALUE_BYTES = 1536 * 1024
+"""The maximum size of a value below cluster version 5. Later versions allow `CEILING_REQUEST_BYTES`."""
 
 REVISION_BYTES = 12
 DIGEST_BYTES = 16

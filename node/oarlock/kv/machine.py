@@ -51,9 +51,9 @@ class KvMachine(WithoutVersions):
         head = read_metadata(trees)
         return StateSummary(head.revision, head.digest + pack_number(head.floor) + lease_digest(trees))
 
-    def housekeeping(self, trees: Trees, time_ms: int, keep_revisions: int | None) -> bytes | None:
+    def housekeeping(self, trees: Trees, time_ms: int, keep_revisions: int | None, keep_ms: int = 0) -> bytes | None:
         """Returns a command that compacts the expired history, or None if no compaction is due."""
-        floor = retention.due_floor(trees, read_metadata(trees), time_ms, keep_revisions, self._meter)
+        floor = retention.due_floor(trees, read_metadata(trees), time_ms, keep_revisions, keep_ms, self._meter)
         return None if floor is None else encode_compact(floor)
 
     def maintenance_due(self, trees: Trees, limits: MaintenanceLimits) -> bool:

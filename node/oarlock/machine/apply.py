@@ -319,5 +319,5 @@ class ApplyJob:
 
     def _store_result(self, command: Command, result: Result, context: ApplyContext) -> None:
         if result.status not in TRANSIENT:
-            self._records.store(command, result, context.time_ms)
+            self._records.store(command, result, context.time_ms, context.cluster_version)
             self._records.sweep(context.time_ms, SWEEP_AFTER_COMMAND)

@@ -20,6 +20,7 @@ from hashlib import blake2b
 import msgspec
 from msgspec import Struct
 
+from oarlock.cluster_versions import LARGE_REQUESTS_SINCE
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE, read_position
 from oarlock.machine.checksums import damaged, decoded
 from oarlock.machine.command import Command, Result, Status
@@ -37,6 +38,11 @@ The limit allows about 3,500 new idempotency keys per second. At roughly 100 byt
 """
 MAX_KEY_BYTES = 255
 MAX_BODY_BYTES = 1024
+MAX_TXN_BODY_BYTES = 256 << 10
+"""From cluster version 5 on, this limit replaces MAX_BODY_BYTES, so that the result of any `/v1` transaction fits.
+
+Such a result has about one byte for each operation, so the rate of applying limits the total size of these results.
+"""
 MAX_KEPT_BYTES = 256 << 20
 """The limit on the total size of the command results that idempotency records store.
 
@@ -139,10 +145,11 @@ class IdempotencyTable:
             return Result(Status.KEYS_FULL, 0)
         return None
 
-    def store(self, command: Command, result: Result, time_ms: int) -> None:
+    def store(self, command: Command, result: Result, time_ms: int, cluster_version: int) -> None:
         key = command.key.encode()
         expires_ms = time_ms + LIFETIME_MS
-        body = result.body if len(result.body) <= self._body_bytes else b""
+        is_raised = cluster_version >= LARGE_REQUESTS_SINCE and not self._counts_bytes
+        body = result.body if len(result.body) <= (MAX_TXN_BODY_BYTES if is_raised else self._body_bytes) else b""
         self.kept_bytes += len(body)
         data = _encoder.encode(IdempotencyRecord(expires_ms, command.fingerprint, result.status, result.revision, body))
         _RECORDS.put(self._trees, key, data)

@@ -238,12 +238,12 @@ class StateMachine(Inspector, Protocol):
     def begin(self, trees: Trees) -> Session:
         """Starts a session in a write transaction."""
 
-    def housekeeping(self, trees: Trees, time_ms: int, keep_revisions: int | None) -> bytes | None:
+    def housekeeping(self, trees: Trees, time_ms: int, keep_revisions: int | None, keep_ms: int = 0) -> bytes | None:
         """Returns an internal command, such as a compaction, that the leader should propose now, or None.
 
         This method is called every few seconds and must not write. `time_ms` is cluster time. No client waits for the
         command's result. `keep_revisions` is the number of recent revisions that should stay readable regardless of
-        their age, or None for all revisions.
+        their age, or None for all revisions. The history of the last `keep_ms` should also stay readable.
         """
 
     def maintenance_due(self, trees: Trees, limits: MaintenanceLimits) -> bool:

@@ -17,10 +17,13 @@ import struct
 
 import google_crc32c
 
-MAX_FRAME_BYTES = 4 * 1024 * 1024
+from oarlock.request_limits import CEILING_REQUEST_BYTES
+
+MAX_FRAME_BYTES = CEILING_REQUEST_BYTES + (4 << 20)
 """The maximum size of a frame's payload.
 
-An Append message holds at most 1 MiB, or one command of up to 1.5 MiB (safety rule 32, entry batching).
+An Append message holds at most 1 MiB, or one command (safety rule 32, entry batching). A command can be slightly larger
+than its request. Release 0.3.0 accepts only 4 MiB, so members admit large requests only from cluster version 5 on.
 """
 
 HEADER = struct.Struct(">II")

@@ -35,6 +35,10 @@ The function can be used once the response has started. It returns False, and wr
 accept data at the moment.
 """
 
+LARGE_FRAME_BYTES = 2 << 20
+"""One larger frame does not count toward the window. Otherwise, the replies to forwarded writes would be dropped while
+that frame is being sent, and the outcomes of those writes would be unknown."""
+
 
 class Outbox:
     """The queue of one open stream to one peer."""
@@ -44,6 +48,7 @@ class Outbox:
         "_closed",
         "_counters",
         "_frames",
+        "_large_bytes",
         "_queued_bytes",
         "_sending",
         "_stalled_ticks",
@@ -62,6 +67,7 @@ class Outbox:
         self.kind = kind
         self.direct: Callable[[bytes], bool] = _never_write
         self._window_bytes = window_bytes
+        self._large_bytes = 0  # the largest frame above LARGE_FRAME_BYTES since the queue was last empty
         self._chunk_bytes = chunk_bytes
         self._counters = counters
         self._frames: list[bytes] = []
@@ -95,9 +101,13 @@ class Outbox:
         if size > HEADER_BYTES + MAX_FRAME_BYTES:
             self._counters.dropped["oversized"] += 1
             return False
-        if self._queued_bytes and self._queued_bytes + size > self._window_bytes:
+        large_bytes = self._large_bytes if self._queued_bytes else 0
+        if size > LARGE_FRAME_BYTES:
+            large_bytes = max(large_bytes, size)
+        if self._queued_bytes and self._queued_bytes + size > self._window_bytes + large_bytes:
             self._counters.dropped["window"] += 1
             return False
+        self._large_bytes = large_bytes
         frame = HEADER.pack(length, google_crc32c.value(payload)) + payload
         self._counters.frames_sent += 1
         if not self._queued_bytes and size <= self._chunk_bytes and self.direct(frame):

@@ -22,6 +22,7 @@ from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.node_state import DiskUsage, NodeState, ReportedProblems
 from oarlock.runtime.replica.state_hash_comparison import DivergenceFinding
+from oarlock.runtime.settings import MIN_HISTORY_SECONDS
 from oarlock.runtime.sharing.scheduler import REBUILDING, STEP_SECONDS, SWEEPING
 from oarlock.runtime.snapshots.schedule import LogBytes
 from oarlock.runtime.space_reserve import reserve_space
@@ -316,11 +317,14 @@ def _propose_housekeeping(reported: ReportedProblems, driver: Driver) -> None:
     if driver.core.role is not Role.LEADER or driver.replica.writes.draining or not driver.housekeeping_result.done():
         return
     keep_revisions, state_bytes = driver.settings.keep_revisions, driver.environment.page_usage().copy
-    short_of_space = NOBODY if keep_revisions == 0 else driver.replica.reports.first_over_budget(state_bytes)
+    keep_seconds = driver.settings.keep_history_seconds
+    keeps_minimum = keep_revisions == 0 and keep_seconds <= MIN_HISTORY_SECONDS
+    short_of_space = NOBODY if keeps_minimum else driver.replica.reports.first_over_budget(state_bytes)
+    keep_ms = 0 if short_of_space else 1000 * keep_seconds
     with driver.environment.reader() as trees:
         check, propose = FaultBudget(driver.host, MEASURING_SECONDS).check, driver.machine.housekeeping
         payload = interruptible(
-            check, propose, trees, driver.core.next_time_ms, 0 if short_of_space else keep_revisions
+            check, propose, trees, driver.core.next_time_ms, 0 if short_of_space else keep_revisions, keep_ms
         )
     if not short_of_space:
         reported.has_limited_history = False

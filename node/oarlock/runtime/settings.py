@@ -12,6 +12,7 @@ from pathlib import Path
 from oarlock.cluster_scope import scope_of
 
 DEFAULT_KEEP_REVISIONS = 10_000
+MIN_HISTORY_SECONDS = 300
 DEFAULT_REQUEST_MEMORY_BYTES = 512 << 20  # the memory budget of a member whose memory is not limited
 
 
@@ -68,6 +69,7 @@ class NodeSettings:
     further_peers: tuple[str, ...] = ()  # peer URLs to try for members that do not respond at their configured URLs
     # As the leader, the member keeps this many revisions even if they are older than five minutes. None keeps them all.
     keep_revisions: int | None = DEFAULT_KEEP_REVISIONS
+    keep_history_seconds: int = MIN_HISTORY_SECONDS  # As the leader, the member keeps all history of this period.
     hold_cluster_version: bool = False  # whether the cluster must keep its version; see rule 34 (mixed versions)
     hold_class_version: bool = False  # whether a custom state machine must keep its active version
     # A member defragments automatically if most of its state file, and at least this much, has been free for this long.

@@ -11,7 +11,7 @@ from hashlib import blake2b
 from time import perf_counter
 from typing import Any, Protocol, TypeVar
 
-from oarlock.cluster_versions import TRANSACTIONS_SINCE
+from oarlock.cluster_versions import LARGE_REQUESTS_SINCE, TRANSACTIONS_SINCE
 from oarlock.kv.commands import Fenced, encode
 from oarlock.kv.lessor import LeaseRequest, encode_lease_request
 from oarlock.machine import Result, Status
@@ -211,6 +211,16 @@ def check_version(node: Node) -> None:
     """
     if node.environment.cluster_version < TRANSACTIONS_SINCE:
         message = "every member must run version 0.2 first; upgrade the remaining members, and then retry"
+        raise ServiceError("version_not_in_force", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
+
+
+def check_large_request(node: Node) -> None:
+    """Raises an error unless every member can receive and apply a request that exceeds the default limits."""
+    if node.environment.cluster_version < LARGE_REQUESTS_SINCE:
+        message = (
+            f"a request above the default limits needs cluster version {LARGE_REQUESTS_SINCE}; upgrade the remaining"
+            " members, remove --hold-cluster-version, and then retry"
+        )
         raise ServiceError("version_not_in_force", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
 
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Callable, Coroutine, Generator, Iterable
 from time import perf_counter
-from typing import Any, Self, TypeAlias, TypeVar
+from typing import Any, Final, Self, TypeAlias, TypeVar
 
 from oarlock.runtime.sharing.memory import Grant
 from oarlock.runtime.sharing.scheduler import Scheduler
@@ -18,6 +18,8 @@ WaitForDisconnect: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
 
 Steps: TypeAlias = Generator[None, None, T]
 """A computation that yields wherever it can be interrupted."""
+
+STEP_ITEMS: Final = 256  # A loop over the operations of a transaction yields after this many.
 
 
 class Disconnected(Exception):
@@ -32,6 +34,16 @@ def complete(steps: Steps[T]) -> T:
     except StopIteration as end:
         result: T = end.value
         return result
+
+
+def collect(items: Iterable[T]) -> Steps[list[T]]:
+    """Consumes a lazy iterable in steps."""
+    collected: list[T] = []
+    for item in items:
+        collected.append(item)
+        if not len(collected) % STEP_ITEMS:
+            yield
+    return collected
 
 
 async def share_loop(scheduler: Scheduler, usage: RequestUsage) -> None:

@@ -108,7 +108,7 @@ class TypedMachine(RuntimeState):
         """Returns the revision, the digest and the class version of the state."""
         return metadata.summary(trees)
 
-    def housekeeping(self, trees: Trees, time_ms: int, keep_revisions: int | None) -> bytes | None:
+    def housekeeping(self, trees: Trees, time_ms: int, keep_revisions: int | None, keep_ms: int = 0) -> bytes | None:
         """Returns None, because a custom state machine needs no internal commands such as compactions.
 
         Its periodic commands are run by the object that `executor` returns.

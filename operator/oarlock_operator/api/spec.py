@@ -494,6 +494,42 @@ class Spec(Model):
             "ignore this field. A change starts a rolling update."
         ),
     ] = None
+    keep_history_seconds: Annotated[
+        int | None,
+        Usage(variable="OARLOCK_KEEP_HISTORY_SECONDS"),
+        Field(
+            ge=300,
+            le=1_000_000_000,
+            description="Period for which automatic compaction keeps all history, regardless of `keepRevisions`, "
+            "if the volumes have enough space. If unset, it is 300 seconds. "
+            "Images up to 0.3.0 ignore this field. A change starts a rolling update.",
+            json_schema_extra={"format": "int32"},
+        ),
+    ] = None
+    max_request_bytes: Annotated[
+        int | None,
+        Usage(variable="OARLOCK_MAX_REQUEST_BYTES"),
+        Field(
+            ge=1536 << 10,
+            le=16 << 20,
+            description="Maximum size of a request to the key-value store. If unset, it is 1.5 MiB. It can be at most "
+            "an eighth of `requestMemoryMib`. Do not set it for a custom state machine. "
+            "Images up to 0.3.0 ignore this field. A change starts a rolling update.",
+            json_schema_extra={"format": "int32"},
+        ),
+    ] = None
+    max_txn_ops: Annotated[
+        int | None,
+        Usage(variable="OARLOCK_MAX_TXN_OPS"),
+        Field(
+            ge=128,
+            le=16_384,
+            description="Maximum number of operations in a transaction. If unset, it is 128. Each operation needs "
+            "8 KiB of `requestMemoryMib`. Do not set it for a custom state machine. "
+            "Images up to 0.3.0 ignore this field. A change starts a rolling update.",
+            json_schema_extra={"format": "int32"},
+        ),
+    ] = None
     retain_snapshots: Annotated[
         Literal["always", "auto", "never"] | None,
         Usage(variable="OARLOCK_RETAIN_SNAPSHOTS"),

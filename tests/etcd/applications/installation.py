@@ -27,6 +27,7 @@ SYSTEM_PYTHON = (
     "/usr/bin/python3"  # Patroni runs as an unprivileged user, who may be unable to read other interpreters.
 )
 PACKAGES = {"dig": "bind9-dnsutils", "javac": "default-jdk-headless", "mvn": "maven", "node": "nodejs", "npm": "npm"}
+CONDA_PACKAGES = ("vault=1.21", "juicefs=1.4")
 LIBRARY_SECTIONS = {"java": "Connect with jetcd", "node": "Connect with the npm package etcd3"}
 
 
@@ -66,6 +67,15 @@ def coredns() -> Path:
     return go_build.program("coredns", HERE / "coredns_build")
 
 
+def conda_programs() -> Path:
+    """Returns the directory with conda-forge's builds of Vault and JuiceFS. The installation needs micromamba."""
+    directory = _cache_directory("conda-programs", *CONDA_PACKAGES)
+    with made_once(directory) as partial:
+        if partial:
+            _output("micromamba", "create", "-y", "-p", partial / "env", "-c", "conda-forge", *CONDA_PACKAGES)
+    return directory / "env/bin"
+
+
 def example(language: str) -> tuple[Path, str]:
     """Returns a copy of the example with its dependencies, and the guide's command that runs the worker `alice`."""
     (commands,) = manual.code_blocks(GUIDE[LIBRARY_SECTIONS[language]], "sh")
@@ -86,6 +96,7 @@ def install_all() -> None:
     patroni()
     postgresql()
     coredns()
+    conda_programs()
     for language in LIBRARY_SECTIONS:
         example(language)
 

@@ -14,9 +14,9 @@ from tests.support.etcd_client import EtcdClient, status_of
 from tests.support.etcd_kv import get, put, values
 from tests.support.process_cluster import MemberProcess
 
-from oarlock.api.etcd.kv_requests import MAX_TXN_OPERATIONS
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import MAX_KEY_BYTES
+from oarlock.request_limits import DEFAULT_TXN_OPERATIONS
 
 TOO_MANY = ("INVALID_ARGUMENT", "etcdserver: too many operations in txn request")
 
@@ -135,8 +135,8 @@ def test_a_request_is_limited_as_in_etcd(client: EtcdClient) -> None:
 
 
 def test_the_longest_list_of_each_level_counts_toward_the_limit(client: EtcdClient) -> None:
-    reads, compares = [get(b"x")] * MAX_TXN_OPERATIONS, [{"key": b"x"}] * MAX_TXN_OPERATIONS
-    assert len(client.call("Txn", compare=compares, success=reads, failure=reads).responses) == MAX_TXN_OPERATIONS
+    reads, compares = [get(b"x")] * DEFAULT_TXN_OPERATIONS, [{"key": b"x"}] * DEFAULT_TXN_OPERATIONS
+    assert len(client.call("Txn", compare=compares, success=reads, failure=reads).responses) == DEFAULT_TXN_OPERATIONS
     assert status_of(client.call, "Txn", failure=[*reads, get(b"x")]) == TOO_MANY
     assert status_of(client.call, "Txn", compare=[*compares, {"key": b"x"}]) == TOO_MANY
     assert client.call("Txn", success=[{"request_txn": {"success": reads[2:]}}] * 2).succeeded

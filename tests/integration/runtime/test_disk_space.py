@@ -287,3 +287,21 @@ async def test_extended_history_uses_only_space_that_the_volume_can_spare(tmp_pa
             assert not m.low
         assert kept[:5] == [1, 2, 3, 4, 5]
         assert m.node.environment.path.stat().st_size < 80 * MB // 5
+
+
+async def test_history_by_age_uses_only_space_that_the_volume_can_spare(tmp_path: Path) -> None:
+    one_day = dataclasses.replace(
+        settings(tmp_path),
+        keep_history_seconds=86_400,
+        snapshot_wal_bytes=4 * MB,
+        low_space_bytes=4 * MB,
+        ballast_bytes=0,
+    )
+    async with store(tmp_path, one_day, SmallDisk(tmp_path, 80 * MB)) as m:
+        kept = []
+        for _ in range(20):
+            await m.put(b"hot", bytes(MB))
+            await m.keep_house(RETAIN_MS / 1000 + 1)
+            kept.append(m.revisions())
+        assert kept[:5] == [1, 2, 3, 4, 5]
+        assert max(kept) < 16

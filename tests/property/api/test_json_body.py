@@ -39,7 +39,7 @@ LOCK = b'{"ttl_seconds":5.5,"wait_seconds":3,"owner":"me"}'
 
 
 def read_txn(body: bytes) -> None:
-    request = parse(decode_body(body, Body), Limits())
+    request = complete(parse(decode_body(body, Body), Limits()))
     complete(plan_transaction(request, RequestContext(idempotency_key="key"), PREFIX_FORMAT))
 
 
@@ -131,9 +131,7 @@ def test_duplicate_keys_in_an_object_are_detected(tree: Any) -> None:
 def test_a_body_is_counted_by_its_objects_and_strings(tree: Any, most: int) -> None:
     """Never by what stands within a string."""
     parts = len(list(objects(tree))) + strings(tree)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(json_body, "MAX_PARTS", most)
-        assert rejects(json_body.check_size, written(tree).encode()) == (parts > most)
+    assert rejects(lambda body: json_body.check_size(body, most), written(tree).encode()) == (parts > most)
 
 
 def test_the_largest_requests_of_each_kind_are_within_the_bound() -> None:

@@ -15,6 +15,7 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.kv import txn, txn_parser
 from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, Operation, PutKey, Txn, encode
 from oarlock.kv.query import MAX_PAGE_KEYS, PAGE_BYTES, PAGE_STEPS
+from oarlock.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.service.leases import PAGE_SIZE
 from oarlock.service.locks import MAX_LISTED
 
@@ -146,7 +147,7 @@ async def test_values_that_do_not_fit_a_transaction_response_are_marked(member: 
     assert found == [(True, False), (True, False), (False, True), (False, True)]
 
 
-@pytest.mark.parametrize(("count", "status"), [(txn_parser.MAX_OPERATIONS, 200), (txn_parser.MAX_OPERATIONS + 1, 400)])
+@pytest.mark.parametrize(("count", "status"), [(DEFAULT_TXN_OPERATIONS, 200), (DEFAULT_TXN_OPERATIONS + 1, 400)])
 async def test_transaction_is_accepted_only_up_to_the_operation_limit(
     member: RunningMember, count: int, status: int
 ) -> None:

@@ -17,10 +17,11 @@ from tests.support.models.range_commands import VALUES, RangeCommands
 from tests.support.state_machine_driver import Driver
 
 from oarlock.cluster_versions import PAGED_RECORDS_SINCE
-from oarlock.kv import MAX_KEY_BYTES, MAX_VALUE_BYTES, KvMachine, get
+from oarlock.kv import MAX_KEY_BYTES, KvMachine, get
 from oarlock.kv import commands as kv
 from oarlock.kv.commands import Operator, Target
 from oarlock.machine import Result, Status
+from oarlock.request_limits import CEILING_REQUEST_BYTES
 
 LEASES = (1, 2, (1 << 64) - 1)
 LONGEST = b"k" * MAX_KEY_BYTES
@@ -127,8 +128,8 @@ def test_a_put_or_delete_equals_its_transaction(stores: Stores) -> None:
 
 def test_all_kinds_of_put_have_the_same_size_limits(stores: Stores) -> None:
     for key in (LONGEST, *INVALID_KEYS):
-        for value in (bytes(MAX_VALUE_BYTES), bytes(MAX_VALUE_BYTES + 1)):
+        for value in (bytes(CEILING_REQUEST_BYTES), bytes(CEILING_REQUEST_BYTES + 1)) if key == LONGEST else (b"",):
             put, txn = kv.Put(key, value), kv.RangeTxn((), (kv.RangePut(key, value),))
             results = *stores.apply(put, as_transaction(put)), *stores.apply(txn, kv.RangeTxn((), (txn,)))
-            is_valid = key == LONGEST and len(value) == MAX_VALUE_BYTES
+            is_valid = key == LONGEST and len(value) == CEILING_REQUEST_BYTES
             assert {result.status != Status.INVALID for result in results} == {is_valid}

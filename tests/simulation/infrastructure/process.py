@@ -80,8 +80,8 @@ class ForgetfulKv(KvMachine):
             return summary
         return summary._replace(digest=summary.digest + DIVERGENCE_KEY)
 
-    def housekeeping(self, trees: Trees, time_ms: int, keep_revisions: int | None) -> bytes | None:
-        return super().housekeeping(trees, time_ms + retention.RETAIN_MS - RETAIN_MS, keep_revisions)
+    def housekeeping(self, trees: Trees, time_ms: int, keep_revisions: int | None, keep_ms: int = 0) -> bytes | None:
+        return super().housekeeping(trees, time_ms + retention.RETAIN_MS - RETAIN_MS, keep_revisions, keep_ms)
 
 
 class NewerKv(ForgetfulKv):

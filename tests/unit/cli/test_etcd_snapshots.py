@@ -116,3 +116,13 @@ def test_sigterm_deletes_the_converted_file(tmp_path: Path) -> None:
             handler(signal.SIGTERM, None)
     finally:
         signal.signal(signal.SIGTERM, previous)
+
+
+def test_inspect_names_the_limits_that_must_be_raised() -> None:
+    changes = [put(2, b"%d" % sub, sub=sub) for sub in range(129)] + [put(3, b"k", bytes(10 << 20))]
+    result = run("snapshot", "inspect", "-", stdin=etcd_snapshot(changes))
+    operations, size = result.stderr.splitlines()
+    assert ("129 keys" in operations, "--max-txn-ops" in operations) == (True, True)
+    assert ("10485761 bytes" in size, "--max-request-bytes" in size) == (True, True)
+    assert json.loads(result.stdout)["cluster_version"] == 5
+    assert run("snapshot", "inspect", "-", stdin=etcd_snapshot(changes[:128])).stderr == ""

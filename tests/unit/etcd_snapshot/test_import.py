@@ -31,6 +31,7 @@ from oarlock.kv.metadata import read_metadata
 from oarlock.machine import Trees
 from oarlock.machine.environment import Environment
 from oarlock.machine.verify import inspect
+from oarlock.request_limits import CEILING_REQUEST_BYTES
 
 SEVEN_KEYS = [put(revision, b"key%d" % revision, b"value") for revision in range(2, 9)]
 FIRST_LEAF, BRANCH, ROOT = (page * PAGE_BYTES for page in (2, 5, 6))  # These offsets apply to SEVEN_KEYS.
@@ -152,14 +153,14 @@ def test_a_closed_cluster_stays_closed(tmp_path: Path, buckets: dict[str, list[E
 def test_data_beyond_the_limits_is_listed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(importer, "MAX_LEASES", 2)
     monkeypatch.setattr(importer, "MAX_LISTED", 4)
-    changes = [put(2, b"k" * MAX_KEY_BYTES, bytes(MAX_VALUE_BYTES)), put(3, b"big\n", bytes(MAX_VALUE_BYTES + 1))]
+    changes = [put(2, b"k" * MAX_KEY_BYTES, bytes(MAX_VALUE_BYTES)), put(3, b"big\n", bytes(CEILING_REQUEST_BYTES + 1))]
     changes += [put(revision, b"k" * (MAX_KEY_BYTES + 1)) for revision in (4, 5)]
     with pytest.raises(BeyondLimits, match=r"nothing was imported: .* \(and 4 more\)") as raised:
         convert(tmp_path, etcd_snapshot(changes, lease=[lease(1, 9 * 10**9 + 1), lease(2, 9 * 10**9), lease(3, 5)]))
     assert raised.value.listed == (
         "the lease 1 has a TTL of 9000000001 s, but the limit is 9000000000 s",
         "there are 3 leases, but the limit is 2",
-        r"the key 'big\n' at revision 3 has a value of 1572865 bytes, but the limit is 1572864",
+        r"the key 'big\n' at revision 3 has a value of 16777217 bytes, but the limit is 16777216",
         f"the key '{'k' * 200}'... at revision 4 has 1537 bytes, but the limit is 1536",
     )
 

@@ -23,12 +23,14 @@ def kv(tmp_path: Path) -> Iterator[Driver]:
     driver.close()
 
 
-def settled_floor(kv: Driver, keep_revisions: int | None, *, after_ms: int = retention.RETAIN_MS) -> int:
+def settled_floor(
+    kv: Driver, keep_revisions: int | None, *, after_ms: int = retention.RETAIN_MS, keep_ms: int = 0
+) -> int:
     """Lets time pass, applies what the leader proposes in ten rounds, and returns the compaction revision."""
     kv.time_ms += after_ms
     for _ in range(10):
         with kv.environment.reader() as trees:
-            payload = kv.machine.housekeeping(trees, kv.time_ms, keep_revisions)
+            payload = kv.machine.housekeeping(trees, kv.time_ms, keep_revisions, keep_ms)
         if payload is not None:
             kv.command(payload)
     with kv.environment.reader() as trees:
@@ -80,3 +82,22 @@ def test_a_member_that_is_low_on_space_deletes_only_numerous_tombstones(kv: Driv
             assert trees.txn.stat(trees.named[REVISIONS])["entries"] == expected
             assert history.compact_revision(trees) == (count + 1 if expected else count + 2)
     assert kv.commands(encode_put(b"k", b""))[0].revision == count + 2, "the revision must not depend on the history"
+
+
+def test_history_is_kept_by_age_and_its_samples_end_with_it(kv: Driver) -> None:
+    kv.version(5)
+    for _ in range(200):
+        kv.time_ms += 60_000
+        kv.command(encode_put(b"a", b"v"))
+    kv.reopen()
+    assert settled_floor(kv, 0, after_ms=0, keep_ms=86_400_000) == 0
+    assert settled_floor(kv, 90, after_ms=0, keep_ms=3_600_000) == 110
+    assert settled_floor(kv, 0, after_ms=0, keep_ms=3_600_000) == 139
+    assert settled_floor(kv, 0, after_ms=3_600_000, keep_ms=3_600_000) == 200
+    counts = []
+    for _ in range(4):
+        kv.time_ms += retention.SAMPLE_MS
+        kv.command(encode_put(b"a", b"v"))
+        with kv.environment.reader() as trees:
+            counts.append(retention.SAMPLES.count(trees))
+    assert counts == [137, 74, 11, 5]

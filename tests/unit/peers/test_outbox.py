@@ -163,3 +163,9 @@ async def test_closed_outbox_accepts_no_frames(end: str) -> None:
     await outbox.pump(connection.send)
     assert connection.ended
     assert connection.payloads() == ([b"queued before"] if end == "close" else [])
+
+
+async def test_one_large_frame_leaves_the_window_to_other_messages() -> None:
+    outbox, _ = make(window_bytes=8 << 20)
+    sizes = (100, 10 << 20, 100, 10 << 20, 7 << 20, 1 << 20)
+    assert [outbox.put(bytes(size)) for size in sizes] == [True, True, True, False, True, False]

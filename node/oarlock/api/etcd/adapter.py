@@ -14,6 +14,7 @@ from typing import Any
 from oarlock.api.etcd.callers import Callers
 from oarlock.api.etcd.errors import etcd_error
 from oarlock.api.etcd.headers import Headers
+from oarlock.api.etcd.large_txn import check_total_operations
 from oarlock.api.etcd.open_streams import OpenStreams
 from oarlock.api.etcd.request import Procedure, Remainder, Response, Rpc
 from oarlock.api.etcd.services import all_procedures
@@ -21,14 +22,16 @@ from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Call, Code, Method
 from oarlock.etcd_messages import POOL
+from oarlock.etcd_messages import etcdserverpb as pb
+from oarlock.request_limits import DEFAULT_REQUEST_BYTES
 from oarlock.runtime.client_lifecycle import Kind, Phase
 from oarlock.runtime.errors import no_leader
 from oarlock.runtime.sharing.memory import REQUEST_COPIES, out_of_memory
 from oarlock.runtime.sharing.usage import CALL_BYTES
 from oarlock.service.auth import check_certificate
-from oarlock.service.consensus import Consensus
+from oarlock.service.consensus import Consensus, check_large_request
 from oarlock.service.first_revision import FirstRevision
-from oarlock.service.long_operations import Disconnected
+from oarlock.service.long_operations import Disconnected, run_steps, share_loop
 from oarlock.service.store import Store
 
 
@@ -65,6 +68,9 @@ class EtcdAdapter:
             if not usage.account.reserve(needed_bytes := CALL_BYTES + REQUEST_COPIES * usage.request_bytes):
                 raise out_of_memory()
             usage.reserved_bytes = needed_bytes
+            if usage.request_bytes > DEFAULT_REQUEST_BYTES and procedure.writes:
+                self.finish_in_task(rpc, partial(self._handle_large, message))
+                return
             request = rpc.parse(message)
             gate = self.node.clients
             is_admitted = gate.is_open or gate.phase() is Phase.SERVING
@@ -97,6 +103,14 @@ class EtcdAdapter:
         task.add_done_callback(self._tasks.discard)
         return task
 
+    async def _handle_large(self, message: bytes, rpc: Rpc) -> Response | None:
+        if rpc.procedure.request_type is pb.TxnRequest:
+            await run_steps(self.node.scheduler, rpc.usage, check_total_operations(message))
+        await share_loop(self.node.scheduler, rpc.usage)
+        if rpc.call.ended:
+            raise Disconnected
+        return await self._handle(rpc.parse(message), rpc)
+
     async def _handle(self, request: Any, rpc: Rpc) -> Response | None:
         procedure = rpc.procedure
         if not self.node.clients.is_open:
@@ -109,6 +123,8 @@ class EtcdAdapter:
             if not self.node.leader and _kind_of(procedure, request) is Kind.STALE_READ:
                 raise no_leader()  # The state may be older than a revision that this member has already reported.
             await self._first_revision.create()
+        if rpc.usage.request_bytes > DEFAULT_REQUEST_BYTES and procedure.writes:
+            check_large_request(self.node)
         return await procedure.handler(rpc, request)
 
     async def _admit(self, rpc: Rpc, request: Any) -> None:

@@ -16,7 +16,7 @@ from typing import Final
 
 from oarlock.api.etcd.headers import Headers
 from oarlock.api.etcd.kv_output import Output
-from oarlock.api.etcd.kv_requests import MAX_TXN_OPERATIONS, deletion_of, put_of, query_of, transaction_of
+from oarlock.api.etcd.kv_requests import deletion_of, put_of, query_of, transaction_of
 from oarlock.api.etcd.kv_responses import (
     encode_deleted_items,
     encode_items,
@@ -31,6 +31,7 @@ from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import MAX_KEY_BYTES, KeyValue
 from oarlock.kv.commands import DeleteRange
 from oarlock.kv.lease_ids import unsigned
+from oarlock.request_limits import DEFAULT_REQUEST_BYTES, DEFAULT_TXN_OPERATIONS
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.cold_reads import ColdRead
 from oarlock.runtime.sharing.memory import out_of_memory
@@ -54,7 +55,8 @@ PARSED_EXPANSION: Final = 12  # the part of that memory which protobuf has alrea
 
 
 class KvService:
-    def __init__(self, store: Store, headers: Headers) -> None:
+    def __init__(self, store: Store, headers: Headers, max_operations: int) -> None:
+        self._max_operations = max_operations
         self._store, self._headers, self._node = store, headers, store.consensus.node
         self._txns = store.transactions
         self._was_large = False  # whether the last serializable read without a task returned a large value
@@ -115,7 +117,7 @@ class KvService:
     def prepare_txn(self, rpc: Rpc, request: pb.TxnRequest) -> PreparedWrite[bytes | Remainder] | None:
         if not _is_conditional_put(request):
             return None
-        plan = complete(_plan(request, rpc.context))
+        plan = complete(_plan(request, rpc.context, self._max_operations))
         if plan.queries:
             rpc.pin = self._txns.pin_history(plan)
         return self._txns.prepare(rpc.context, plan, partial(self._finish_txn, plan))
@@ -159,15 +161,16 @@ class KvService:
     async def txn(self, rpc: Rpc, request: pb.TxnRequest) -> bytes | None:
         scheduler, usage = self._node.scheduler, rpc.usage
         if usage.request_bytes <= SMALL_TXN_BYTES:
-            return await self._run(rpc, complete(_plan(request, rpc.context)), only_step=False)
+            return await self._run(rpc, complete(_plan(request, rpc.context, self._max_operations)), only_step=False)
         with LongOperation(scheduler, usage, rpc.disconnected) as operation:
-            is_complex = usage.request_bytes > LARGE_BYTES and _is_nested(request)
-            if is_complex and not operation.request_memory(WORKING_BYTES + NESTED_EXPANSION * usage.request_bytes):
-                if not usage.reserve(PARSED_EXPANSION * usage.request_bytes):
+            is_complex = usage.request_bytes > LARGE_BYTES and (_is_long(request) or _is_nested(request))
+            dense_bytes = min(usage.request_bytes, DEFAULT_REQUEST_BYTES)  # See `large_txn.py` for larger requests.
+            if is_complex and not operation.request_memory(WORKING_BYTES + NESTED_EXPANSION * dense_bytes):
+                if not usage.reserve(PARSED_EXPANSION * dense_bytes):
                     raise out_of_memory()
                 await operation.wait_for_memory()
             await operation.share_loop()
-            plan = await run_steps(scheduler, usage, _plan(request, rpc.context))
+            plan = await run_steps(scheduler, usage, _plan(request, rpc.context, self._max_operations))
             if rpc.call.ended:  # A write must not take effect long after its client has given up.
                 raise Disconnected
             return await self._run(rpc, plan, only_step=False)
@@ -201,8 +204,8 @@ class KvService:
         return pb.CompactionResponse(header=self._headers.of(max(revision, self._node.revision)))
 
 
-def _plan(request: pb.TxnRequest, context: RequestContext) -> Steps[TxnPlan]:
-    plan = yield from plan_transaction((yield from transaction_of(request)), context, RANGE_FORMAT)
+def _plan(request: pb.TxnRequest, context: RequestContext, max_operations: int) -> Steps[TxnPlan]:
+    plan = yield from plan_transaction((yield from transaction_of(request, max_operations)), context, RANGE_FORMAT)
     usage = context.usage  # The memory of a compare-and-put is part of that of every call.
     if plan.steps > 2 and not usage.has_grant and not usage.reserve(plan.steps * OPERATION_BYTES):
         raise out_of_memory()
@@ -239,7 +242,7 @@ def _reads_one_item(request: pb.RangeRequest) -> bool:
 def _is_conditional_put(request: pb.TxnRequest) -> bool:
     """Returns True if a transaction's success branch has only puts, and its failure branch has only reads."""
     success, failure = request.success, request.failure
-    if not 0 < len(success) <= MAX_TXN_OPERATIONS or len(failure) > MAX_TXN_OPERATIONS:
+    if not success or _is_long(request):
         return False
     for operation in success:
         if not operation.HasField("request_put") or operation.request_put.prev_kv:
@@ -247,10 +250,10 @@ def _is_conditional_put(request: pb.TxnRequest) -> bool:
     return not [operation for operation in failure if not operation.HasField("request_range")]
 
 
-def _is_nested(request: pb.TxnRequest) -> bool:
-    """Returns True if the transaction contains a nested transaction.
+def _is_long(request: pb.TxnRequest) -> bool:
+    return max(len(request.compare), len(request.success), len(request.failure)) > DEFAULT_TXN_OPERATIONS
 
-    Only the first MAX_TXN_OPERATIONS operations of each branch are checked, because a longer branch is rejected anyway.
-    """
-    operations = (*request.success[:MAX_TXN_OPERATIONS], *request.failure[:MAX_TXN_OPERATIONS])
+
+def _is_nested(request: pb.TxnRequest) -> bool:
+    operations = (*request.success, *request.failure)
     return any(operation.HasField("request_txn") for operation in operations)

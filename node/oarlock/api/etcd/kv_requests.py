@@ -13,16 +13,10 @@ from oarlock.api.rpc import Code, RpcError
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.commands import DeleteRange, Operator, RangeCompare, RangePut, Target
 from oarlock.kv.lease_ids import unsigned
-from oarlock.service.long_operations import Steps
+from oarlock.service.long_operations import STEP_ITEMS, Steps, collect
 from oarlock.service.reads.selections import RangeQuery, RevisionFilter
 from oarlock.service.reads.sorting import Order, SortField
 from oarlock.service.txn.plans import TxnRequest, TxnStep, WithPrevious
-
-MAX_TXN_OPERATIONS: Final = 128
-"""The maximum length of each of a transaction's lists: `compare`, `success` and `failure`.
-
-A nested transaction has a lower limit. Its limit is its parent's limit minus the length of its parent's longest list.
-"""
 
 _SORT_FIELDS: Final[dict[int, SortField]] = {
     pb.RangeRequest.KEY: "key",
@@ -115,12 +109,16 @@ def deletion_of(request: pb.DeleteRangeRequest) -> DeleteRange | WithPrevious:
     return WithPrevious(deletion) if request.prev_kv else deletion
 
 
-def transaction_of(request: pb.TxnRequest, allowed: int = MAX_TXN_OPERATIONS) -> Steps[TxnRequest]:
+def transaction_of(request: pb.TxnRequest, allowed: int) -> Steps[TxnRequest]:
+    """`allowed` is the maximum length of each of a transaction's lists: `compare`, `success` and `failure`.
+
+    The limit of a nested transaction is its parent's limit minus the length of its parent's longest list.
+    """
     compares, success, failure = request.compare, request.success, request.failure
     allowed -= max(len(compares), len(success), len(failure))
     if allowed < 0:
         raise etcd_error(Code.INVALID_ARGUMENT, "too many operations in txn request")
-    conditions = tuple(map(_compare, compares))
+    conditions = tuple((yield from collect(map(_compare, compares))))
     then = yield from _steps(success, allowed)
     return TxnRequest(conditions, then, (yield from _steps(failure, allowed)) if failure else ())
 
@@ -138,7 +136,9 @@ def _compare(compare: pb.Compare) -> RangeCompare:
 
 def _steps(operations: Iterable[pb.RequestOp], allowed: int) -> Steps[list[TxnStep]]:
     steps: list[TxnStep] = []
-    for operation in operations:
+    for count, operation in enumerate(operations, 1):
+        if not count % STEP_ITEMS:
+            yield
         match operation.WhichOneof("request"):
             case "request_put":
                 steps.append(put_of(operation.request_put))

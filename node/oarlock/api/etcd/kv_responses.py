@@ -14,7 +14,7 @@ from typing import Final, TypeAlias
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import KeyValue
 from oarlock.kv.lease_ids import signed
-from oarlock.service.long_operations import Steps
+from oarlock.service.long_operations import STEP_ITEMS, Steps
 from oarlock.service.reads.selections import Selection
 from oarlock.service.txn.results import BranchDone, DeleteDone, PutDone, QueryDone, StepDone
 
@@ -116,7 +116,9 @@ def step_response(header: bytes, step: StepDone, reads: Sequence[EncodedRead]) -
     if isinstance(step, BranchDone):
         pieces: list[Piece] = [header + _SUCCEEDED if step.succeeded else header]
         puts: dict[int, list[Piece]] = {}  # The responses to plain puts differ at most in their revision.
-        for inner in step.steps:
+        for count, inner in enumerate(step.steps, 1):
+            if not count % STEP_ITEMS:
+                yield
             if isinstance(inner, PutDone) and inner.read is None:
                 if inner.revision not in puts:
                     puts[inner.revision] = yield from _encode_operation(inner, reads)

@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol, TypeAlias, cast
 
 from google.protobuf.message import DecodeError, Message
 
-from oarlock.api.etcd.errors import own_error, to_retried_status, to_status, to_stream_status
+from oarlock.api.etcd.errors import etcd_error, own_error, to_retried_status, to_status, to_stream_status
 from oarlock.api.rpc import Call, Code, RpcError
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.cold_reads import ColdRead
@@ -30,6 +30,7 @@ from oarlock.service.long_operations import Disconnected
 from oarlock.service.types import Prepared
 
 MAX_QUEUED_REQUESTS: Final = 64  # If a stream has more unread requests than this, its client is paused.
+MAX_OTHER_REQUEST_BYTES: Final = 2 << 20  # --max-request-bytes raises only the limit of writes and transactions.
 MAX_QUEUED_BYTES: Final = 64 << 10
 
 Response: TypeAlias = Message | bytes
@@ -128,6 +129,8 @@ class Rpc:
         return self.call.metadata.get(b"hasleader") == b"true"
 
     def parse(self, message: bytes) -> Any:
+        if len(message) > MAX_OTHER_REQUEST_BYTES and not self.procedure.writes:
+            raise etcd_error(Code.INVALID_ARGUMENT, "request is too large")
         try:
             return self.procedure.request_type.FromString(message)
         except DecodeError as error:

@@ -52,7 +52,7 @@ def all_procedures(
     procedures += AuthService(consensus, users, headers).procedures()
     procedures += UserService(users, headers).procedures()
     if store is not None:
-        procedures += KvService(store, headers).procedures()
+        procedures += KvService(store, headers, limits.max_txn_operations).procedures()
         procedures += LeaseService(store, headers).procedures()
         procedures += LockService(store, headers).procedures()
         procedures += HashService(store, headers).procedures()

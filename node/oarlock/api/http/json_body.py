@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections import Counter
 from collections.abc import Mapping
 from typing import Any, Final, TypeVar
 
@@ -17,6 +18,9 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.api.http.errors import bad_request
+from oarlock.runtime.sharing.memory import out_of_memory
+from oarlock.runtime.sharing.usage import RequestUsage
+from oarlock.service.long_operations import Steps
 
 MAX_PARTS: Final = 8192
 """The maximum total number of objects and strings in a body.
@@ -24,22 +28,37 @@ MAX_PARTS: Final = 8192
 The largest valid requests fit within this limit. A batch of 1,000 operations has at most 7,000 objects and strings, and
 a transaction of 128 operations has fewer.
 """
+PARTS_PER_OPERATION: Final = 20
+PART_BYTES: Final = 200  # the memory of one part while its request is parsed and planned
 
 
 class DuplicateKey(ValueError):
     """A JSON object has a duplicate key. The message names the key."""
 
 
-def check_size(body: bytes) -> None:
-    """Raises ApiError with status 400 if the body has more than MAX_PARTS objects and strings."""
-    if body.count(b'"') // 2 + body.count(b"{") <= MAX_PARTS:
+def max_txn_parts(max_operations: int) -> int:
+    """Returns the limit that replaces MAX_PARTS for a transaction."""
+    return max(MAX_PARTS, PARTS_PER_OPERATION * max_operations)
+
+
+def reserve_parts(usage: RequestUsage, body: bytes, max_parts: int) -> None:
+    """Reserves memory for a body that may exceed MAX_PARTS, or raises RequestError."""
+    if min(max_parts, len(body)) > MAX_PARTS:
+        parts = min(max_parts, body.count(b",") + 2 * body.count(b"{"))
+        if not usage.reserve(PART_BYTES * parts):
+            raise out_of_memory()
+
+
+def check_size(body: bytes, max_parts: int = MAX_PARTS) -> None:
+    """Raises ApiError with status 400 if the body has more than `max_parts` objects and strings."""
+    if body.count(b'"') // 2 + body.count(b"{") <= max_parts:
         return
     # Quotes and braces inside a string must not be counted.
     unescaped = body.replace(b"\\\\", b"").replace(b'\\"', b"")
     parts = unescaped.count(b'"') // 2
-    if parts <= MAX_PARTS:
+    if parts <= max_parts:
         parts += sum(between.count(b"{") for between in unescaped.split(b'"')[::2])
-    if parts > MAX_PARTS:
+    if parts > max_parts:
         raise bad_request("the request body has too many objects and strings; split it into several requests")
 
 
@@ -63,8 +82,8 @@ def loads(text: str) -> Any:
 def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     fields = dict(pairs)
     if len(fields) < len(pairs):
-        names = [name for name, _ in pairs]
-        duplicate = next(name for name in fields if names.count(name) > 1)
+        counts = Counter(name for name, _ in pairs)
+        duplicate = next(name for name in fields if counts[name] > 1)
         raise DuplicateKey(f"a JSON object has the duplicate key {duplicate[:64]!r}; specify each key only once")
     return fields
 
@@ -83,8 +102,25 @@ def decode_body(body: bytes, shape: type[T], inner: Mapping[str, type[Struct]] =
     item of a list, the supported fields come from `inner`, which maps the name of each list to the type of its items.
     """
     check_size(body)
+    decoded = _decode(body, shape, inner)
+    check_duplicate_keys(body)
+    return decoded
+
+
+def decode_in_steps(body: bytes, shape: type[T], inner: Mapping[str, type[Struct]], max_parts: int) -> Steps[T]:
+    """Works like `decode_body`, but yields after each pass over the body."""
+    check_size(body, max_parts)
+    yield
+    decoded = _decode(body, shape, inner)
+    yield
+    check_duplicate_keys(body)
+    yield
+    return decoded
+
+
+def _decode(body: bytes, shape: type[T], inner: Mapping[str, type[Struct]]) -> T:
     try:
-        decoded = msgspec.json.decode(body.strip() or b"{}", type=shape)
+        return msgspec.json.decode(body.strip() or b"{}", type=shape)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as e:
         detail = str(e)
         if "unknown field" in detail:
@@ -94,5 +130,3 @@ def decode_body(body: bytes, shape: type[T], inner: Mapping[str, type[Struct]] =
             )
             detail += f"; supported fields: {', '.join(field.encode_name for field in msgspec.structs.fields(kind))}"
         raise bad_request(f"invalid request body: {detail}") from None
-    check_duplicate_keys(body)
-    return decoded

@@ -7,13 +7,16 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from oarlock.request_limits import DEFAULT_REQUEST_BYTES, DEFAULT_TXN_OPERATIONS
+
 
 @dataclass(frozen=True, slots=True)
 class Limits:
     """Size and time limits. If a request exceeds a limit, it is rejected and counted. Other clients are unaffected."""
 
     max_key_bytes: int = 1536  # See safety rule 23 (key size).
-    max_body_bytes: int = 1536 * 1024  # A client request with a larger body gets 413.
+    max_body_bytes: int = DEFAULT_REQUEST_BYTES  # A client request with a larger body gets 413.
+    max_txn_operations: int = DEFAULT_TXN_OPERATIONS
     max_admin_body_bytes: int = 64 * 1024
     # A request gets 431 if its request line and headers exceed this size. A key of 1,536 bytes takes up to 4.5 KiB when
     # percent-encoded.

@@ -236,7 +236,8 @@ PUT_KEY: Final = Route(
     tag="Keys",
     summary="Write a key",
     description="Creates or replaces a key. The request body is stored unchanged as the value, and can be up"
-    " to 1.5 MiB. Use `If-Match` for a compare-and-swap. Use `If-None-Match: *` to create the key only if it"
+    " to 1.5 MiB by default. Use `If-Match` for a compare-and-swap."
+    " Use `If-None-Match: *` to create the key only if it"
     " does not exist.",
     parameters=(_KEY, _KEY_B64, *_PUT_OPTIONS),
     body=RAW_BYTES,

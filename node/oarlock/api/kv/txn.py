@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, Raw, Struct, UnsetType, json
 from oarlock.api.http.asgi import disconnect_of
 from oarlock.api.http.errors import ApiError, bad_request, problem_body, to_problem
 from oarlock.api.http.fast_path import Response
-from oarlock.api.http.json_body import decode_body
+from oarlock.api.http.json_body import decode_body, decode_in_steps, max_txn_parts, reserve_parts
 from oarlock.api.http.json_values import OptionalText, text_fields
 from oarlock.api.http.request_headers import fence_of
 from oarlock.api.http.responses import json_response
@@ -22,13 +22,16 @@ from oarlock.api.routing.parameters import FENCE, IDEMPOTENCY
 from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, reference_to
 from oarlock.kv import KeyValue
 from oarlock.kv.key_ranges import ONE_KEY
+from oarlock.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.runtime.sharing.usage import LARGE_BYTES, RequestUsage
 from oarlock.service.batches import check_batch
-from oarlock.service.long_operations import complete
+from oarlock.service.consensus import check_large_request
+from oarlock.service.context import RequestContext
+from oarlock.service.long_operations import Steps, collect, complete, run_steps
 from oarlock.service.store import Store
 from oarlock.service.txn.formats import PREFIX_FORMAT
-from oarlock.service.txn.plans import plan_transaction
+from oarlock.service.txn.plans import TxnPlan, plan_transaction
 from oarlock.service.txn.results import BranchDone, DeleteDone, PutDone, StepDone
 from oarlock.service.txn.transactions import FinishedTxn
 from oarlock.service.types import DeleteResult, PutResult
@@ -89,13 +92,25 @@ class TxnRoutes:
         body = await self._app.read_body(request)
         if not body.strip():
             raise bad_request('the request has no body: send the transaction as JSON, such as {"then": [...]}')
-        txn = parse(decode_body(body, Body, {"if": If, "then": Then, "else": Then}), self._app.limits)
-        context = request.headers.write_context()
-        plan = complete(plan_transaction(txn, context, PREFIX_FORMAT))
+        context, scheduler = request.headers.write_context(), self._app.node.scheduler
+        if len(body) <= LARGE_BYTES:
+            plan = complete(self._plan(body, context))
+        else:
+            plan = await run_steps(scheduler, context.usage, self._plan(body, context))
+        if plan.payload and plan.steps > DEFAULT_TXN_OPERATIONS:  # An idempotency record must hold the whole result.
+            check_large_request(self._app.node)
         with await self._transactions.run(context, plan, disconnect_of(request.receive), outlasts_pin=True) as finished:
             result, reads = finished.result, await self._encode_reads(finished, context.usage)
-        results = [_result_json(step, reads) for step in result.branch.steps]
+        encoded = collect(_result_json(step, reads) for step in result.branch.steps)
+        results = await run_steps(scheduler, context.usage, encoded)
         return json_response(TxnResponse(result.branch.succeeded, results, result.revision), result.revision)
+
+    def _plan(self, body: bytes, context: RequestContext) -> Steps[TxnPlan]:
+        max_parts = max_txn_parts(self._app.limits.max_txn_operations)
+        reserve_parts(context.usage, body, max_parts)
+        decoded = yield from decode_in_steps(body, Body, {"if": If, "then": Then, "else": Then}, max_parts)
+        txn = yield from parse(decoded, self._app.limits)
+        return (yield from plan_transaction(txn, context, PREFIX_FORMAT))
 
     async def _encode_reads(self, finished: FinishedTxn, usage: RequestUsage) -> list[OperationResult]:
         """Encodes each page as soon as it is read. Encoding all pages at the end could block the event loop."""
@@ -108,7 +123,8 @@ class TxnRoutes:
                 encoded = json.encode(OperationResult(item=items[0] if items else None))
             else:
                 encoded = json.encode(OperationResult(items=items, more=page.more))
-            if len(encoded) > LARGE_BYTES and not usage.reserve(2 * len(encoded)):  # The response is another copy.
+            is_counted = len(encoded) > LARGE_BYTES or position >= DEFAULT_TXN_OPERATIONS
+            if is_counted and not usage.reserve(2 * len(encoded)):  # The response is another copy.
                 raise out_of_memory()
             reads.append(cast(OperationResult, Raw(encoded)))
         return reads

@@ -13,10 +13,12 @@ from oarlock.api.http.request_values import MAX_REVISION, checked_key, decode_ba
 from oarlock.api.kv.parameters import parse_lease
 from oarlock.kv.commands import DeleteRange, Operator, RangeCompare, RangePut, Target
 from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix
+from oarlock.service.long_operations import Steps, collect, complete
 from oarlock.service.reads.selections import RangeQuery
 from oarlock.service.txn.plans import TxnRequest, TxnStep
 
-MAX_OPERATIONS: Final = 128
+MAX_NESTING: Final = 128
+"""Applying a Txn has no depth limit, and the depth at which its decoder fails can differ between members."""
 MAX_PREFIX_KEYS: Final = 1000
 
 Number: TypeAlias = int | dict[str, int]  # A bare value tests for equality, and {"gt": 3} selects an operator.
@@ -67,14 +69,14 @@ class Then(Struct, forbid_unknown_fields=True):
 
 class Body(Struct, forbid_unknown_fields=True, rename={"compares": "if", "otherwise": "else"}):
     """A transaction. If all comparisons in `if` are true, the operations in `then` run. Otherwise the operations in
-    `else` run. A transaction can have at most 128 operations and 128 comparisons, including nested ones."""
+    `else` run. By default, a transaction can have 128 operations and 128 comparisons, including nested ones."""
 
     compares: list[If] = []
     then: list[Then] = []
     otherwise: list[Then] = []
 
 
-def parse(body: Body, limits: Limits) -> TxnRequest:
+def parse(body: Body, limits: Limits) -> Steps[TxnRequest]:
     """Converts the body of a transaction into a request for the service layer.
 
     Raises ApiError with status 400 or 413 for an invalid transaction, usually with the JSON path of the error.
@@ -84,8 +86,7 @@ def parse(body: Body, limits: Limits) -> TxnRequest:
 
 def parse_batch(operations: list[Then], limits: Limits) -> list[TxnStep]:
     """Converts the operations of a batch. Raises the same errors as `parse`."""
-    parser = _Parser(limits)
-    return [parser.parse_step(operation, f"operations[{number}]") for number, operation in enumerate(operations)]
+    return complete(_Parser(limits).parse_steps(operations, "operations"))
 
 
 class _Parser:
@@ -93,18 +94,32 @@ class _Parser:
         self._limits = limits
         self._operations = self._compares = 0
 
-    def parse_transaction(self, body: Body, path: str) -> TxnRequest:
+    def parse_transaction(self, body: Body, path: str) -> Steps[TxnRequest]:
         self._compares += len(body.compares)
         self._operations += len(body.then) + len(body.otherwise)
-        if max(self._compares, self._operations) > MAX_OPERATIONS:
+        if max(self._compares, self._operations) > (limit := self._limits.max_txn_operations):
             raise bad_request(
-                f"a transaction can have at most {MAX_OPERATIONS} operations and {MAX_OPERATIONS} comparisons"
+                f"a transaction can have at most {limit} operations and {limit} comparisons; split it, or raise the"
+                " members' --max-txn-ops"
             )
+        if path.count(".txn.") > MAX_NESTING:
+            raise bad_request(f"transactions can be nested at most {MAX_NESTING} levels deep")
+        compares = (self._parse_compare(clause, f"{path}if[{number}]") for number, clause in enumerate(body.compares))
         return TxnRequest(
-            tuple([self._parse_compare(clause, f"{path}if[{number}]") for number, clause in enumerate(body.compares)]),
-            tuple([self.parse_step(clause, f"{path}then[{number}]") for number, clause in enumerate(body.then)]),
-            tuple([self.parse_step(clause, f"{path}else[{number}]") for number, clause in enumerate(body.otherwise)]),
+            tuple((yield from collect(compares))),
+            tuple((yield from self.parse_steps(body.then, f"{path}then"))),
+            tuple((yield from self.parse_steps(body.otherwise, f"{path}else"))),
         )
+
+    def parse_steps(self, operations: list[Then], path: str) -> Steps[list[TxnStep]]:
+        steps: list[TxnStep] = []
+        for number, operation in enumerate(operations):
+            step = self._parse_step(operation, f"{path}[{number}]")
+            if isinstance(step, Body):
+                step = yield from self.parse_transaction(step, f"{path}[{number}].txn.")
+            steps.append(step)
+            yield
+        return steps
 
     def _parse_compare(self, condition: If, path: str) -> RangeCompare:
         prefix = condition.prefix is not UNSET or condition.prefix_b64 is not UNSET
@@ -130,7 +145,7 @@ class _Parser:
         value = decode_base64(expected.encode(), f"{path}.{name}") if name == "value_b64" else expected.encode()
         return RangeCompare(key, end, Target.VALUE, operator, value)
 
-    def parse_step(self, operation: Then, path: str) -> TxnStep:
+    def _parse_step(self, operation: Then, path: str) -> TxnStep | Body:
         kinds = [kind for kind in _KINDS if _is_set(operation, kind) or _is_set(operation, f"{kind}_b64")]
         if len(kinds) != 1:
             raise bad_request(f"{path}: specify exactly one of the operations {', '.join(_KINDS)}")
@@ -140,7 +155,7 @@ class _Parser:
                 raise bad_request(f"{path}: {name} can only be used with {required_kind}")
         if kind == "txn":
             assert isinstance(operation.txn, Body)
-            return self.parse_transaction(operation.txn, f"{path}.txn.")
+            return operation.txn
         key = self._parse_bytes(operation, kind, path)
         if kind == "get_prefix":
             limit = MAX_PREFIX_KEYS if operation.limit is UNSET else operation.limit

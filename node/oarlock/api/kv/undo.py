@@ -16,13 +16,13 @@ from oarlock.api.http.request_values import MAX_REVISION, checked_key, decode_ba
 from oarlock.api.http.responses import json_response
 from oarlock.api.kv.browsing import preview_fields
 from oarlock.api.kv.parameters import checked_prefix
-from oarlock.api.kv.txn_parser import MAX_OPERATIONS
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import FENCE, IDEMPOTENCY, LIMIT, page_limit
 from oarlock.api.routing.route import Route, Success, json_of, query_parameter
 from oarlock.kv.commands import Revert, RevertKey
 from oarlock.kv.history_search import Deletion, Position
+from oarlock.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.service.browsing import CallerType
 from oarlock.service.store import Store
 
@@ -45,7 +45,7 @@ class RevertBody(Struct, forbid_unknown_fields=True):
     """Changes of up to 128 different keys. An absent key must not have been deleted after the revision `since`."""
 
     since: Revision
-    changes: Annotated[list[RevertChange], Meta(min_length=1, max_length=MAX_OPERATIONS)]
+    changes: Annotated[list[RevertChange], Meta(min_length=1, max_length=DEFAULT_TXN_OPERATIONS)]
 
 
 class RevertResponse(Struct):

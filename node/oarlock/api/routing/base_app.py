@@ -39,6 +39,7 @@ from oarlock.api.http.request_values import NO_PARAMETERS, content_length, parse
 from oarlock.api.http.response_writer import STREAM_KEY, WRITER_KEY, WriteResponse
 from oarlock.api.routing.dispatch import Endpoint, Request
 from oarlock.api.routing.route import QueryCheck
+from oarlock.request_limits import DEFAULT_REQUEST_BYTES
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.errors import no_leader
 from oarlock.runtime.node import Node
@@ -51,7 +52,7 @@ from oarlock.service.auth import (
     is_invalidated,
     unknown_certificate,
 )
-from oarlock.service.consensus import Consensus
+from oarlock.service.consensus import Consensus, check_large_request
 from oarlock.service.errors import UNKNOWN_TOKEN
 from oarlock.service.long_operations import Disconnected, share_loop
 
@@ -219,6 +220,8 @@ class RawApp:
         body = await read_body(request.receive, limit, BodyBudget(usage, self._counts))
         usage.request_bytes, usage.client_seconds = len(body), perf_counter() - started_at
         if len(body) > SMALL_BODY_BYTES:
+            if len(body) > DEFAULT_REQUEST_BYTES:
+                check_large_request(self.node)
             await share_loop(self.node.scheduler, usage)
         if not body and b"upgrade" in headers:
             # uvicorn's own protocol loses the body of a request that has an Upgrade header. BoundedProtocol removes

@@ -14,7 +14,7 @@ import msgspec
 import typer
 
 from oarlock.cli.command_base import OutputCommand
-from oarlock.cli.commands.kv import LIMITS, key_text
+from oarlock.cli.commands.kv import key_text
 from oarlock.cli.connections import connect
 from oarlock.cli.inputs import read_body
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
@@ -23,6 +23,7 @@ from oarlock.cli.safe_text import json_field, number, text_field
 from oarlock.client import Change, Error
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import UNKNOWN_SENTENCE
+from oarlock.request_limits import CEILING_REQUEST_BYTES
 
 lease = typer.Typer(help="Manage leases. When a lease expires, its keys are deleted.", no_args_is_help=True)
 
@@ -111,7 +112,7 @@ def txn(
 
       oarlock txn move.json
     """
-    body = _transaction(read_body(None if file == Path("-") else file, "the transaction", LIMITS.max_body_bytes))
+    body = _transaction(read_body(None if file == Path("-") else file, "the transaction", CEILING_REQUEST_BYTES))
     with open_client(endpoint, client_token) as client:
         print_result(json.dumps(client.transact(body)), changed=True)
 

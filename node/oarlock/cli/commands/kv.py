@@ -21,6 +21,7 @@ from oarlock.cli.safe_text import json_text, number, text_field
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import key_path, query_of
+from oarlock.request_limits import CEILING_REQUEST_BYTES
 from oarlock.stdio import printable
 
 LIMITS = Limits()
@@ -183,7 +184,7 @@ def put(
 
 def _value(value: str | None, file: Path | None) -> bytes:
     if value is None or value == "-":
-        return read_body(file, "the value", LIMITS.max_body_bytes)
+        return read_body(file, "the value", CEILING_REQUEST_BYTES)
     return argument_bytes(value)
 
 

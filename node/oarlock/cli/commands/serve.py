@@ -35,7 +35,8 @@ from oarlock.cli.process.memory_limit import memory_limit_bytes
 from oarlock.cli.process.preflight import check_addresses, check_directory, share_files, start_threads
 from oarlock.cli.process.token_reload import read_tokens, reload_tokens
 from oarlock.cluster_scope import check_scope
-from oarlock.runtime.settings import NodeSettings, RetainSnapshots
+from oarlock.request_limits import CEILING_REQUEST_BYTES, CEILING_TXN_OPERATIONS
+from oarlock.runtime.settings import MIN_HISTORY_SECONDS, NodeSettings, RetainSnapshots
 from oarlock.runtime.sharing.memory import MIN_BUDGET_BYTES, budget_for
 from oarlock.tls import Credentials, Mode, TlsError, TlsFiles
 from oarlock.wire.admin_models import NODE_ID
@@ -264,6 +265,35 @@ def serve(
         ),
     ] = SETTINGS.retain_snapshots,
     keep_revisions: KeepRevisions = str(SETTINGS.keep_revisions),
+    keep_history_seconds: Annotated[
+        int,
+        typer.Option(
+            envvar="OARLOCK_KEEP_HISTORY_SECONDS",
+            min=MIN_HISTORY_SECONDS,
+            max=1_000_000_000,
+            help="Keep all history of this many seconds, regardless of --keep-revisions. Only the last five minutes"
+            " are kept if a member's disk is too small.",
+        ),
+    ] = SETTINGS.keep_history_seconds,
+    max_request_bytes: Annotated[
+        int,
+        typer.Option(
+            envvar="OARLOCK_MAX_REQUEST_BYTES",
+            min=LIMITS.max_body_bytes,
+            max=CEILING_REQUEST_BYTES,
+            help="Maximum size in bytes of a request to the key-value store. It can be at most an eighth of"
+            " --request-memory-mib.",
+        ),
+    ] = LIMITS.max_body_bytes,
+    max_txn_ops: Annotated[
+        int,
+        typer.Option(
+            envvar="OARLOCK_MAX_TXN_OPS",
+            min=LIMITS.max_txn_operations,
+            max=CEILING_TXN_OPERATIONS,
+            help="Maximum number of operations, and of comparisons, in a transaction.",
+        ),
+    ] = LIMITS.max_txn_operations,
     watch_progress_ms: Annotated[
         int,
         typer.Option(
@@ -466,6 +496,7 @@ def serve(
             command_timeout_seconds=command_timeout,
             query_timeout_seconds=query_timeout,
             keep_revisions=parse_keep_revisions(keep_revisions),
+            keep_history_seconds=keep_history_seconds,
             watch_progress_seconds=watch_progress_ms / 1000,
             allow_auth_setup=allow_auth_setup,
             etcd_metrics=etcd_metrics,
@@ -478,12 +509,15 @@ def serve(
             scope=_checked_scope(scope),
             further_peers=_further(peers),
         )
+        _check_request_limits(max_request_bytes, max_txn_ops, settings.request_memory_bytes, machine)
         runs = load_machine(machine, frozenset(skip or ()))
         configure(chosen, log_level, member=own_name)
         connections = share_files(max_connections)
         check_addresses()
         check_directory(settings.data_dir)
         limits = Limits(
+            max_body_bytes=max_request_bytes,
+            max_txn_operations=max_txn_ops,
             max_connections=connections.client,
             max_peer_connections=connections.peer,
             max_ops_connections=connections.ops,
@@ -678,6 +712,19 @@ def _checked_budget(request_memory_mib: int | None) -> int:
             USAGE,
         )
     return request_memory_mib << 20
+
+
+def _check_request_limits(request_bytes: int, operations: int, budget_bytes: int, machine: str | None) -> None:
+    """Raises CommandError unless the member can serve the largest request that the options allow."""
+    if machine and (request_bytes, operations) != (LIMITS.max_body_bytes, LIMITS.max_txn_operations):
+        raise CommandError("--max-request-bytes and --max-txn-ops do not apply to --machine; remove them", USAGE)
+    needed_bytes = max(8 * request_bytes, (8 << 10) * operations)
+    if budget_bytes < needed_bytes:
+        raise CommandError(
+            f"--max-request-bytes and --max-txn-ops need a memory budget of {-(-needed_bytes >> 20)} MiB, but it is"
+            f" {budget_bytes >> 20} MiB; raise --request-memory-mib or the container's memory limit",
+            USAGE,
+        )
 
 
 def _checked_scope(scope: str) -> str:

@@ -9,7 +9,6 @@ from oarlock.kv.apply.store import WritableStore
 from oarlock.kv.commands import Begin, Compact, Delete, Put, pack_number
 from oarlock.kv.encoding import (
     MAX_KEY_BYTES,
-    MAX_VALUE_BYTES,
     TOMBSTONE,
     TOMBSTONE_META,
     escape,
@@ -27,7 +26,7 @@ _PRECONDITION = int(Status.PRECONDITION)
 
 def apply_put(store: WritableStore, put: Put, context: ApplyContext) -> Result:
     key, value = put.key, put.value
-    if not 0 < len(key) <= MAX_KEY_BYTES or len(value) > MAX_VALUE_BYTES:
+    if not 0 < len(key) <= MAX_KEY_BYTES or len(value) > store.max_value_bytes:
         return Result(Status.INVALID, store.revision)
     escaped = escape(key)
     current, create_revision, version, digest, lease = store.current_version(escaped)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from oarlock.kv.apply.leases import check_lease, may_revoke
 from oarlock.kv.apply.store import RevisionWriter, Work, WritableStore
 from oarlock.kv.commands import DeleteKeys, Enter, Hold, Leave, pack_number, pack_numbers, queue_key
-from oarlock.kv.encoding import MAX_KEY_BYTES, MAX_VALUE_BYTES, escape
+from oarlock.kv.encoding import MAX_KEY_BYTES, escape
 from oarlock.kv.leases import token_of
 from oarlock.machine import ApplyContext, Result, Status
 from oarlock.machine.roles import is_restricted_user
@@ -13,7 +13,7 @@ from oarlock.machine.roles import is_restricted_user
 
 def apply_enter(store: WritableStore, enter: Enter, context: ApplyContext) -> Result:
     key = queue_key(enter.name, enter.lease)
-    if len(key) > MAX_KEY_BYTES or len(enter.value) > MAX_VALUE_BYTES:
+    if len(key) > MAX_KEY_BYTES or len(enter.value) > store.max_value_bytes:
         return store.result(Status.INVALID)
     if (rejection := check_lease(store, enter.lease, context.permissions, new=bool(enter.ttl_ms))) is not None:
         return rejection
@@ -31,7 +31,7 @@ def apply_enter(store: WritableStore, enter: Enter, context: ApplyContext) -> Re
 
 
 def apply_hold(store: WritableStore, hold: Hold, context: ApplyContext) -> Work:
-    if len(hold.value or b"") > MAX_VALUE_BYTES:
+    if len(hold.value or b"") > store.max_value_bytes:
         return store.result(Status.INVALID)
     holder = store.leases.holder(hold.name)
     if holder is None or holder.token != hold.token:

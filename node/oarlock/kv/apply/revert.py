@@ -11,14 +11,14 @@ from __future__ import annotations
 
 from oarlock.kv.apply.store import RevisionWriter, Work, WritableStore
 from oarlock.kv.commands import DeleteKeys, Revert, RevertKey, pack_numbers
-from oarlock.kv.encoding import MAX_KEY_BYTES, MAX_VALUE_BYTES, escape
+from oarlock.kv.encoding import MAX_KEY_BYTES, escape
 from oarlock.kv.history import last_change
 from oarlock.machine import ApplyContext, Status
 
 
 def apply_revert(store: WritableStore, revert: Revert, context: ApplyContext) -> Work:
     changes = revert.changes
-    if not all(0 < len(one.key) <= MAX_KEY_BYTES and len(one.value or b"") <= MAX_VALUE_BYTES for one in changes):
+    if not all(0 < len(one.key) <= MAX_KEY_BYTES and len(one.value or b"") <= store.max_value_bytes for one in changes):
         return store.result(Status.INVALID)
     if revert.since > store.revision:
         return store.result(Status.FUTURE)

@@ -14,6 +14,8 @@ import msgspec
 from oarlock.cluster_versions import (
     CHANGE_RECORDS_SINCE,
     KEYS_SINCE,
+    LARGE_REQUESTS_SINCE,
+    OLD_SAMPLES_SINCE,
     PAGED_RECORDS_SINCE,
     RANGES_SINCE,
     REVERT_SINCE,
@@ -24,6 +26,7 @@ from oarlock.kv.apply import keys, leases, locks, revert, txn
 from oarlock.kv.apply.store import Work, WritableStore
 from oarlock.kv.commands import Operation, decode_operation
 from oarlock.machine import ApplyContext, Result, SessionWithoutVersions, Status
+from oarlock.request_limits import CEILING_REQUEST_BYTES
 
 
 class KvSession(WritableStore, SessionWithoutVersions):
@@ -41,6 +44,9 @@ class KvSession(WritableStore, SessionWithoutVersions):
             return self.result(Status.INVALID)
         self.has_checksums = context.cluster_version >= PAGED_RECORDS_SINCE
         self.change_record = context.change_record if context.cluster_version >= CHANGE_RECORDS_SINCE else b""
+        self.keeps_old_samples = context.cluster_version >= OLD_SAMPLES_SINCE
+        if context.cluster_version >= LARGE_REQUESTS_SINCE:
+            self.max_value_bytes = CEILING_REQUEST_BYTES
         return handler(self, operation, context)
 
 

@@ -15,6 +15,7 @@ from oarlock.kv.encoding import (
     DIGEST_BYTES,
     DIGEST_MODULUS,
     INVERSE,
+    MAX_VALUE_BYTES,
     META,
     REVISION_BYTES,
     TOMBSTONE,
@@ -64,6 +65,8 @@ class WritableStore:
         "change_record",
         "floor",
         "has_checksums",
+        "keeps_old_samples",
+        "max_value_bytes",
         "revision",
         "trees",
     )
@@ -82,7 +85,9 @@ class WritableStore:
         self._leases: LeaseTable | None = None  # created on first use
         self._running_sum = running_sum(trees, KEYS, self._digest)
         self._last_search = _NO_SEARCH  # A conditional put searches for its key twice.
-        self.has_checksums = False  # The session sets it for each command, from the cluster version.
+        # The session sets these three for each command, from the cluster version.
+        self.has_checksums = self.keeps_old_samples = False
+        self.max_value_bytes = MAX_VALUE_BYTES
         self.change_record = b""  # The session sets it for each command. It is stored with every new version.
 
     @property
@@ -163,7 +168,7 @@ class WritableStore:
     def advance_revision(self, time_ms: int) -> int:
         """Allocates and returns the next revision."""
         if time_ms - self._sampled_ms >= retention.SAMPLE_MS:
-            retention.add_sample(self.trees, time_ms, self.revision)
+            retention.add_sample(self.trees, time_ms, self.revision, self.floor if self.keeps_old_samples else None)
             self._sampled_ms = time_ms
         self._changed_ms = time_ms
         self.revision += 1

@@ -28,7 +28,7 @@ from oarlock.kv.commands import (
     pack_numbers,
 )
 from oarlock.kv.comparisons import Column, holds_for_all
-from oarlock.kv.encoding import MAX_KEY_BYTES, MAX_VALUE_BYTES, end_of, escape
+from oarlock.kv.encoding import MAX_KEY_BYTES, end_of, escape
 from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.kv.lease_ids import signed
 from oarlock.machine import ApplyContext, Result, Status
@@ -41,7 +41,7 @@ def apply_txn(store: WritableStore, txn: Txn, context: ApplyContext) -> Work:
     steps = yield from choose_steps(store, txn, UNSIGNED_READERS)
     puts = [step for step in steps if isinstance(step, PutKey)]
     for put in puts:
-        if not 0 < len(put.key) <= MAX_KEY_BYTES or len(put.value) > MAX_VALUE_BYTES:
+        if not 0 < len(put.key) <= MAX_KEY_BYTES or len(put.value) > store.max_value_bytes:
             return store.result(Status.INVALID)
         if not put.lease:
             continue
@@ -138,7 +138,7 @@ def _check_step(
         return store.result(Status.COMPACTED) if step.revision < store.floor else None
     if not isinstance(step, RangePut):
         return None
-    if not 0 < len(step.key) <= MAX_KEY_BYTES or len(step.value) > MAX_VALUE_BYTES or step.lease < 0:
+    if not 0 < len(step.key) <= MAX_KEY_BYTES or len(step.value) > store.max_value_bytes or step.lease < 0:
         return store.result(Status.INVALID)
     if (step.keep_value or step.keep_lease) and not store.current_version(escape(step.key))[0]:
         return store.result(Status.NOT_FOUND)

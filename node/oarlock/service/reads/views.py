@@ -79,7 +79,7 @@ class PinnedReader(LongOperation):
         if self._read_bytes <= SMALL_READ_BYTES:
             return True
         self._scheduler.occupy()
-        return self.request_memory(WORKING_BYTES)
+        return self.request_memory(WORKING_BYTES if self.usage.has_grant else max(WORKING_BYTES, 2 * size_of(items)))
 
 
 def size_of(items: Sequence[KeyValue]) -> int:

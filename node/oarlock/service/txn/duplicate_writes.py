@@ -20,7 +20,7 @@ from itertools import accumulate
 from oarlock.kv.commands import DeleteRange, RangePut, RangeStep, RangeTxn
 from oarlock.kv.key_ranges import upper_bound
 from oarlock.service.errors import invalid_argument
-from oarlock.service.long_operations import Steps
+from oarlock.service.long_operations import STEP_ITEMS, Steps
 
 
 def check_single_writes(transaction: RangeTxn) -> Steps[None]:
@@ -67,7 +67,9 @@ def _write_masks(branch: Sequence[RangeStep], contested: list[bytes]) -> Steps[t
     Raises an error if two writes conflict.
     """
     puts = deletes = 0
-    for write in branch:
+    for count, write in enumerate(branch, 1):
+        if not count % STEP_ITEMS:
+            yield
         more_puts = more_deletes = 0
         if isinstance(write, RangePut):
             position = bisect_left(contested, write.key)

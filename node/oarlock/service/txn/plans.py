@@ -16,7 +16,7 @@ from oarlock.runtime.sharing.write_admission import RANGE_STEPS
 from oarlock.service.auth import Caller
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import invalid_argument
-from oarlock.service.long_operations import Steps
+from oarlock.service.long_operations import STEP_ITEMS, Steps
 from oarlock.service.reads.selections import RangeQuery
 from oarlock.service.txn.duplicate_writes import check_single_writes
 from oarlock.service.txn.formats import LogFormat
@@ -61,7 +61,7 @@ class TxnPlan:
 
 
 def plan_transaction(request: TxnRequest, context: RequestContext, log_format: LogFormat) -> Steps[TxnPlan]:
-    """Checks a transaction, and returns its plan. Each nested transaction is a step.
+    """Checks a transaction, and returns its plan.
 
     Raises a ServiceError if a key is too long or is written twice, or if the caller lacks a permission.
     """
@@ -100,7 +100,9 @@ def _command(request: TxnRequest, plan: TxnPlan) -> Steps[RangeTxn]:
 def _command_steps(branch: Sequence[TxnStep], plan: TxnPlan) -> Steps[tuple[RangeStep, ...]]:
     steps: list[RangeStep] = []
     plan.steps += len(branch)
-    for step in branch:
+    for count, step in enumerate(branch, 1):
+        if not count % STEP_ITEMS:
+            yield
         if isinstance(step, RangeQuery):
             plan.key = plan.key or step.key
             plan.queries.append(step)
@@ -126,9 +128,13 @@ def _command_steps(branch: Sequence[TxnStep], plan: TxnPlan) -> Steps[tuple[Rang
 
 
 def check_permissions(request: TxnRequest, caller: Caller) -> Steps[None]:
-    for compare in request.compares:
+    for count, compare in enumerate(request.compares, 1):
+        if not count % STEP_ITEMS:
+            yield
         caller.check_read_range(compare.key, compare.end)
-    for step in (*request.then, *request.otherwise):
+    for count, step in enumerate((*request.then, *request.otherwise), 1):
+        if not count % STEP_ITEMS:
+            yield
         if isinstance(step, TxnRequest):
             yield
             yield from check_permissions(step, caller)

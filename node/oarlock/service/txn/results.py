@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple, TypeAlias
 
 from oarlock.kv.commands import DeleteRange, RangePut
-from oarlock.service.long_operations import Steps
+from oarlock.service.long_operations import STEP_ITEMS, Steps
 from oarlock.service.reads.selections import RangeQuery
 from oarlock.service.txn.plans import TxnRequest, WithPrevious, range_of
 
@@ -103,7 +103,9 @@ class _Decoder:
 
     def branch(self, request: TxnRequest) -> Steps[BranchDone]:
         done = BranchDone(bool(next(self._numbers)), [])
-        for step in request.then if done.succeeded else request.otherwise:
+        for count, step in enumerate(request.then if done.succeeded else request.otherwise, 1):
+            if not count % STEP_ITEMS:
+                yield
             if isinstance(step, TxnRequest):
                 yield
                 done.steps.append((yield from self.branch(step)))

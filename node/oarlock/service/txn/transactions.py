@@ -27,7 +27,7 @@ from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.consensus import Consensus, check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError, error_for, revision_error
-from oarlock.service.long_operations import WaitForDisconnect, run_steps
+from oarlock.service.long_operations import STEP_ITEMS, WaitForDisconnect, run_steps
 from oarlock.service.reads.ranges import Ranges, required_freshness
 from oarlock.service.reads.selections import Selection
 from oarlock.service.reads.views import PinnedReader, View
@@ -207,7 +207,7 @@ async def _comparisons_hold(view: View, compares: list[RangeCompare], log_format
         for compare in compares:
             if not holds_for_items(compare, items, signed_leases=log_format.signed_leases):
                 return False
-            if len(items) > 1:
+            if len(items) > 1 or len(compares) > STEP_ITEMS:
                 await view.reader.share_loop()
     return exists or all(map(holds_for_absent, compares))
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from oarlock.api.etcd.errors import etcd_error, own_error, to_status
 from oarlock.api.etcd.gateway.call import GatewayCall
-from oarlock.api.etcd.gateway.json_requests import parse_request
+from oarlock.api.etcd.gateway.json_requests import parse_in_steps, parse_request
 from oarlock.api.etcd.gateway.request_stream import RequestStream
 from oarlock.api.etcd.gateway.responder import LARGE_DOCUMENTS, Responder
 from oarlock.api.etcd.gateway.routes import ROUTES, Route
@@ -37,12 +37,14 @@ from oarlock.api.http.asgi import (
 from oarlock.api.http.connection import NO_BODY_TIMEOUT, UNTIL_CLOSED
 from oarlock.api.http.counters import OTHER, HttpCounts
 from oarlock.api.http.errors import BodyRejected
+from oarlock.api.http.json_body import max_txn_parts, reserve_parts
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.response_writer import WRITER_KEY, ResponseWriter
 from oarlock.api.rpc import Code, Method, RpcError
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.sharing.scheduler import Scheduler
 from oarlock.runtime.sharing.usage import RequestUsage
-from oarlock.service.long_operations import Disconnected, share_loop
+from oarlock.service.long_operations import Disconnected, run_steps, share_loop
 
 JSON_OVERHEAD_BYTES: Final = 64 << 10
 _METADATA_PREFIX: Final = b"grpc-metadata-"
@@ -90,7 +92,7 @@ class Gateway:
                 scope[NO_BODY_TIMEOUT] = True
                 request = b""
             else:
-                request = parse_request(await self._body(headers, receive, usage_of(scope)), route.request_type)
+                request = await self._request(route, headers, receive, usage_of(scope))
         except Disconnected:
             return CLIENT_CLOSED
         except BodyRejected as rejection:
@@ -125,14 +127,21 @@ class Gateway:
             if reader is not None:
                 reader.cancel()
 
-    async def _body(self, headers: Mapping[bytes, bytes], receive: Receive, usage: RequestUsage) -> bytes:
+    async def _request(
+        self, route: Route, headers: Mapping[bytes, bytes], receive: Receive, usage: RequestUsage
+    ) -> bytes:
         if int(headers.get(b"content-length", 0)) > self._max_body_bytes:
             raise body_too_large(self._max_body_bytes)
         try:
             body = await read_body(receive, self._max_body_bytes, BodyBudget(usage, self._counts))
-            if len(body) > SMALL_BODY_BYTES:
-                await share_loop(self._scheduler, usage)
-            return body
+            if len(body) <= SMALL_BODY_BYTES:
+                return parse_request(body, route.request_type)
+            await share_loop(self._scheduler, usage)
+            max_parts = max_txn_parts(self._limits.max_txn_operations)
+            reserve_parts(usage, body, max_parts)
+            return await run_steps(self._scheduler, usage, parse_in_steps(body, route.request_type, max_parts))
+        except RequestError as error:
+            raise to_status(error) from None
         finally:
             usage.release()  # The call reserves its own memory when it starts.
 

@@ -25,6 +25,7 @@ from oarlock.api.etcd.errors import own_error
 from oarlock.api.http.json_body import MAX_PARTS
 from oarlock.api.rpc import Code, RpcError
 from oarlock.etcd_messages import is_repeated
+from oarlock.service.long_operations import Steps, complete
 
 MAX_DEPTH: Final = 100  # Protobuf's parser has the same limit on nested messages.
 
@@ -63,14 +64,19 @@ def invalid(reason: str) -> RpcError:
     return own_error(Code.INVALID_ARGUMENT, f"oarlock: invalid request body: {reason}")
 
 
-def _too_many_values() -> RpcError:
-    return invalid(f"it has more than {MAX_PARTS} values; split it into several requests")
+def _too_many_values(limit: int = MAX_PARTS) -> RpcError:
+    return invalid(f"it has more than {limit} values; split it into several requests")
 
 
 def parse_request(document: bytes, request_type: type[Message]) -> bytes:
     """Returns the serialized message for one JSON document. An empty document means `{}`. Raises RpcError."""
-    if len(document) > MAX_PARTS and sum(map(document.count, (b",", b"{", b"["))) > MAX_PARTS:
-        raise _too_many_values()
+    return complete(parse_in_steps(document, request_type, MAX_PARTS))
+
+
+def parse_in_steps(document: bytes, request_type: type[Message], max_values: int) -> Steps[bytes]:
+    if len(document) > max_values and sum(map(document.count, (b",", b"{", b"["))) > max_values:
+        raise _too_many_values(max_values)
+    yield
     try:
         members = _DECODER.decode(document.decode().strip() or "{}")
     except RecursionError:
@@ -79,12 +85,14 @@ def parse_request(document: bytes, request_type: type[Message]) -> bytes:
         raise invalid(str(error)) from None
     if not isinstance(members, _Object):
         raise invalid("a request must be a JSON object")
+    yield
     request = request_type()
-    _fill_message(request, members, 0)
+    yield from _fill_message(request, members, 0)
+    yield
     return request.SerializeToString()
 
 
-def _fill_message(message: Any, members: _Object, depth: int) -> None:
+def _fill_message(message: Any, members: _Object, depth: int) -> Steps[None]:
     if depth > MAX_DEPTH:
         raise invalid(f"it has more than {MAX_DEPTH} levels of nested messages")
     fields = _fields_of(message.DESCRIPTOR)
@@ -102,14 +110,15 @@ def _fill_message(message: Any, members: _Object, depth: int) -> None:
                     setattr(message, field.name, field.convert(value))
                 else:
                     getattr(message, field.name).SetInParent()
-                    _fill_message(getattr(message, field.name), _parse_object(value), depth + 1)
+                    yield from _fill_message(getattr(message, field.name), _parse_object(value), depth + 1)
             elif not isinstance(value, list):
                 raise ValueError("expected an array")
             elif field.convert is not None:
                 getattr(message, field.name).extend([field.convert(item) for item in value])
             else:
                 for item in value:
-                    _fill_message(getattr(message, field.name).add(), _parse_object(item), depth + 1)
+                    yield
+                    yield from _fill_message(getattr(message, field.name).add(), _parse_object(item), depth + 1)
         except ValueError as error:
             raise invalid(f'the field "{name}" of {message.DESCRIPTOR.name} is invalid: {error}') from None
 

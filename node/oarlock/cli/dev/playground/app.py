@@ -17,7 +17,6 @@ from oarlock.api.console.app import PREFIX, ConsoleApp, PageSettings
 from oarlock.api.http.asgi import JSON, NO_STORE, BodyBudget, Receive, Scope, Send, read_body, respond, respond_problem
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import ApiError, Headers
-from oarlock.api.http.limits import Limits
 from oarlock.cli.dev.members import MemberProcess, Members
 from oarlock.cli.dev.playground.actions import Action, Actions, is_disruptive
 from oarlock.cli.dev.playground.forwarding import Forwarder
@@ -25,12 +24,11 @@ from oarlock.cli.dev.playground.guards import check_host, check_origin
 from oarlock.cli.dev.playground.load import RATE, SECONDS, Load, LoadReport, Workload, workload_for
 from oarlock.cli.dev.probe_messages import LoadedClass
 from oarlock.client.diagnostics import problem_of
+from oarlock.request_limits import CEILING_REQUEST_BYTES
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.long_operations import Disconnected
 from oarlock.version import __version__
 from oarlock.wire.admin_models import Role, State
-
-LIMITS = Limits()
 
 
 class MemberView(msgspec.Struct, frozen=True):
@@ -74,7 +72,7 @@ class PlaygroundApp:
                 return
             check_origin(scope)
             if path.startswith("/v1/") or path == "/openapi.json":
-                body = await read_body(receive, LIMITS.max_body_bytes, BodyBudget(RequestUsage(), HttpCounts()))
+                body = await read_body(receive, CEILING_REQUEST_BYTES, BodyBudget(RequestUsage(), HttpCounts()))
                 await self._forwarder.forward(scope, body, receive, send)
             else:
                 await self._control(scope)

@@ -1,0 +1,13 @@
+"""Defines the defaults and the ceilings of --max-request-bytes and --max-txn-ops.
+
+The options decide only which requests a member admits. Applying, peer frames and imports use the ceilings, so members
+with different options never diverge. Changing a ceiling needs a new cluster version (safety rule 34, mixed versions).
+"""
+
+from typing import Final
+
+DEFAULT_REQUEST_BYTES: Final = 1536 << 10
+CEILING_REQUEST_BYTES: Final = 16 << 20
+
+DEFAULT_TXN_OPERATIONS: Final = 128
+CEILING_TXN_OPERATIONS: Final = 16_384
