@@ -34,7 +34,7 @@ CLIENT_ERRORS: Final = (
         "future_revision",
         "The revision does not exist yet. For a read, the field `current_revision` contains the latest revision.",
     ),
-    ErrorCode(400, "malformed_request", "The request is not valid HTTP/1.1."),
+    ErrorCode(400, "malformed_request", "The request is not valid HTTP."),
     ErrorCode(400, "tls_required", "The port accepts only [TLS](../guides/tls.md)."),
     ErrorCode(401, "unauthenticated", "The token is missing, unknown, expired or revoked."),
     ErrorCode(
@@ -100,7 +100,7 @@ CLIENT_ERRORS: Final = (
     ),
     ErrorCode(412, "stale_fence", "The fencing token does not belong to the current holder of the lock."),
     ErrorCode(413, "request_too_large", "The key or the body exceeds a [limit](http-api.md#limits)."),
-    ErrorCode(415, "not_grpc", "The request uses HTTP/2, which members accept only for gRPC. Use HTTP/1.1."),
+    ErrorCode(415, "not_grpc", "The path is a gRPC method, but the HTTP/2 request is not a gRPC call."),
     ErrorCode(415, "packed_body", "The request has a `Content-Encoding`, which members do not decode."),
     ErrorCode(422, "idempotency_key_reused", "The `Idempotency-Key` was used for a different request."),
     ErrorCode(429, "overloaded", "The member has too much work in progress. See `Retry-After`."),

@@ -13,7 +13,7 @@ from tests.support.waiting import async_wait_until
 
 from oarlock.api.grpc.port import GrpcPort
 from oarlock.api.http.acceptor import TlsPolicy
-from oarlock.api.http.asgi import Receive, Scope, Send, respond
+from oarlock.api.http.asgi import App, Receive, Scope, Send, respond
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.shared_input import SharedInput
@@ -53,7 +53,9 @@ class Recorded:
 class Server:
     """The server has no periodic sweep. A test calls `sweep` instead, and so never has to wait for a time limit."""
 
-    def __init__(self, limits: Limits, door: TlsPolicy | None, methods: Iterable[Method], memory_bytes: int) -> None:
+    def __init__(
+        self, limits: Limits, door: TlsPolicy | None, methods: Iterable[Method], memory_bytes: int, app: App
+    ) -> None:
         self.memory = MemoryBudget(memory_bytes)
         self.scheduler = Scheduler(asyncio.get_running_loop(), time.perf_counter, Counters())
         self.calls: list[Recorded] = []
@@ -70,7 +72,7 @@ class Server:
         self.grpc = GrpcPort(
             {method.path: method for method in (*own, *methods)}, limits, self.counts, rejected, self.scheduler
         )
-        config = configuration(_hello, limits, rejected, _EmbeddedConfig, SharedInput(self.memory, self.scheduler))
+        config = configuration(app, limits, rejected, _EmbeddedConfig, SharedInput(self.memory, self.scheduler))
         self.uvicorn = _Server(config, door, limits, rejected, self.grpc)
 
     def _record(self, call: Call, *requests: bytes) -> None:
@@ -111,10 +113,14 @@ until = partial(async_wait_until, seconds=30, interval=0.002)
 
 @asynccontextmanager
 async def serving(
-    door: TlsPolicy | None = None, methods: Iterable[Method] = (), memory_bytes: int = 512 << 20, **limits: float
+    door: TlsPolicy | None = None,
+    methods: Iterable[Method] = (),
+    memory_bytes: int = 512 << 20,
+    app: App = _hello,
+    **limits: float,
 ) -> AsyncIterator[Server]:
     """Runs a server with the given changes to `Limits`. At the end, checks that it has released all resources."""
-    server = Server(Limits(**limits), door, methods, memory_bytes)
+    server = Server(Limits(**limits), door, methods, memory_bytes, app)
     uvicorn = server.uvicorn
     uvicorn.config.load()
     uvicorn.lifespan = uvicorn.config.lifespan_class(uvicorn.config)
@@ -128,7 +134,7 @@ async def serving(
         server.listener.close()
         for connection in server.connections:
             (getattr(connection, "transport", None) or connection._transport).abort()
-        await until(lambda: not server.connections)
+        await until(lambda: not server.connections and not uvicorn.server_state.tasks)
     counts = server.counts.grpc_transport
     assert (counts.connections, counts.streams, counts.queued_bytes, server.counts.reading_bytes) == (0, 0, 0, 0)
     assert all(recorded.call.ended for recorded in server.calls)

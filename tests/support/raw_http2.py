@@ -49,6 +49,10 @@ class Response:
     closed: bool = False
 
     @property
+    def status(self) -> int:
+        return int(self.fields.get(b":status", 0))
+
+    @property
     def code(self) -> Code | None:
         return Code(int(self.fields[b"grpc-status"])) if b"grpc-status" in self.fields else None
 
@@ -79,6 +83,13 @@ class Client:
         response = self.responses[stream] = Response(stream)
         await self.send(response, body, end=end)
         return response
+
+    async def request(self, method: str, path: str, body: bytes = b"", *, end: bool = True, **headers: str) -> Response:
+        """Starts an ordinary HTTP request."""
+        return await self.call(path, body, end=end, method=method, content_type="application/json", **headers)
+
+    async def fetch(self, method: str, path: str, body: bytes = b"", **headers: str) -> Response:
+        return await self.closed(await self.request(method, path, body, **headers))
 
     async def complete(self, path: str, body: bytes = b"", *, end: bool = True, **changes: str) -> Response:
         return await self.closed(await self.call(path, body, end=end, **changes))
@@ -133,6 +144,8 @@ class Client:
     def _record(self, event: ngh2.Event) -> None:
         match event:
             case ngh2.ResponseReceived(stream, fields) | ngh2.TrailersReceived(stream, fields):
+                self.responses[stream].fields.update(fields)
+            case ngh2.InformationalResponseReceived(stream, fields):
                 self.responses[stream].fields.update(fields)
             case ngh2.DataReceived(stream, data):
                 self.responses[stream].body += data

@@ -7,6 +7,7 @@ applications. FastAPI serves the remaining routes and the documentation (see `cl
 
 from __future__ import annotations
 
+from oarlock.api.client_metrics import ClientMetrics
 from oarlock.api.etcd.adapter import EtcdAdapter
 from oarlock.api.etcd.errors import own_error
 from oarlock.api.etcd.gateway import probes, routes
@@ -54,6 +55,7 @@ class ClientApp:
         self.etcd = EtcdAdapter(self._raw_app.consensus, store, limits, counts)
         self._gateway = Gateway(self.etcd.methods, limits, counts, node.scheduler)
         self._probes = probes.Probes(self._raw_app.consensus, counts)
+        self._metrics = RequestGuard(ClientMetrics(self._raw_app, counts), counts, limits.max_admin_body_bytes)
         self.serve_fast = self._raw_app.serve_fast
 
         def load_fastapi() -> App:
@@ -137,6 +139,8 @@ class ClientApp:
             await self._gateway(scope, receive, send)
         elif scope["path"] in probes.PATHS:
             await self._probes(scope, receive, send)
+        elif node.settings.etcd_metrics and scope["path"] == "/metrics":
+            await self._metrics(scope, receive, send)
         elif node.settings.console and _is_console(scope):
             await self._console(scope, receive, send)
         else:

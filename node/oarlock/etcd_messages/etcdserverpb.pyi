@@ -122,6 +122,15 @@ class RangeResponse(Message):
         count: int | None = ...,
     ) -> None: ...
 
+class RangeStreamResponse(Message):
+    @property
+    def range_response(self) -> RangeResponse: ...
+    def __init__(
+        self,
+        *,
+        range_response: RangeResponse | None = ...,
+    ) -> None: ...
+
 class PutRequest(Message):
     key: bytes
     value: bytes

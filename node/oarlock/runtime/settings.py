@@ -61,7 +61,7 @@ class NodeSettings:
     query_timeout_seconds: float = 5.0  # less than a client's default timeout, so that the client receives the error
     watch_progress_seconds: float = 10.0  # the interval of progress notifications in etcd's Watch service
     allow_auth_setup: bool = False  # whether clients may set up, enable and disable authentication through etcd's API
-    etcd_metrics: bool = False  # whether the metrics port also exports etcd's metric names
+    etcd_metrics: bool = False  # whether /metrics includes etcd's metric names, and is also on the client port
     console: bool = True  # whether the client port serves the web console
     pod_uid: str = ""
     scope: str = ""  # where this cluster is installed; if empty, it is derived from `peer_url` where possible

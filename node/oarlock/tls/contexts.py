@@ -213,10 +213,10 @@ def server_context(authorities: bytes | None = None) -> ssl.SSLContext:
 def client_port_context(authorities: bytes | None = None) -> ssl.SSLContext:
     """Returns a server context that also offers HTTP/2 through ALPN, which gRPC clients require. Raises OSError.
 
-    HTTP/1.1 comes first, because a client that offers both protocols, such as curl, wants the HTTP API.
+    HTTP/2 comes first, because a proxy that offers both protocols may need the connection for gRPC.
     """
     context = server_context(authorities)
-    context.set_alpn_protocols(["http/1.1", "h2"])
+    context.set_alpn_protocols(["h2", "http/1.1"])
     return context
 
 

@@ -19,11 +19,12 @@ def test_only_the_listed_cases_fail(tmp_path: Path) -> None:
     with shared_cluster(tmp_path, "a") as shared:
         member = shared.cluster.members["a"]
         command += ["--host=127.0.0.1", f"--port={member.ports[0]}"]
+        shared.http.get(f"{member.client_url}/v1/status").raise_for_status()  # This loads the application for `/`.
         output = subprocess.run(command, capture_output=True, text=True, timeout=200).stdout
         assert shared.cluster.complaints() == []
         metrics = shared.http.get(f"{member.ops_url}/metrics").text
     assert 'oarlock_http_connections_rejected_total{port="client",reason="malformed"} 0.0' not in metrics
-    assert 'oarlock_grpc_calls_rejected_total{reason="not_grpc"} 0.0' not in metrics
+    assert 'oarlock_http_requests_total{code="404",route="other"}' in metrics
 
     # A case has a child element if it failed or was skipped.
     cases = ElementTree.parse(report).iter("testcase")

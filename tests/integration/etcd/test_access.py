@@ -98,7 +98,7 @@ USER_MANAGEMENT = """
 """
 NOT_SUPPORTED = """
     Cluster.MemberAdd Cluster.MemberRemove Cluster.MemberUpdate
-    Cluster.MemberPromote Maintenance.Downgrade Health.Watch Health.List
+    Cluster.MemberPromote Maintenance.Downgrade Health.List
 """
 
 CASES = [
@@ -108,6 +108,7 @@ CASES = [
     Case("KV.Range", {"key": b"secret/" + bytes(2000)}, DENIED),
     Case("KV.Range", span(b"secret/", b"secret0", count_only=True), DENIED),
     Case("KV.Range", span(b"secret/", b"secret0", keys_only=True, sort_order="DESCEND"), DENIED),
+    *(Case("KV.RangeStream", fields, result) for fields, result in READS),
     *(Case("KV.Put", fields, result) for fields, result in PUTS),
     Case("KV.Put", WITH_FOREIGN_LEASE, DENIED),
     Case("KV.Put", {**WITH_FOREIGN_LEASE, "prev_kv": True}, DENIED),
@@ -160,6 +161,7 @@ CASES = [
     Case("Auth.AuthStatus", {}, DENIED),
     *(Case(method, {}, DENIED) for method in USER_MANAGEMENT.split()),
     Case("Auth.Authenticate", {"name": "narrow", "password": "wrong"}, "INVALID_ARGUMENT", public=True),
+    Case("Health.Watch", {}, OK, public=True),
     Case("Health.Check", {}, OK, public=True),
     *(Case(method, {}, UNSUPPORTED, public=True) for method in NOT_SUPPORTED.split()),
 ]

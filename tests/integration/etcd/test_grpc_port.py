@@ -81,7 +81,8 @@ def test_grpc_and_http_share_the_port(member: Member) -> None:
     if member.ca_file is not None:
         client_port, peer_port, ops_port = member.process.ports
         assert negotiated(client_port, member.ca_file, "h2") == "h2"
-        assert negotiated(client_port, member.ca_file, "h2", "http/1.1") == "http/1.1"
+        assert negotiated(client_port, member.ca_file, "http/1.1", "h2") == "h2"
+        assert negotiated(client_port, member.ca_file, "http/1.1") == "http/1.1"
         assert negotiated(peer_port, member.ca_file, "h2") is None
         assert negotiated(ops_port, member.ca_file, "h2") is None
 

@@ -1,4 +1,4 @@
-"""Serves the parts of etcd's Cluster and Maintenance services that describe the cluster, and gRPC's health check.
+"""Serves the parts of etcd's Cluster and Maintenance services that describe the cluster.
 
 Unlike etcd's key-value methods, these methods do not require cluster version 4. They also work in a cluster that runs a
 custom state machine.
@@ -16,7 +16,6 @@ from oarlock.api.etcd.request import Procedure, Response, Rpc
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
-from oarlock.etcd_messages import healthpb
 from oarlock.raft.types import Member
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
@@ -45,7 +44,6 @@ class ClusterService:
             Procedure(
                 f"{maintenance}/MoveLeader", pb.MoveLeaderRequest, self.move_leader, writes=True, uses_store=False
             ),
-            status("/grpc.health.v1.Health/Check", healthpb.HealthCheckRequest, self.check, public=True),
         ]
 
     async def member_list(self, rpc: Rpc, request: pb.MemberListRequest) -> Response:
@@ -141,12 +139,6 @@ class ClusterService:
         if leader != target[0].id:
             raise etcd_error(Code.UNAVAILABLE, "leader changed")
         return pb.MoveLeaderResponse()
-
-    async def check(self, rpc: Rpc, request: healthpb.HealthCheckRequest) -> Response:
-        if request.service:
-            raise own_error(Code.NOT_FOUND, "unknown service")
-        response = healthpb.HealthCheckResponse
-        return response(status=response.SERVING if self._node.ready else response.NOT_SERVING)
 
     def _members(self) -> dict[int, tuple[Member, bool]]:
         """Maps the numeric ID of each member in the committed configuration to the pair (member, is_learner)."""

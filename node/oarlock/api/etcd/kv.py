@@ -1,4 +1,4 @@
-"""Implements etcd's KV service: Range, Put, DeleteRange, Txn and Compact.
+"""Implements etcd's KV service: Range, RangeStream, Put, DeleteRange, Txn and Compact.
 
 Single-key reads, simple puts and conditional puts are normally served without an asyncio task. A conditional put is a
 transaction that has only puts in its success branch and only reads in its failure branch. None of the puts may set
@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final
 
 from oarlock.api.etcd.headers import Headers
-from oarlock.api.etcd.kv_output import Output
+from oarlock.api.etcd.kv_output import Output, send_message
 from oarlock.api.etcd.kv_requests import deletion_of, put_of, query_of, transaction_of
 from oarlock.api.etcd.kv_responses import (
     encode_deleted_items,
@@ -24,6 +24,7 @@ from oarlock.api.etcd.kv_responses import (
     one_key_response,
     puts_response,
     range_response,
+    range_stream_response,
     step_response,
 )
 from oarlock.api.etcd.request import Procedure, Remainder, Rpc
@@ -36,6 +37,7 @@ from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.cold_reads import ColdRead
 from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.runtime.sharing.usage import LARGE_BYTES
+from oarlock.service.auth import check_still_valid
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError
 from oarlock.service.long_operations import Disconnected, LongOperation, Steps, complete, run_steps
@@ -65,6 +67,7 @@ class KvService:
         service = "/etcdserverpb.KV"
         return [
             Procedure(f"{service}/Range", pb.RangeRequest, self.range, prepare=self.prepare_range, kind=_kind_of_range),
+            Procedure(f"{service}/RangeStream", pb.RangeRequest, self.range_stream, kind=_kind_of_range),
             Procedure(f"{service}/Put", pb.PutRequest, self.put, prepare=self.prepare_put, writes=True),
             Procedure(f"{service}/DeleteRange", pb.DeleteRangeRequest, self.delete_range, writes=True),
             Procedure(
@@ -147,6 +150,20 @@ class KvService:
             output = Output(rpc, self._node.scheduler)
             read = await output.measure(selection, encode_items)
             return await output.send(range_response(self._header(revision), read))
+
+    async def range_stream(self, rpc: Rpc, request: pb.RangeRequest) -> bytes:
+        """Sends one page in each message. As in etcd, only the last page has the header, `count` and `more`."""
+        query, rpc.usage.waits_on_purpose = query_of(request), False
+        required = required_freshness(query.stale, self._headers.highest_revision)
+        reader, selection, revision = await self._store.ranges.begin(rpc.context, query, required, rpc.disconnected)
+        with reader:
+            page = b""
+            async for items in selection.pages():
+                previous, page = page, encode_items(items)
+                if previous:
+                    check_still_valid(self._node, rpc.context.caller)
+                    await send_message(rpc, range_stream_response(previous))
+            return range_stream_response(page, self._header(revision), selection.count, more=selection.more)
 
     async def put(self, rpc: Rpc, request: pb.PutRequest) -> bytes | None:
         return await self._single_step(rpc, put_of(request))

@@ -8,11 +8,14 @@ response (safety rule 33, bounded resources).
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from typing import Final
 
+from oarlock.api.etcd.errors import own_error
 from oarlock.api.etcd.kv_responses import DeferredItems, EncodedRead, EncodeItems, Piece, join_pieces
 from oarlock.api.etcd.request import Rpc
+from oarlock.api.rpc import Code
 from oarlock.runtime.sharing.memory import OPTIONAL
 from oarlock.runtime.sharing.scheduler import Scheduler
 from oarlock.service.errors import ResultTooLarge
@@ -21,6 +24,7 @@ from oarlock.service.reads.selections import Selection
 
 KEPT_BYTES: Final = 8 << 20  # the encoded keys that one response keeps, if the memory budget allows it
 PART_BYTES: Final = 64 << 10  # A larger response is sent in parts, and smaller pieces are joined up to this size.
+STALLED_SECONDS: Final = 60.0  # A streamed read releases its working memory if its client stops reading for this long.
 MAX_RESPONSE_BYTES: Final = (1 << 31) - 1  # protobuf's limit on the size of a message
 
 
@@ -103,6 +107,18 @@ class Output:
         call.send_part(data)
         await self._rpc.wait_until_writable()
         await share_loop(self._scheduler, self._rpc.usage)
+
+
+async def send_message(rpc: Rpc, message: bytes) -> None:
+    """Sends one message of a streamed read, and waits until the client is ready for the next message."""
+    rpc.call.send(message)
+    rpc.usage.response_bytes += len(message)
+    try:
+        async with asyncio.timeout(STALLED_SECONDS):
+            await rpc.wait_until_writable()
+    except TimeoutError:
+        reason = f"oarlock: the client did not read the next keys within {STALLED_SECONDS:g} s; read with a limit"
+        raise own_error(Code.UNAVAILABLE, reason) from None
 
 
 def _check_size(size: int) -> None:

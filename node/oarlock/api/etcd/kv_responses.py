@@ -25,6 +25,7 @@ _HEADER: Final = b"\x0a"  # in every response
 _REVISION: Final = b"\x18"  # in ResponseHeader
 _MORE: Final = b"\x18\x01"  # in RangeResponse, with the value true
 _COUNT: Final = b"\x20"  # in RangeResponse
+_RANGE_RESPONSE: Final = b"\x0a"  # in RangeStreamResponse
 _DELETED: Final = b"\x10"  # in DeleteRangeResponse
 _SUCCEEDED: Final = b"\x10\x01"  # in TxnResponse, with the value true
 _RESPONSES: Final = b"\x1a"  # in TxnResponse
@@ -106,6 +107,12 @@ def puts_response(header: bytes, revision: int, puts: int) -> bytes:
 
 def range_response(header: bytes, read: EncodedRead) -> list[Piece]:
     return [header, *read.items, (_MORE if read.more else b"") + _number_field(_COUNT, read.count)]
+
+
+def range_stream_response(items: bytes, header: bytes = b"", count: int = 0, *, more: bool = False) -> bytes:
+    """Encodes one message of RangeStream. `items` comes from `encode_items`."""
+    parts = (header, items, _MORE if more else b"", _number_field(_COUNT, count))
+    return b"".join((_RANGE_RESPONSE, _encode_varint(sum(map(len, parts))), *parts))
 
 
 def step_response(header: bytes, step: StepDone, reads: Sequence[EncodedRead]) -> Steps[list[Piece]]:

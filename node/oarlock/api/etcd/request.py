@@ -252,7 +252,7 @@ class Rpc:
             message = response if type(response) is bytes else cast(Message, response).SerializeToString()
             if (size := len(message)) > CALL_BYTES and not self.procedure.writes:
                 self.usage.check_response(size)
-            self.usage.response_bytes = size
+            self.usage.response_bytes += size
             self.call.reply(message)
         self._end(Code.OK)
 

@@ -13,6 +13,7 @@ from oarlock.api.etcd.cluster import ClusterService
 from oarlock.api.etcd.errors import own_error
 from oarlock.api.etcd.hashes import HashService
 from oarlock.api.etcd.headers import Headers
+from oarlock.api.etcd.health import HealthService
 from oarlock.api.etcd.kv import KvService
 from oarlock.api.etcd.leases import LeaseService
 from oarlock.api.etcd.locks import LockService
@@ -36,8 +37,6 @@ _ALTERNATIVES: Final = {
     "MemberPromote": "use `oarlock member promote`",
     "Snapshot": "an etcd snapshot cannot hold the data of a custom state machine, so use `oarlock snapshot save`",
     "Downgrade": "to return to an older release, restore a backup with `oarlock cluster bootstrap --from`",
-    "RangeStream": "use Range",
-    "Health.Watch": "use Check",
     "Health.List": "use Check",
 }
 """What to do instead of each unsupported method."""
@@ -48,6 +47,7 @@ def all_procedures(
 ) -> list[Procedure]:
     """Returns one procedure for every method in the descriptors."""
     procedures = ClusterService(consensus, headers, limits, first_revision).procedures()
+    procedures += HealthService(consensus.node).procedures()
     users = Users(consensus)
     procedures += AuthService(consensus, users, headers).procedures()
     procedures += UserService(users, headers).procedures()

@@ -1,5 +1,6 @@
 """Serves one HTTP/2 connection: it opens a call for each stream, writes the output, and enforces the time limits.
 
+* A stream is either a gRPC call or an ordinary HTTP request. Both kinds share the connection and its limits.
 * Output is written once per event loop iteration, and not at all while the socket's buffer is full.
 * A connection is idle only while it has no stream, so the idle timeout never closes a connection with an open watch.
   Pings are always answered, however often the client sends them.
@@ -21,8 +22,9 @@ from oarlock.api.grpc.call import PROGRESS_BYTES, GrpcCall
 from oarlock.api.grpc.encoding import CONTENT_TYPE, TIMEOUT, Rejected, is_grpc, malformed, overloaded
 from oarlock.api.grpc.frames import FrameTracker
 from oarlock.api.grpc.http2 import Fields, Session, SessionFailed
+from oarlock.api.grpc.http_request import HttpRequest
+from oarlock.api.grpc.http_scope import HttpEndpoint
 from oarlock.api.grpc.input_queue import InputQueue
-from oarlock.api.grpc.plain_request import PlainRequest
 from oarlock.api.grpc.port import SMALL_BYTES, GrpcPort
 from oarlock.api.grpc.url_authority import without_url_authority
 from oarlock.api.http.connection import SHUTDOWN_GRACE_SECONDS, Evictable, allowed_stall_seconds
@@ -51,8 +53,14 @@ class GrpcConnection(asyncio.Protocol):
     """
 
     def __init__(
-        self, port: GrpcPort, connections: set[Any], idle_connections: dict[Evictable, None], account: Account
+        self,
+        port: GrpcPort,
+        connections: set[Any],
+        idle_connections: dict[Evictable, None],
+        account: Account,
+        endpoint: HttpEndpoint,
     ) -> None:
+        self._endpoint = endpoint
         self.port, self._connections, self._idle_connections = port, connections, idle_connections
         self.account, self.session = account, Session(port.limits, port.counts, account)
         self._input: InputQueue | None = InputQueue(port.scheduler, account, self._parse, self._update_reading)
@@ -63,7 +71,7 @@ class GrpcConnection(asyncio.Protocol):
         self.drained = True
         self.idle_since: float | None = None
         self.stalled_since: float | None = None  # When the socket's buffer became full.
-        self._calls: dict[int, GrpcCall | PlainRequest] = {}
+        self._calls: dict[int, GrpcCall | HttpRequest] = {}
         self._frames = FrameTracker()
         self._had_request = False
         self._incomplete: tuple[int, float] | None = None  # The number of an incomplete unit, and when it was seen.
@@ -157,17 +165,19 @@ class GrpcConnection(asyncio.Protocol):
         excess = port.counts.streams - port.limits.max_streams
         over_limit = excess > 0 and (len(self._calls) >= FEW_CALLS or excess > port.limits.max_streams // FEW_CALLS)
         content_type, verb = metadata.get(b"content-type", b""), metadata.get(b":method")
-        if not over_limit and (verb != b"POST" or (content_type != CONTENT_TYPE and not is_grpc(content_type))):
-            self._calls[stream] = PlainRequest(self, stream, is_head=verb == b"HEAD")
+        if verb != b"POST" or (content_type != CONTENT_TYPE and not is_grpc(content_type)):
+            request = self._calls[stream] = HttpRequest(self, stream, self._endpoint, is_head=verb == b"HEAD")
+            if request.admit(fields, over_limit=over_limit):
+                request.start(fields)
+            else:
+                self._limit_rejections()
             return
         method = port.methods.get(metadata.get(b":path", b""), _NO_METHOD)
         call = self._calls[stream] = GrpcCall(self, stream, method, metadata)
         timeout, size = metadata.get(b"grpc-timeout"), sum(map(len, chain(*fields)))
         if over_limit:
             rejected = overloaded("too_many_streams", streams=call.streams)
-            if self.stalled_since is not None:  # Rejections that cannot be sent would accumulate.
-                self._has_unsent_rejections = True
-                self._update_reading()
+            self._limit_rejections()
         elif size > SMALL_BYTES and not call.reserve_metadata(size):
             rejected = overloaded("too_many_request_bytes", streams=call.streams)
         elif method is _NO_METHOD:
@@ -181,6 +191,11 @@ class GrpcConnection(asyncio.Protocol):
             return
         call.reject(rejected)
         metadata.clear()
+
+    def _limit_rejections(self) -> None:
+        if self.stalled_since is not None:  # Rejections that cannot be sent would accumulate.
+            self._has_unsent_rejections = True
+            self._update_reading()
 
     def on_data(self, stream: int, data: bytes, end: bool) -> None:
         call = self._calls.get(stream)

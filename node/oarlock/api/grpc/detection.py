@@ -1,9 +1,11 @@
-"""Shares a port between HTTP/1.1 and gRPC. The first bytes of a connection, after TLS if any, select the protocol.
+"""Shares a port between HTTP/1.1 and HTTP/2. The first bytes of a connection, after TLS if any, select the protocol.
 
 * Until the protocol is known, the connection has the same limits as an HTTP/1.1 connection that has not sent a request.
 * Afterward, the transport calls the selected protocol directly, so the detection adds no cost to a request.
 * A gRPC client sends no calls until it has received the server's settings. A starting member withholds the settings, so
   a client with several endpoints keeps using the other members.
+* Browsers, probes and proxies send a request without waiting for the settings. Such a connection is served in every
+  phase, as with HTTP/1.1, so that the status stays available (safety rule 43, client lifecycle).
 """
 
 from __future__ import annotations
@@ -13,11 +15,13 @@ from collections.abc import Callable
 from typing import Final, cast
 
 from oarlock.api.grpc.connection import GrpcConnection
-from oarlock.api.grpc.frames import PREFACE
+from oarlock.api.grpc.frames import MAX_OPENING_BYTES, PREFACE, REFUSAL, has_request
+from oarlock.api.grpc.http_scope import HttpEndpoint
 from oarlock.api.grpc.port import GrpcPort
-from oarlock.api.http.connection import BoundedProtocol
+from oarlock.api.http.asgi import App
+from oarlock.api.http.connection import SHUTDOWN_GRACE_SECONDS, BoundedProtocol
 from oarlock.runtime.client_gate import ClientGate
-from oarlock.runtime.client_lifecycle import REJECT, SERVE, WAIT, Action, Kind
+from oarlock.runtime.client_lifecycle import REJECT, SERVE, Action, Kind
 
 WAIT_SECONDS: Final = 20.0  # gRPC's libraries give a connection attempt up after this time.
 
@@ -33,8 +37,6 @@ class ProtocolDetector(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self._http.connection_made(self._transport)
-        if self._action() is REJECT:
-            self._http.shutting_down = True  # An HTTP client gets one response, and a gRPC client is disconnected.
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._waiting is not None:
@@ -42,6 +44,8 @@ class ProtocolDetector(asyncio.Protocol):
         self._http.connection_lost(exc)
 
     def eof_received(self) -> bool:
+        if self._waiting is not None:
+            return False
         self._http.data_received(self._received)
         return self._http.eof_received()
 
@@ -49,16 +53,28 @@ class ProtocolDetector(asyncio.Protocol):
         http = self._http
         data = self._received = self._received + data
         if not PREFACE.startswith(data[: len(PREFACE)]):
+            if self._action() is REJECT:
+                http.shutting_down = True  # The client gets one response.
             self._transport.set_protocol(http)
             http.data_received(data)
-        elif http.ended or http.shutting_down:
+        elif http.ended:
             self._transport.close()
-        elif len(data) >= len(PREFACE) and self._waiting is None:
-            if self._gate is not None and self._action() is WAIT:
-                self._transport.pause_reading()
-                self._waiting = self._port.loop.create_task(self._serve_when_ready(self._gate))
-            else:
-                self._serve_grpc()
+        elif len(data) >= len(PREFACE):
+            self._open_http2()
+
+    def _open_http2(self) -> None:
+        is_draining = self._http.shutting_down  # The drain would not wait for a connection that starts now.
+        if not is_draining and (self._action() is SERVE or has_request(self._received)):
+            if self._waiting is not None:
+                self._waiting.cancel()
+            self._serve_http2()
+        elif has_request(self._received):
+            self._transport.write(REFUSAL)
+            self._transport.close()
+        elif self._gate is None or len(self._received) > MAX_OPENING_BYTES:
+            self._transport.close()
+        elif self._waiting is None:
+            self._waiting = self._port.loop.create_task(self._serve_when_ready(self._gate))
 
     def _action(self) -> Action:
         return SERVE if self._gate is None or self._gate.is_open else self._gate.action(Kind.CONNECTION)
@@ -67,15 +83,20 @@ class ProtocolDetector(asyncio.Protocol):
         self._http.head_since = None  # The client has sent its preface, so it is not the cause of the delay.
         await gate.wait(Kind.CONNECTION, WAIT_SECONDS)
         if self._action() is SERVE and not self._http.shutting_down and not self._transport.is_closing():
-            self._serve_grpc()
-            self._transport.resume_reading()
+            self._serve_http2()
         else:
+            await asyncio.sleep(SHUTDOWN_GRACE_SECONDS)  # A request may be in transit.
             self._transport.close()
 
-    def _serve_grpc(self) -> None:
+    def _serve_http2(self) -> None:
         http = self._http
-        connection = GrpcConnection(self._port, http.connections, http.idle_connections, http.account)
+        endpoint = HttpEndpoint(
+            cast(App, http.app), http.fast_app, http.server_state, http.scheme or "http", http.client, http.server
+        )
+        connection = GrpcConnection(self._port, http.connections, http.idle_connections, http.account, endpoint)
         http.hand_over()
         self._transport.set_protocol(connection)
         connection.connection_made(self._transport)
         connection.data_received(self._received)
+        if self._action() is REJECT:
+            connection.drain()

@@ -10,11 +10,27 @@ import struct
 from typing import Final
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+MAX_OPENING_BYTES: Final = 1024  # the input before a request that a member holds while it withholds its settings
+# An empty SETTINGS frame, and a GOAWAY frame which tells the client that it may repeat all its requests elsewhere.
+REFUSAL: Final = bytes.fromhex("000000 04 00 00000000  000008 07 00 00000000 00000000 00000000")
 
 _HEADER: Final = struct.Struct(">IB4x")  # The first number holds the length (24 bits) and the type (8 bits).
 _HEADER_BYTES: Final = _HEADER.size
 _HEADER_BLOCK_TYPES: Final = (0x1, 0x9)  # HEADERS and CONTINUATION
 _END_HEADERS: Final = 0x4
+
+
+def has_request(data: bytes) -> bool:
+    """Returns True if a connection's first input, which starts with the preface, includes the start of a request."""
+    position = len(PREFACE)
+    while position + _HEADER_BYTES <= len(data):
+        length_and_type, _ = _HEADER.unpack_from(data, position)
+        if (length_and_type & 0xFF) in _HEADER_BLOCK_TYPES:
+            return True
+        position += _HEADER_BYTES + (length_and_type >> 8)
+        if position > MAX_OPENING_BYTES:
+            break
+    return False
 
 
 class FrameTracker:

@@ -195,6 +195,9 @@ class Session:
     def send_headers(self, stream: int, fields: Fields, *, end: bool = False) -> None:
         self._attempt(self._h2.send_response, stream, fields, end_stream=end)
 
+    def send_continue(self, stream: int) -> None:
+        self._attempt(self._h2.send_informational_response, stream, ((b":status", b"100"),))
+
     def send_data(self, stream: int, data: bytes, *, end: bool = False) -> None:
         try:
             self._h2.send_data(stream, data, end_stream=end)

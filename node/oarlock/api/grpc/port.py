@@ -47,7 +47,7 @@ class GrpcPort:
     ) -> None:
         self.methods = {path.encode(): method for path, method in methods.items()}
         self.limits, self.rejected, self.scheduler = limits, rejected, scheduler
-        self.counts, self._http_counts = counts.grpc_transport, counts
+        self.counts, self.http_counts = counts.grpc_transport, counts
         self.loop = asyncio.get_running_loop()
         self.max_message_bytes = limits.max_body_bytes + MESSAGE_OVERHEAD_BYTES
         self.parsed_bytes = 0  # the input that this iteration has parsed without the scheduler
@@ -80,5 +80,5 @@ class GrpcPort:
             account.add(REQUEST_COPIES * size)
         elif not account.reserve(REQUEST_COPIES * size):
             return False
-        self._http_counts.reading_bytes += size
+        self.http_counts.reading_bytes += size
         return True

@@ -39,7 +39,7 @@ class GrpcTransportCounts:
         Section.HTTP,
         "oarlock_grpc_streams",
         "gauge",
-        "Open gRPC calls, including watch and keepalive streams.",
+        "Open gRPC calls and other HTTP/2 requests, including watch and keepalive streams.",
         unit="calls",
     )
     queued_bytes: int = metric_field(
@@ -47,14 +47,14 @@ class GrpcTransportCounts:
         Section.HTTP,
         "oarlock_grpc_queued_bytes",
         "gauge",
-        "Memory used by gRPC responses that their clients have not accepted yet.",
+        "Memory used by gRPC and other HTTP/2 responses that their clients have not accepted yet.",
     )
     rejected: dict[str, int] = metric_field(
         dict,
         Section.HTTP,
         "oarlock_grpc_calls_rejected_total",
         "counter",
-        "gRPC calls that the member ended because of a limit or a malformed request, by reason.",
+        "gRPC calls and other HTTP/2 requests that the member ended because of a limit or malformed input, by reason.",
         unit="calls",
         labels=("reason",),
     )

@@ -406,7 +406,7 @@ def serve(
             "--etcd-metrics",
             envvar="OARLOCK_ETCD_METRICS",
             help="Also export metrics under etcd's main metric names, such as etcd_server_has_leader, for use by"
-            " existing alerts.",
+            " existing alerts. The client port then also serves /metrics.",
         ),
     ] = SETTINGS.etcd_metrics,
     hold_cluster_version: Annotated[

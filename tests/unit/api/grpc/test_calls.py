@@ -93,13 +93,13 @@ async def test_unknown_method_is_unimplemented_and_its_stream_is_closed() -> Non
 @pytest.mark.parametrize(
     "headers", [{"method": "GET"}, {"content_type": "application/json"}, {"content_type": "application/grpc-web"}]
 )
-async def test_request_that_is_not_grpc_is_told_to_use_http_1(headers: dict) -> None:
+async def test_grpc_method_rejects_a_request_that_is_not_grpc(headers: dict) -> None:
     async with serving() as server, connect(server.port) as client:
         response = await client.complete(UNARY, message(b""), **headers)
         problem = json.loads(response.body)
         assert (response.fields[b":status"], problem["code"]) == (b"415", "not_grpc")
-        assert "HTTP/1.1" in problem["detail"]
-        head = await client.complete("/", method="HEAD")
+        assert "application/grpc" in problem["detail"]
+        head = await client.complete(UNARY, method="HEAD")
         assert (head.fields[b":status"], head.body, head.reset) == (b"415", b"", None)
         assert not server.calls
 

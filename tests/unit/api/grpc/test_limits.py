@@ -222,14 +222,6 @@ async def test_incomplete_request_times_out(path: str, body: bytes) -> None:
         assert server.rejected_calls == {"slow_body": 1}
 
 
-async def test_incomplete_request_that_is_not_grpc_times_out() -> None:
-    async with serving() as server, connect(server.port) as client:
-        response = await client.call("/", end=False, method="PUT")
-        await client.synchronize()
-        server.sweep(0, 31)
-        assert (await client.closed(response)).reset == ErrorCode.INTERNAL_ERROR
-
-
 async def test_call_that_outlives_its_deadline_is_unavailable() -> None:
     async with serving() as server, connect(server.port) as client:
         response = await client.call(UNARY, message(b""), grpc_timeout="5000m")
