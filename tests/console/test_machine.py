@@ -6,11 +6,12 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from playwright.async_api import Locator, Page, expect
-from tests.console.browser import Console
+from playwright.async_api import Browser, Locator, Page, expect
+from tests.console.browser import Console, console_tab
 from tests.console.clusters import Served, serve
 from tests.console.data_support import MARKUP, button, check_no_markup, column, lose_next_response
 from tests.support.board_machine import Board
+from tests.support.client_certificates import certifying_member
 from tests.support.mounted_member import mounted_member
 
 LARGE = 2**64 + 1
@@ -153,6 +154,26 @@ async def test_forms_send_exactly_the_values_that_they_show(console: Console, ma
     await button(queries, "Watch").click()
     await expect(queries.get_by_role("alert")).to_contain_text("no_such_seat")
     await expect(queries.get_by_text("Stopped")).to_be_visible()
+
+
+async def test_more_than_six_live_queries_work_with_tls(browser: Browser, tmp_path: Path) -> None:
+    options = ["--machine", "tests.console.example_machine:Examples"]
+    async with (
+        certifying_member(tmp_path, *options, ca_option="") as member,
+        console_tab(browser, ignore_https_errors=True) as console,
+    ):
+        route = "machine?command=add&query=available"
+        tabs = [console, *[Console(await console.page.context.new_page()) for _ in range(6)]]
+        for tab in tabs:
+            commands, queries = cards(await tab.open(member.url, route))
+            await button(queries, "Watch").click()
+            await expect(queries.get_by_label("Query result")).to_have_text("[]")
+        await button(commands, "Add to seats").click()
+        await fill(commands, {"seats[1]": "a1"})
+        await button(commands, "Run").click()
+        for tab in tabs:
+            await expect(tab.page.get_by_label("Query result")).to_have_text('[ "a1" ]')
+            assert not tab.errors()
 
 
 async def test_the_load_of_a_state_machine_has_callers_but_no_prefixes(console: Console, machine: Served) -> None:

@@ -78,7 +78,7 @@ async def certifying_member(
     trusted = root / "client-ca.pem"
     trusted.write_bytes(clients.file.read_bytes())
     options = ["--tls-cert", own.certificate, "--tls-key", own.key, "--tls-ca", own.authority]
-    options += [ca_option, trusted, "--tls-client", "permissive", "--tls-peer", "off"]
+    options += [*((ca_option, trusted) if ca_option else ()), "--tls-client", "permissive", "--tls-peer", "off"]
     async with cluster(root, "a", options=map(str, [*options, *more])) as running:
         yield CertifyingMember(running, own, clients, trusted)
         assert running.complaints() == []

@@ -33,7 +33,7 @@ KUBERNETES = (
 IMAGES = ("debootstrap", "buildah")
 E2E = (*KUBERNETES, *IMAGES, "prometheus", "etcd-client")
 BROWSER = ("chromium", "fonts-dejavu-core")
-PROXIES = ("nginx", "haproxy")
+PROXIES = ("nginx", "haproxy", "curl")
 NETWORKS = ("iproute2", "nftables", "util-linux")
 CHAOS = ("iproute2", "nftables", "e2fsprogs", "xfsprogs", "util-linux", "strace", "gcc", "libc6-dev")
 
@@ -296,7 +296,7 @@ TIERS = (
         minutes=5,
         paths=("tests/etcd",),
         options=WAITING,
-        packages=(*NETWORKS, "etcd-server", "etcd-client", "prometheus", "jsonnet", "age", "zstd"),
+        packages=(*NETWORKS, *PROXIES, "etcd-server", "etcd-client", "prometheus", "jsonnet", "age", "zstd"),
         requirements=(*ISOLATED, host_capabilities.go),
         preparations=(kubernetes, etcd_programs),
         first_time=COMPILE_NOTICE,

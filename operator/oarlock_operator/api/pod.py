@@ -314,8 +314,7 @@ class ServiceShape(Model):
             pattern=r"^([a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$",
             description="The appProtocol of the client port. If TLS is required, the default is https. Otherwise the "
             "default is tcp, because the port carries both HTTP/1.1 and gRPC. If a service mesh or gateway must parse "
-            "the traffic, set this field to http (for HTTP/1.1) or kubernetes.io/h2c (for gRPC). All clients must "
-            "then use that protocol.",
+            "the traffic, set this field to kubernetes.io/h2c (for all APIs) or http (if no client uses gRPC).",
         ),
     ] = None
 

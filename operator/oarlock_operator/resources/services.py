@@ -36,8 +36,8 @@ def choose_client_protocol(cluster: Cluster, stages: Iterable[TlsStage]) -> str:
 
     Without TLS, the port carries both HTTP/1.1 and gRPC, and no `appProtocol` value stands for both. With `http`, a
     proxy speaks HTTP/1.1 to the member, which breaks gRPC. With `grpc` or `kubernetes.io/h2c`, a proxy speaks HTTP/2,
-    which breaks the HTTP API, because a member supports HTTP/2 only for gRPC. With `tcp`, a proxy forwards the bytes
-    unchanged. A service mesh's sidecar also forwards the bytes unchanged if the value is `https`.
+    which a sidecar may then also expect from clients. With `tcp`, a proxy forwards the bytes unchanged. A service
+    mesh's sidecar also forwards the bytes unchanged if the value is `https`.
 
     `stages` are the TLS stages of the existing Pods. During a migration, these stages differ from the spec.
     """

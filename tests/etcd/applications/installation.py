@@ -67,12 +67,16 @@ def coredns() -> Path:
     return go_build.program("coredns", HERE / "coredns_build")
 
 
-def conda_programs() -> Path:
-    """Returns the directory with conda-forge's builds of Vault and JuiceFS. The installation needs micromamba."""
-    directory = _cache_directory("conda-programs", *CONDA_PACKAGES)
+def traefik() -> Path:
+    return conda_programs(("traefik=3.7.1",)) / "traefik"
+
+
+def conda_programs(packages: tuple[str, ...] = CONDA_PACKAGES) -> Path:
+    """Returns the directory with conda-forge's builds of these packages. The installation needs micromamba."""
+    directory = _cache_directory("conda-programs", *packages)
     with made_once(directory) as partial:
         if partial:
-            _output("micromamba", "create", "-y", "-p", partial / "env", "-c", "conda-forge", *CONDA_PACKAGES)
+            _output("micromamba", "create", "-y", "-p", partial / "env", "-c", "conda-forge", *packages)
     return directory / "env/bin"
 
 
@@ -97,6 +101,7 @@ def install_all() -> None:
     postgresql()
     coredns()
     conda_programs()
+    traefik()
     for language in LIBRARY_SECTIONS:
         example(language)
 

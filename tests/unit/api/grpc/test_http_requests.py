@@ -132,6 +132,7 @@ async def test_bodies_and_the_tasks_of_reset_requests_count_toward_the_memory_bu
                 break
             client.h2.reset_stream(response.stream)
         app.may_read.set()
+        assert server.rejected_calls == {"too_many_request_bytes": 2}
         assert (await client.closed(response)).status == 429
 
 
