@@ -69,6 +69,7 @@ class Client:
     """The client reads only during `until`. `window` is the initial window of each stream, and is never renewed."""
 
     def __init__(self, connection: socket.socket, window: int) -> None:
+        self.patience_seconds = 30
         self.socket = connection
         self.h2 = ngh2.Connection(ngh2.Role.CLIENT, ngh2.Configuration(auto_window_update=False))
         self.h2.initiate_connection({ngh2.Setting.INITIAL_WINDOW_SIZE: window})
@@ -124,7 +125,7 @@ class Client:
                 return
 
     async def until(self, condition: Callable[[], object]) -> None:
-        async with asyncio.timeout(30):
+        async with asyncio.timeout(self.patience_seconds):
             while not condition():
                 assert not self.disconnected, "the server has closed the connection"
                 await self.write()

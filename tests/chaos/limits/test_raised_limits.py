@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import subprocess
 from base64 import b64decode, b64encode
 from pathlib import Path
@@ -40,8 +41,8 @@ def text(data: bytes) -> str:
 
 
 async def oarlock(member: MemberProcess, *arguments: str, stdin: bytes = b"") -> bytes:
-    command = [*OARLOCK, *arguments, "--endpoint", member.client_url, "--timeout", "120"]
-    done = await asyncio.to_thread(subprocess.run, command, input=stdin, capture_output=True)
+    command, variables = [*OARLOCK, *arguments], {**os.environ, "OARLOCK_ENDPOINTS": member.client_url}
+    done = await asyncio.to_thread(subprocess.run, command, input=stdin, capture_output=True, env=variables)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -66,10 +67,11 @@ async def test_members_with_default_limits_replicate_what_a_follower_admits(tmp_
 
         assert (await http.put(f"{leader.client_url}/v1/kv/large", content=bytes(2 * MIB))).status_code == 413
         assert (await http.post(f"{leader.client_url}/v1/txn", json=v1_txn(129))).status_code == 400
-        await oarlock(follower, "put", "large", stdin=VALUE)
+        (await http.put(f"{follower.client_url}/v1/kv/large", content=VALUE)).raise_for_status()
         first = await transact()
         assert first["results"] == [{"put": f"v1/{number}", "version": 1} for number in range(OPERATIONS)]
         async with connect(follower.ports[0]) as grpc:
+            grpc.patience_seconds = 120
             txn = b"".join(put_txn(b"grpc/%d" % number, VALUE[:640]) for number in range(OPERATIONS))
             response = await grpc.complete(TXN, message(txn))
             assert len(pb.TxnResponse.FromString(bytes(response.body[5:])).responses) == OPERATIONS, response.text
@@ -112,6 +114,7 @@ async def test_large_requests_wait_for_the_cluster_version(tmp_path: Path) -> No
         await async_wait_until(is_raised, seconds=60)
         for method, path, body in requests:
             (await members.http.request(method, member.client_url + path, content=body)).raise_for_status()
+        await oarlock(member, "put", "k", stdin=value)
 
 
 @pytest.mark.long
@@ -120,7 +123,8 @@ async def test_the_largest_transactions(tmp_path: Path) -> None:
     keys, value = [b"%05d" % number for number in range(OPERATIONS)], VALUE[:900]
     async with observed(tmp_path, *RAISED) as members:
         http, grpc = await members.http(), await members.grpc()
-        await http.request("GET /v1/kv/k")
+        grpc.patience_seconds = 120
+        await http.request("GET /v1/kv/k")  # A connection without any request would be closed.
         async with members.phase("16,384 comparisons, puts and deletions over gRPC"):
             rest = pb.TxnRequest(
                 compare=[{"key": key} for key in keys],
@@ -152,7 +156,7 @@ async def test_the_largest_values(tmp_path: Path) -> None:
     value = (2 * VALUE)[: 16 * MIB - 8]
     async with observed(tmp_path, *RAISED) as members:
         grpc, http, url = await members.grpc(), members.processes.http, members.member.client_url
-        http.timeout = 120
+        http.timeout = grpc.patience_seconds = 120
         async with members.phase("16 MiB in each API"):
             assert (await grpc.complete(PUT, message(put(b"k", value)))).code is Code.OK
             assert "too large" in (await grpc.complete(PUT, message(put(b"kk", value)))).text
@@ -177,7 +181,7 @@ async def test_the_largest_values(tmp_path: Path) -> None:
             async with members.phase(f"100 unread {name} of 16 MiB"), connect(members.member.ports[0], 1024) as slow:
                 for _ in range(100):
                     await slow.call(path, message(request.SerializeToString()), end=path != WATCH)
-                await asyncio.sleep(10)
+                await asyncio.sleep(10)  # The member's memory is sampled meanwhile.
         async with members.phase("24 concurrent puts of 16 MiB"):
             results = await codes(grpc, await start_calls(grpc, PUT, [put(b"many", value[8:])] * 24))
             assert {Code.OK} <= results.keys() <= {Code.OK, Code.RESOURCE_EXHAUSTED}

@@ -27,7 +27,6 @@ SYSTEM_PYTHON = (
     "/usr/bin/python3"  # Patroni runs as an unprivileged user, who may be unable to read other interpreters.
 )
 PACKAGES = {"dig": "bind9-dnsutils", "javac": "default-jdk-headless", "mvn": "maven", "node": "nodejs", "npm": "npm"}
-CONDA_PACKAGES = ("vault=1.21", "juicefs=1.4")
 LIBRARY_SECTIONS = {"java": "Connect with jetcd", "node": "Connect with the npm package etcd3"}
 
 
@@ -68,16 +67,21 @@ def coredns() -> Path:
 
 
 def traefik() -> Path:
-    return conda_programs(("traefik=3.7.1",)) / "traefik"
+    return conda_program("traefik", "3.7.1")
 
 
-def conda_programs(packages: tuple[str, ...] = CONDA_PACKAGES) -> Path:
-    """Returns the directory with conda-forge's builds of these packages. The installation needs micromamba."""
-    directory = _cache_directory("conda-programs", *packages)
+def vault() -> Path:
+    return conda_program("vault", "1.21")
+
+
+def conda_program(name: str, version: str) -> Path:
+    """Returns conda-forge's build of a program. The installation needs micromamba."""
+    package = f"{name}={version}"
+    directory = _cache_directory(name, package)
     with made_once(directory) as partial:
         if partial:
-            _output("micromamba", "create", "-y", "-p", partial / "env", "-c", "conda-forge", *packages)
-    return directory / "env/bin"
+            _output("micromamba", "create", "-y", "-p", partial / "env", "-c", "conda-forge", package)
+    return directory / "env/bin" / name
 
 
 def example(language: str) -> tuple[Path, str]:
@@ -100,7 +104,7 @@ def install_all() -> None:
     patroni()
     postgresql()
     coredns()
-    conda_programs()
+    vault()
     traefik()
     for language in LIBRARY_SECTIONS:
         example(language)
