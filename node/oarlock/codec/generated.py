@@ -1,21 +1,28 @@
 """Distinguishes a value that a default factory such as `uuid4` has generated from a value that code has assigned.
 
 The two look alike, and constructors call factories without Oarlock's involvement. The code is therefore run twice. An
-assigned value is the same in both runs, and a generated value is not.
+assigned value is the same in both runs, and a generated value is not. For random values, see `assignments.py`.
 """
 
 from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+from oarlock.codec.records import Field
+
 
 class Generated(NamedTuple):
     """A field with a default factory that was omitted from stored data. The values are plain data."""
 
-    name: str
+    cls: type
+    field: Field
     value: Any
     default: Any
     """The result of a later call of the factory."""
+
+    @property
+    def name(self) -> str:
+        return self.field.name
 
     @property
     def is_default(self) -> bool:

@@ -33,6 +33,7 @@ from oarlock.codec.node import (
     walk,
 )
 from oarlock.codec.records import MISSING, Field, Record
+from oarlock.codec.removal import is_removed
 from oarlock.codec.scalars import Constants
 from oarlock.codec.untyped import ANY, EXTRA_KEY, PRIVATE_KEY, RESPONSE_KEY, UNSET_KEY, with_floats
 from oarlock.codec.validators import Validated, pydantic_code
@@ -204,7 +205,7 @@ class Model(Record):
     def _check_excluded(self, value: Any) -> None:
         """Raises Withheld if a model from a response still has a placeholder in an excluded field."""
         for field in self.fields if self.is_variant(value) else ():
-            if field.response_key is None and field.name not in value.__pydantic_fields_set__:
+            if field.response_key is None and field.name not in value.__pydantic_fields_set__ and not is_removed(field):
                 raise Withheld(
                     "Responses omit this excluded field, so the model lacks its real value; assign the field, or use a"
                     " command that changes only the other fields",

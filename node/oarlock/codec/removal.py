@@ -46,6 +46,17 @@ def is_removed(field: Field) -> bool:
     return _mark_of(field.declared) is not None
 
 
+def field_labels(nodes: list[Node], *, removed: bool) -> set[str]:
+    """Returns the stored names of the removed fields, or of all other fields. A position is named as in `Point[2]`."""
+    return {
+        f"{node.name}[{position}]" if node.as_array else field.key
+        for node in nodes
+        if isinstance(node, Fielded)
+        for position, field in enumerate(node.fields)
+        if is_removed(field) == removed
+    }
+
+
 def misuse(nodes: list[Node]) -> str:
     """Describes an invalid use of `Removed` in the nodes of one type, or returns an empty string."""
     marks = set(filter(is_mark, nodes))

@@ -25,6 +25,7 @@ from oarlock.codec.legacy.encoding import LegacySignature, is_immutable, pack
 from oarlock.codec.limits import Constrained, Limited
 from oarlock.codec.node import REQUEST, RESPONSE, Mismatch, Mode, Sent, changed, too_deep, walk
 from oarlock.codec.records import MISSING, Field, Fielded, TypedMapping
+from oarlock.codec.removal import field_labels
 from oarlock.codec.results import Results
 from oarlock.codec.unions import parse_request
 from oarlock.codec.values import Converter, Projection
@@ -99,6 +100,7 @@ class Signature:
         nodes = finish_nodes(root)
         self._converter = Converter(root)
         self.has_removed = self._converter.has_removed
+        self.removed_fields, self.kept_fields = field_labels(nodes, removed=True), field_labels(nodes, removed=False)
         returns = types.get("return", Any)
         result, self.legacy = compile_type(returns, "the result"), None
         if not crashes_msgspec([*nodes, *walk(result)]):
@@ -195,13 +197,13 @@ class Signature:
         """
         return self._parse(dict(parameters), _QUERY)
 
-    def with_details(self, arguments: Arguments, header: bytes) -> Arguments:
+    def with_details(self, arguments: Arguments, header: bytes, body: bytes = b"") -> Arguments:
         """Applies the header Oarlock-Details. Raises InvalidArguments.
 
         The fingerprint stays the same, because a retry may reach a member that ignores the header.
         """
         try:
-            restored = details.restore(arguments, details.from_header(header), in_response=False)
+            restored = details.restore(arguments, details.from_header(header, body), in_response=False)
         except (Mismatch, RecursionError) as error:
             raise InvalidArguments((error if isinstance(error, Mismatch) else too_deep()).describe("")) from None
         return _received_arguments(restored, arguments, arguments.sent if isinstance(arguments, _Received) else {})

@@ -114,7 +114,8 @@ class Converter:
         for part, default in zip(added, restored, strict=True):
             if part.field.is_volatile:
                 plain = part.plain()
-                generated.append(Generated(part.field.name, plain, plain if part.holds_default else default.plain()))
+                later = plain if part.holds_default else default.plain()
+                generated.append(Generated(type(part.owner), part.field, plain, later))
             elif not part.holds_default and part.plain() != default.plain():
                 raise Misfit(part.field.name)
         return Projection(projected, generated)

@@ -8,6 +8,7 @@ no trace, and a removed field is never stored again.
 from __future__ import annotations
 
 from oarlock.codec import Arguments, Generated, Misfit
+from oarlock.codec.assignments import Assignments
 from oarlock.typed.active_version import ActiveVersion, RowForm
 from oarlock.typed.calls import Call
 from oarlock.typed.rows.buffer import Rows
@@ -27,11 +28,11 @@ class ActiveForm:
     """Converts the writes of one run of a command. Its methods raise VersionNotActive if data would be lost.
 
     `generated` collects the omitted fields that have a default factory. The caller must check that the command has not
-    assigned their values (see `codec/generated.py`).
+    assigned their values (see `codec/generated.py`). `assignments` observes the run, if it is the second run.
     """
 
-    def __init__(self, active: ActiveVersion) -> None:
-        self.active = active
+    def __init__(self, active: ActiveVersion, assignments: Assignments | None = None) -> None:
+        self.active, self.assignments = active, assignments
         self.generated: list[Generated] = []
 
     def arguments(self, call: Call, arguments: Arguments) -> bytes:

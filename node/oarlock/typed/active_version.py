@@ -69,6 +69,7 @@ class ActiveVersion:
         # declared types.
         self.converts = schema.get(EXECUTED, INHERITED) == INHERITED and not self.is_older
         self.converted: set[str] = set()  # the commands for which a conversion has been logged
+        self.partially_checked: set[str] = set()  # the commands for which index_checks_limited has been logged
         # `project_call` accepts every call of these commands.
         self.unrestricted = {
             name for name, call in cls._commands.items() if self.has_command(call) and not self.is_older

@@ -17,7 +17,10 @@ from oarlock.errors import Rejected
 from oarlock.typed import key_codec
 from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.function_digest import analyze
+from oarlock.typed.index_key_types import key_type
+from oarlock.typed.key_prefixes import prefix_checker
 from oarlock.typed.pages import Page, decode_cursor, encode_cursor
+from oarlock.typed.partial_reads import MissedChange, PartialReads
 from oarlock.typed.rows.buffer import ABSENT, RAW, Rows
 from oarlock.typed.rows.source import Changes, table_of
 from oarlock.typed.tables import Prefix, TableField, keys_between, range_of
@@ -34,6 +37,7 @@ ENTRY_VALUE: Final = b"\xc0"
 MAX_ENTRY_BYTES: Final = 1970  # LMDB's limit is 1,978.
 # Finding changes that were made in place takes one check for each loaded row at each read of an index. After this many
 # checks in one command, a read checks only the rows that were accessed since the previous read or shortly before it.
+# See partial_reads.py.
 MAX_ROW_CHECKS: Final = 1_000_000
 RECENT_ACCESSES: Final = 16
 
@@ -164,6 +168,12 @@ class Index(Generic[K, V]):
     def _range(self, prefix: Prefix | None, start: object, stop: object) -> tuple[bytes, bytes]:
         field = self._field
         low, high = range_of(field.prefix, prefix)
+        # A prefix that selects rows is accepted in any case, because the function's annotation may be wrong.
+        if prefix is not None and not field.accepts_prefix(prefix) and self._buffer.entries.first(low, high) is None:
+            raise TypeError(
+                f"the keys of the index {field.name} cannot start with a prefix of this type; if the keys are tuples,"
+                ' pass a tuple with the types of their first elements, as in prefix=("ann",)'
+            )
         if start is not None:
             low = max(low, field.prefix + key_codec.encode(start))
         if stop is not None:
@@ -206,6 +216,10 @@ class IndexField:
     def digest(self) -> str:
         """The digest of the index function. It is computed late, because helpers may be defined after the class."""
         return analyze(self.declared._function, self.table.codec.declared_classes()).digest
+
+    @functools.cached_property
+    def accepts_prefix(self) -> Callable[[Any], bool]:
+        return prefix_checker(key_type(self.declared._function, self.table.codec.root))
 
     def __get__(self, machine: Any, owner: type) -> Any:
         if machine is None:
@@ -273,6 +287,7 @@ class IndexBuffer:
         self._checked_keys: defaultdict[IndexField, dict[bytes, object]] = defaultdict(dict)  # index keys by row
         self._moved: set[bytes] = set()  # the entries that resulted from a change in place
         self._checks_left = MAX_ROW_CHECKS
+        self.partial_reads: dict[IndexField, PartialReads] = {}
 
     def check(self, index: IndexField) -> None:
         if index.name in self._unusable:
@@ -284,7 +299,7 @@ class IndexBuffer:
         if not self.rows.writable or not index.table.codec.mutable:
             yield from entries
             return
-        self.refresh(index)
+        self.refresh(index, (low, high))
         visited: set[bytes] = set()
         for entry in entries:
             row = index.table.prefix + index.table_key(entry)
@@ -296,8 +311,8 @@ class IndexBuffer:
             visited.add(row)
             yield entry
 
-    def refresh(self, index: IndexField) -> None:
-        """Updates the entries of the rows that the command has modified in place."""
+    def refresh(self, index: IndexField, span: tuple[bytes, bytes] | None = None) -> None:
+        """Updates the entries of the rows that were modified in place, before a read of `span` or of the length."""
         if not self._accessed or not index.table.codec.mutable:
             return
         accessed = self._accessed[max(0, self._positions.get(index, 0) - RECENT_ACCESSES) :]
@@ -306,7 +321,29 @@ class IndexBuffer:
         if self._checks_left > 0:
             self._checks_left -= len(self._checked_keys[index])
             rows += self._checked_keys[index]
+        else:
+            reads = self.partial_reads.setdefault(index, PartialReads())
+            reads.ranges.add(span)
+            reads.checked, self.rows.on_reuse = set(rows), self._check_skipped
         self._check_rows(index, rows)
+
+    def _check_skipped(self, row: bytes) -> None:
+        for index, reads in self.partial_reads.items():
+            if row not in reads.checked and row in self._checked_keys[index]:
+                self._check_rows(index, [row])
+                reads.checked.add(row)
+
+    def verify_reads(self) -> None:
+        """Raises MissedChange if a partial read may have been wrong. Call it when the command has ended."""
+        for row in self.rows.cells:
+            self._check_skipped(row)
+        for index, reads in self.partial_reads.items():
+            if reads.may_be_wrong():
+                raise MissedChange(
+                    f"a read of the index {index.name} may have missed a row that was modified in place, because the"
+                    f" command has loaded too many rows; write self.{index.table.name}[key] = value directly after each"
+                    " change, or use smaller batches"
+                )
 
     def _check_rows(self, index: IndexField, rows: Iterable[bytes]) -> None:
         cells, function, keys = self.rows.cells, index.declared._function, self._checked_keys[index]
@@ -328,6 +365,9 @@ class IndexBuffer:
         indexes = self._indexes[index.table.prefix]
         current, position = self._current.get(row) or self._stored(indexes, row), indexes.index(index)
         if current[position] != entry:
+            reads = self.partial_reads.get(index)
+            if reads is not None and row not in reads.checked and row in self._checked_keys[index]:
+                reads.late_moves.append((current[position], entry))
             self._replace(index, current[position], entry)
             current[position], self._current[row] = entry, current
             if entry is not None:
@@ -355,6 +395,8 @@ class IndexBuffer:
                 self._checked_keys[index].pop(row, None)
         self._current[row] = new
         self._accessed.append(row)
+        for reads in self.partial_reads.values():
+            reads.checked.add(row)
 
     def _stored(self, indexes: Sequence[IndexField], row: bytes) -> list[bytes | None]:
         data = self.rows.stored(row)

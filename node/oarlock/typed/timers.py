@@ -81,6 +81,9 @@ class Timer(Struct, frozen=True, array_like=True, gc=False):
 
     If the user gave the timer a `key`, a row in the table TIMER_KEYS maps that key to the timer. `key_row` is the LMDB
     key of that row, or empty if the timer has no `key`. `backoff` and `failures` require cluster version 5.
+
+    `removed_fields` names the fields that an activation could not delete, because its version could not decode the
+    arguments. Only a timer that has failed survives such an activation.
     """
 
     name: str
@@ -88,6 +91,7 @@ class Timer(Struct, frozen=True, array_like=True, gc=False):
     key_row: bytes = b""
     backoff: Backoff | None = None
     failures: int = 0
+    removed_fields: tuple[str, ...] = ()
 
     @property
     def key(self) -> str | None:

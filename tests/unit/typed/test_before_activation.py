@@ -1,7 +1,7 @@
 """Tests commands under a leader whose class is newer than the active version."""
 
 import time
-from dataclasses import dataclass, field, make_dataclass
+from dataclasses import dataclass, field, make_dataclass, replace
 from typing import Any
 from uuid import UUID, uuid4
 
@@ -128,6 +128,53 @@ def test_a_request_is_accepted_unless_it_provides_a_new_generated_field(member, 
     assert msgspec.msgpack.decode(encoded) == request
     with pytest.raises(Error, match="has a value for the field id"):
         member.do(FIRST.put, 1, note(text="b", id=uuid4()))
+
+
+class Packed(msgspec.Struct):
+    text: str
+    id: UUID = msgspec.field(default_factory=uuid4)
+
+
+@pytest.mark.parametrize(
+    ("note", "body"),
+    [
+        *[(note, lambda self: setattr(self.notes[1], "id", uuid4())) for note in (New, Model, Packed)],
+        (New, lambda self: setattr(self.notes[1].origin, "token", uuid4())),
+        (New, lambda self: setattr(self.notes.setdefault(2, New("b")), "id", uuid4())),
+        (New, lambda self: self.notes.update({2: New("b", 1, uuid4())})),
+        (New, lambda self: self.context.after(1, self.put, 1, New("b", id=uuid4()))),
+        (Model, lambda self: self.notes.update({2: Model(text="b", id=uuid4())})),
+        (Model, lambda self: self.notes.update({1: self.notes[1].model_copy(update={"id": uuid4()})})),
+    ],
+)
+def test_a_random_value_for_a_new_generated_field_waits_for_the_activation(member, note, body):
+    member.upgrade(running(2, note, body), activate=False)
+    with pytest.raises(Error, match="not active yet"):
+        member.do(FIRST.run)
+
+
+@pytest.mark.parametrize(
+    ("note", "make"),
+    [
+        (New, lambda self: replace(self.notes[1], text="b")),
+        (New, lambda self: replace(New("a"), text="b")),
+        (New, lambda self: New("b", id=uuid4()) if self.context.version > 1 else New("b")),
+        (Model, lambda self: Model(**self.notes[1].model_dump() | {"text": "b"})),
+        (Model, lambda self: Model(**Model.model_validate({"text": "b"}).model_dump())),
+        (Model, lambda self: Model.model_validate({"text": "a"}).model_copy(update={"text": "b"})),
+        (Packed, lambda self: Packed("b")),
+    ],
+)
+def test_copying_a_generated_value_is_not_an_assignment(member, note, make):
+    member.upgrade(running(2, note, lambda self: self.notes.update({1: make(self)})), activate=False)
+    member.do(FIRST.run)
+    assert rows(member)[1].text == "b"
+
+
+def test_a_constant_for_a_generated_field_of_a_new_struct_waits_for_the_activation(member):
+    member.upgrade(running(2, Packed, lambda self: self.notes.update({2: Packed("b", UUID(int=7))})), activate=False)
+    with pytest.raises(Error, match="not active yet"):
+        member.do(FIRST.run)
 
 
 def emails(number, function):

@@ -8,10 +8,13 @@ from itertools import islice
 from urllib.parse import quote
 
 import pytest
+from structlog.testing import capture_logs
 
 from oarlock import Index, Machine, MachineError, Page, Rejected, Table, command, query
+from oarlock.codec import Codec
 from oarlock.testing import LocalMember
 from oarlock.typed import indexes
+from oarlock.typed.index_key_types import key_type
 
 
 @dataclass
@@ -117,6 +120,85 @@ def test_the_checks_of_a_large_batch_grow_linearly(monkeypatch):
 
     assert run(body, 500, lambda job: calls.append(1) or job.state) == [list(range(500)), 500]
     assert len(calls) < 50 * 500
+
+
+def after_the_limit(monkeypatch, body):
+    """Runs `body` with a reference to job 0, which the reads of the index no longer check."""
+    monkeypatch.setattr(indexes, "MAX_ROW_CHECKS", 1)
+
+    def work(state):
+        held = list(state.jobs.values())
+        assert not any("absent" in state.index for _ in range(3))
+        return body(state, held[0])
+
+    return run(work, 50)
+
+
+@pytest.mark.parametrize(
+    ("value", "read"),
+    [
+        ("done", lambda state: "done" in state.index),
+        ("done", lambda state: state.index["done"]),
+        ("done", lambda state: ["done" in state.index, state.jobs[0].rank, "done" in state.index]),
+        ("done", lambda state: state.index.first()[0]),
+        (None, lambda state: len(state.index)),
+    ],
+)
+def test_a_command_fails_if_a_partial_read_has_missed_a_change(monkeypatch, value, read):
+    with pytest.raises(MachineError, match="may have missed a row"):
+        after_the_limit(monkeypatch, lambda state, job: setattr(job, "state", value) or read(state))
+
+
+def test_partial_reads_that_are_correct_are_only_logged(monkeypatch):
+    def body(state, job):
+        state.jobs[1].state = "done"
+        job.state = "done"
+        state.jobs[0] = job
+        return [number for number, _ in state.index.matching("done")]
+
+    with capture_logs() as events:
+        assert after_the_limit(monkeypatch, body) == [0, 1]
+    assert "index_checks_limited" in [event["event"] for event in events]
+    assert after_the_limit(monkeypatch, lambda state, job: setattr(job, "state", "other") or len(state.index)) == 50
+
+
+def annotated(job) -> tuple[str, int]:
+    return str(job.state), abs(job.rank)
+
+
+@pytest.mark.parametrize(
+    ("key", "prefix"),
+    [
+        (lambda job: (job.state, -job.rank), "ready"),
+        (lambda job: (job.state, job.rank), ("ready", "1")),
+        (lambda job: (job.rank, len(job.state)) if job.state == "ready" else None, ("1",)),
+        (lambda job: job.state, ("ready",)),
+        (annotated, (1,)),
+    ],
+)
+def test_an_index_prefix_of_the_wrong_type_raises_type_error(key, prefix):
+    with pytest.raises(MachineError) as failed:
+        run(lambda state: state.index.first(prefix=prefix), 0, key)
+    assert "cannot start with a prefix" in str(failed.value.__cause__)
+
+
+@pytest.mark.parametrize(
+    ("key", "prefix"),
+    [
+        (lambda job: (job.state, job.rank), (None, 1.0)),
+        (lambda job: (job.state if job.rank else job.rank, 1), (0,)),
+        (lambda job: (job.rank,) if job.rank else "none", "n"),
+        (lambda job: (job.state or 0,), (0,)),
+        (lambda job: (str(job.rank), job.state.count("a")), ("2", 1)),
+        (lambda job: (job.state,) * 2, ("a", "a")),
+    ],
+)
+def test_an_index_prefix_that_could_select_rows_is_accepted(key, prefix):
+    assert run(lambda state: state.index.first(prefix=prefix), 1, key) is None
+
+
+def test_a_string_method_keeps_the_type_of_an_index_key():
+    assert key_type(lambda text: text.strip(" ").lower(), Codec(str, "texts").root) is str
 
 
 class Tickets(Machine):

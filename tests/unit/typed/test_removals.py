@@ -1,6 +1,7 @@
 """Tests `Removed`, with which a version deletes a field, a parameter, a table or a value."""
 
 import enum
+from contextlib import nullcontext
 from dataclasses import dataclass, make_dataclass
 from typing import Annotated, NamedTuple, NotRequired, TypedDict
 
@@ -150,6 +151,42 @@ def test_pending_and_failed_timers_lose_removed_fields_and_parameters():
         assert member.failed_timers.retry_all() == 1
         member.advance(1)
         assert rows(member) == {1: "a"}
+
+
+def reminding(number, note, hint):
+    """Returns a version whose timer fails only in version 1. If `hint` is None, the timer's command is missing."""
+
+    def remind(self, value: note, tag: hint) -> None:
+        self.notes[1 // (number - 1)] = value
+
+    def start(self):
+        self.context.after(1, self.remind, note("a", "ann"), "tag")
+
+    return running(number, note, start, **({"remind": command(remind)} if hint else {}))
+
+
+@pytest.mark.parametrize(
+    ("versions", "runs"),
+    [
+        ([(Disowned, str), (note_with(str, ""), str)], True),
+        ([(Disowned, int), (note_with(str, ""), str)], False),
+        ([(Disowned, None), (note_with(str, ""), str)], False),
+        ([(Disowned, int), (Old, str)], True),
+        ([(Disowned, None), (Disowned, str), (note_with(str, ""), str)], True),
+    ],
+)
+def test_a_retried_timer_never_revives_a_removed_value(versions, runs):
+    with LocalMember(first := reminding(1, Owned, str)) as member:
+        member.do(first.run)
+        with pytest.raises(MachineError):
+            member.advance(1)
+        for number, (note, hint) in enumerate(versions, 2):
+            member.upgrade(reminding(number, note, hint))
+        member.failed_timers.retry_all()
+        with nullcontext() if runs else pytest.raises(MachineError):
+            member.advance(1)
+        assert rows(member) == ({0: note("a")} if runs else {})
+        assert runs or "old value for the field owner" in next(member.failed_timers.list()).error
 
 
 class Gap(NamedTuple):

@@ -13,6 +13,7 @@ from typing import Any
 from msgspec import Struct
 
 from oarlock.codec import InvalidArguments
+from oarlock.codec.assignments import Assignments
 from oarlock.codec.legacy.encoding import pack
 from oarlock.errors import NotYet, Rejected
 from oarlock.event_logging import log
@@ -22,7 +23,9 @@ from oarlock.typed.active_version import ActiveVersion
 from oarlock.typed.calls import Call
 from oarlock.typed.command_context import Context
 from oarlock.typed.errors import VersionNotActive
+from oarlock.typed.indexes import IndexBuffer
 from oarlock.typed.log_entries import encode_failure
+from oarlock.typed.partial_reads import MissedChange
 from oarlock.typed.rows.buffer import ABSENT, Rows
 from oarlock.typed.rows.source import Changes, RowSource, table_of
 from oarlock.typed.runtime_state import KEPT_RESULT_BYTES
@@ -57,12 +60,14 @@ def invoke(
     outcome = _invoke_once(first, source, call, arguments, context, keyed=keyed)
     if not first.generated or outcome.error is not None or all(part.is_default for part in first.generated):
         return outcome
-    second, context._random = ActiveForm(active), None
+    assignments = Assignments(first.generated)
+    second, context._random = ActiveForm(active, assignments), None
     repeated = _invoke_once(second, source, call, arguments, context, keyed=keyed)
     # The runs also differ if the command is random or returns a whole row, so its code must name the field too.
     used = active.used_names(call) if repeated != outcome else ()
+    assigned = assignments.among(second.generated)
     for part, again in zip(first.generated, second.generated, strict=False):
-        if part.was_assigned(again) or (part.name in used and not part.is_default):
+        if part.was_assigned(again) or part.name in assigned or (part.name in used and not part.is_default):
             error = active.not_active_error(f"the command uses the field {part.name}, which is new")
             return failure(error, context.index)
     return repeated
@@ -81,7 +86,7 @@ def _invoke_once(
         outcome = Outcome(Status.OK, body, changes)
     except BaseException as error:
         outcome = failure(error, context.index)
-    rows.on_assign = None  # This ends a reference cycle.
+    rows.on_assign = rows.on_reuse = None  # This ends a reference cycle.
     if rows.failure is not None:
         raise rows.failure
     return outcome
@@ -95,6 +100,8 @@ def failure(error: BaseException, index: int) -> Outcome:
         rejection = plain_rejection(error)
         return Outcome(status, encode_failure(rejection.code, rejection.message, index), [], error)
     description = f"ValueError ({error})" if type(error) is CannotStore else type(error).__name__
+    if type(error) is MissedChange:
+        description = f"RuntimeError ({error})"
     return Outcome(Status.FAILED, encode_failure("machine_error", description, index), [], error)
 
 
@@ -117,7 +124,18 @@ def _run(form: ActiveForm, rows: Rows, call: Call, encoded: bytes, context: Cont
     allow_timers(context, rows, form)
     indexes = active.index_buffer(rows)
     state = active.cls._at(rows, context, indexes)
-    result = signature.run(state, arguments)
+    try:
+        if form.assignments is None:
+            result = signature.run(state, arguments)
+        else:
+            rows.on_decode = form.assignments.decoded
+            form.assignments.decoded(arguments)
+            with form.assignments.observing_constructors():
+                result = signature.run(state, arguments)
+    except Exception:  # A rejection can also result from a wrong read.
+        _verify_index_reads(active, call, indexes)
+        raise
+    _verify_index_reads(active, call, indexes)
     for attribute in active.cls._guarded.values():
         attribute.check(state)
     try:
@@ -131,6 +149,16 @@ def _run(form: ActiveForm, rows: Rows, call: Call, encoded: bytes, context: Cont
     if indexes is not None:
         changes += indexes.finish(changes)
     return body, changes
+
+
+def _verify_index_reads(active: ActiveVersion, call: Call, indexes: IndexBuffer | None) -> None:
+    if indexes is None or not indexes.partial_reads:
+        return
+    if call.name not in active.partially_checked:
+        active.partially_checked.add(call.name)
+        effect = "index reads can miss a change in place; assign each row directly after changing it"
+        log.warning("index_checks_limited", command=call.name, effect=effect)
+    indexes.verify_reads()
 
 
 def _convert_and_encode(

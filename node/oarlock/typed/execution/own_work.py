@@ -89,10 +89,17 @@ class OwnWork:
         """Fires a timer. Returns False if the timer must be postponed, for example because it needs a different version
         of the class."""
         call = self._runner.machine.cls._commands.get(timer.name)
+        error = None
         if call is None and timer.failures and not self._runner.active.is_older:
             # A timer that had already failed did not prevent the activation of a version without its command.
-            index = self._runner.writer.context(self._runner.active.version).index
             error = LookupError(f"the active version of the class has no command {timer.name}")
+        elif call is not None and (reused := call.signature.kept_fields.intersection(timer.removed_fields)):
+            error = LookupError(
+                f"the arguments have an old value for the field {min(reused)}, which was removed and then reused;"
+                f" call {timer.name} with the correct arguments, and discard this timer"
+            )
+        if error is not None:
+            index = self._runner.writer.context(self._runner.active.version).index
             self._record(timer.name, index, failure(error, index), removal(row, data, timer), timer)
             return True
         return call is not None and self._execute(call, timer.arguments, removal(row, data, timer), timer)

@@ -10,6 +10,9 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
+from oarlock.codec import wire
+from oarlock.codec.node import walk
+from oarlock.codec.removal import field_labels
 from oarlock.typed.active_version import value_schema
 from oarlock.typed.definition import Machine
 from oarlock.typed.rows.source import FAILED_TIMERS, Changes, RowSource, scan
@@ -27,11 +30,17 @@ def removed_data(cls: type[Machine], source: RowSource) -> Changes:
             changes += [(key, data, without_removed(field, data)) for key, data in scan(source, field.prefix)]
             if isinstance(field, ValueField) and source.get(field.prefix) is None:
                 changes.append((field.prefix, None, without_removed(field, field.default)))
-    if any(call.signature.has_removed for call in cls._commands.values()):
-        changes += [(key, data, _timer(cls, decode_timer(data)).encode()) for key, data in scan(source, TIMERS)]
+    removed = {name for call in cls._commands.values() for name in call.signature.removed_fields}
+    removed |= field_labels([node for field in cls._fields.values() for node in walk(field.codec.root)], removed=True)
+    if removed:
+        changes += [
+            (key, data, _timer(cls, decode_timer(data), removed).encode()) for key, data in scan(source, TIMERS)
+        ]
         for key, data in scan(source, FAILED_TIMERS):
             failure = decode_failed_timer(data)
-            changes.append((key, data, msgspec.msgpack.encode(replace(failure, timer=_timer(cls, failure.timer)))))
+            changes.append(
+                (key, data, msgspec.msgpack.encode(replace(failure, timer=_timer(cls, failure.timer, removed))))
+            )
     return [(key, before, after) for key, before, after in changes if before != after]
 
 
@@ -40,9 +49,13 @@ def without_removed(field: Field, data: bytes) -> bytes:
     return field.codec.project(data, value_schema(field.exact_schema)).data if field.codec.has_removed else data
 
 
-def _timer(cls: type[Machine], timer: Timer) -> Timer:
+def _timer(cls: type[Machine], timer: Timer, removed: set[str]) -> Timer:
+    """Deletes the removed fields from a timer, or else records them. `removed` has all removed fields of the class."""
     if (call := cls._commands.get(timer.name)) is not None:
+        removed = call.signature.removed_fields
         # The activation reports a pending timer with invalid arguments later. A failed timer never blocks it.
         with suppress(ValueError):
-            return replace(timer, arguments=call.signature.project(timer.arguments, call.signature.schema).data)
-    return timer
+            arguments = call.signature.project(timer.arguments, call.signature.schema).data
+            return replace(timer, arguments=arguments, removed_fields=tuple(sorted({*timer.removed_fields} - removed)))
+    present = {name for name in removed if name.endswith("]") or wire.encode(name) in timer.arguments}
+    return replace(timer, removed_fields=tuple(sorted({*timer.removed_fields, *present})))

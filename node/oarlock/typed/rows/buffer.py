@@ -76,6 +76,8 @@ class Rows:
         "is_legacy_class",
         "legacy",
         "on_assign",
+        "on_decode",
+        "on_reuse",
         "source",
         "writable",
     )
@@ -87,6 +89,8 @@ class Rows:
         self.closed_reason = ""  # the error message for reads after the transaction has been closed
         # This callback receives the table, the key and the new value of each assignment.
         self.on_assign: Callable[[bytes, bytes, Any], None] | None = None
+        self.on_decode: Callable[[Any], None] | None = None  # receives each value that `get` has decoded
+        self.on_reuse: Callable[[bytes], None] | None = None  # receives the key if `get` returns a loaded value
         self.cells: dict[bytes, Cell] = {}
         # If this is a list, `get` appends the key of each row whose value the command could then modify in place.
         self.accessed: list[bytes] | None = None
@@ -116,12 +120,16 @@ class Rows:
             self.accessed.append(key)
         cell = self.cells.get(key)
         if cell is not None:
+            if self.on_reuse is not None:
+                self.on_reuse(key)
             return cell.value
         before = self.stored(key)
         origin = before if before is not None else default
         if origin is None:
             return ABSENT
         value = codec.decode(origin)
+        if self.on_decode is not None:
+            self.on_decode(value)
         if self.writable and codec.mutable:
             self.cells[key] = Cell(before, value, codec, origin)
         return value
