@@ -9,7 +9,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from oarlock.api.http.errors import bad_request, too_large
 from oarlock.api.http.fast_path import Response
-from oarlock.api.http.json_body import decode_body
+from oarlock.api.http.json_body import MAX_PARTS, decode_in_steps
 from oarlock.api.http.json_values import OptionalText, text_fields
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_values import MAX_REVISION, checked_key, decode_base64, number
@@ -24,6 +24,7 @@ from oarlock.kv.commands import Revert, RevertKey
 from oarlock.kv.history_search import Deletion, Position
 from oarlock.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.service.browsing import CallerType
+from oarlock.service.long_operations import Steps, run_steps
 from oarlock.service.store import Store
 
 _JSON_OVERHEAD_BYTES: Final = 4096  # This leaves room for the longest key next to the largest value.
@@ -121,9 +122,9 @@ class UndoRoutes:
     async def revert_keys(self, request: Request) -> Response:
         limits = self._app.limits
         data = await self._app.read_body(request, limits.max_body_bytes * 4 // 3 + _JSON_OVERHEAD_BYTES)
-        body = decode_body(data, RevertBody, {"changes": RevertChange})
-        changes = tuple(_parse_change(one, f"changes[{index}]", limits) for index, one in enumerate(body.changes))
-        result = await self._undo.revert(request.headers.write_context(), Revert(body.since, changes))
+        context = request.headers.write_context()
+        revert = await run_steps(self._app.node.scheduler, context.usage, _parse_revert(data, limits))
+        result = await self._undo.revert(context, revert)
         return json_response(RevertResponse(list(result.conflicts), result.revision), result.revision)
 
 
@@ -131,6 +132,13 @@ def _parse_position(text: bytes) -> Position:
     if not (match := _POSITION.fullmatch(text)):
         raise bad_request("the query parameter 'start' must be a revision, or the previous page's next_start")
     return int(match[1]), int(match[2] or 0)
+
+
+def _parse_revert(data: bytes, limits: Limits) -> Steps[Revert]:
+    body = yield from decode_in_steps(data, RevertBody, {"changes": RevertChange}, MAX_PARTS)
+    changes = tuple(_parse_change(one, f"changes[{index}]", limits) for index, one in enumerate(body.changes))
+    yield
+    return Revert(body.since, changes)
 
 
 def _parse_change(change: RevertChange, path: str, limits: Limits) -> RevertKey:
