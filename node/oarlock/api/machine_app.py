@@ -271,7 +271,7 @@ def _parse_body_arguments(call: Call, body: bytes, headers: RequestHeaders) -> d
     try:
         arguments = call.signature.from_json(body)
         if details := headers.get(b"oarlock-details"):
-            arguments = call.signature.with_details(arguments, details, body)
+            arguments = call.signature.with_details(arguments, details)
     except BaseException as error:
         raise _argument_error(call, error) from None
     if len(body) <= CHECKED_BYTES:

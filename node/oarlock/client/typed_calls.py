@@ -58,8 +58,7 @@ def encode_call(kind: Kind, method: Method, arguments: tuple[Any, ...], named: M
             raise TypeError(
                 f"a call by name takes only keyword arguments; name the arguments, or pass the method {method} itself"
             )
-        body, headers = _with_details(method, to_json(named), named)
-        return EncodedCall(kind, call_path(_PLURAL[kind], method), body, None, headers)
+        return EncodedCall(kind, call_path(_PLURAL[kind], method), to_json(named), None, _headers(method, named))
     if not callable(method) or inspect.ismethod(method) or inspect.isclass(method) or not hasattr(method, "__name__"):
         raise TypeError(f"{method!r} is not a {kind}; pass a method of the class, such as Bank.open, or its name")
     if (marked := getattr(getattr(method, _MARK, None), "kind", kind)) != kind:
@@ -71,23 +70,22 @@ def encode_call(kind: Kind, method: Method, arguments: tuple[Any, ...], named: M
         body = signature.to_json(bound)
     except ValueError as error:
         raise TypeError(f"{signature.name}: {error}") from None
-    body, headers = _with_details(signature.name, body, bound if signature.may_have_details else {})
+    headers = _headers(signature.name, bound if signature.may_have_details else {})
     return EncodedCall(kind, call_path(_PLURAL[kind], signature.name), body, signature, headers)
 
 
-def _with_details(name: str, body: bytes, arguments: Mapping[str, Any]) -> tuple[bytes, dict[str, str]]:
-    """Returns the body and the headers of a call, with the properties of its arguments that JSON omits."""
+def _headers(name: str, arguments: Mapping[str, Any]) -> dict[str, str]:
+    """Returns the headers of a call, which carry the properties of its arguments that JSON omits."""
     headers = {"content-type": "application/json"}
     if not all(isinstance(value, (str, int, float)) for value in arguments.values()):
         from oarlock.codec import details
 
         if (found := details.collect(arguments, in_response=False)) is not None:
             try:
-                headers["oarlock-details"], suffix = details.to_request(found)
+                headers["oarlock-details"] = details.to_header(found)
             except ValueError as error:
                 raise TypeError(f"{name}: {error}") from None
-            body += suffix
-    return body, headers
+    return headers
 
 
 @functools.lru_cache(maxsize=4096)

@@ -6,9 +6,6 @@ not know them ignores them. For each path (see `Traversal`), they list the prope
     {"zones": {"meetings.start": [["Europe/Berlin", 2], [null, 1]]}, "maxlens": {"recent": [[10, 1]]}}
 
 A path is ignored if the receiver finds a different number of values there, as a different version of the class may.
-
-Details that are too long for a header follow the JSON body as whitespace, because release 0.3.0 rejects any other
-addition to the body. Each whitespace character holds two bits of the compressed details.
 """
 
 from __future__ import annotations
@@ -23,7 +20,7 @@ import zlib
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
-from itertools import groupby, product
+from itertools import groupby
 from typing import Annotated, Any, Final, TypeVar
 from zoneinfo import ZoneInfo
 
@@ -39,9 +36,6 @@ Size = Annotated[int, msgspec.Meta(ge=0, le=sys.maxsize)]
 MAX_HEADER_BYTES: Final = 8000  # nginx and Apache limit a header to 8 KiB by default.
 MAX_JSON_BYTES: Final = 1 << 20
 _UNCOMPRESSED_BYTES: Final = 500
-_IN_BODY: Final = "body"
-_WHITESPACE: Final = b" \t\n\r"
-_SPELLINGS: Final = [bytes(digits) for digits in product(_WHITESPACE, repeat=4)]  # one for each value of a byte
 _ZONE_NAME: Final = re.compile(r"[\w+-]{1,40}(/[\w+-]{1,40}){0,3}", re.ASCII)
 
 
@@ -84,38 +78,26 @@ def restore(values: Mapping[str, Any], details: Details, *, in_response: bool) -
     return {name: traversal.apply(value, name) for name, value in values.items()}
 
 
-def to_request(details: Details) -> tuple[str, bytes]:
-    """Returns the value of the header, and the bytes to append to the body. Raises ValueError."""
+def to_header(details: Details) -> str:
+    """Returns the details as JSON, or as compressed JSON in base64 if they are long. Raises ValueError."""
     text = json.dumps(msgspec.to_builtins(details), separators=(",", ":"))
-    if len(text) <= _UNCOMPRESSED_BYTES:
-        return text, b""
-    if len(text) > MAX_JSON_BYTES:
+    header = text if len(text) <= _UNCOMPRESSED_BYTES else base64.b64encode(zlib.compress(text.encode(), 9)).decode()
+    if len(header) > MAX_HEADER_BYTES or len(text) > MAX_JSON_BYTES:
         raise ValueError(
             "the arguments switch between time zones or deque lengths too often for one request; sort the values by"
             " time zone, convert them to UTC, or split the call"
         )
-    compressed = zlib.compress(text.encode())
-    if len(header := base64.b64encode(compressed).decode()) <= MAX_HEADER_BYTES:
-        return header, b""
-    return _IN_BODY, b"".join(_SPELLINGS[byte] for byte in compressed)
+    return header
 
 
-def from_header(header: bytes, body: bytes) -> Details:
-    """Parses the result of `to_request`. Raises Mismatch."""
+def from_header(header: bytes) -> Details:
+    """Parses the result of `to_header`. Raises Mismatch."""
     try:
         if not header.startswith(b"{"):
-            compressed = _from_whitespace(body) if header == _IN_BODY.encode() else base64.b64decode(header)
-            header = zlib.decompressobj().decompress(compressed, MAX_JSON_BYTES)
+            header = zlib.decompressobj().decompress(base64.b64decode(header), MAX_JSON_BYTES)
         return msgspec.json.decode(header, type=Details)
     except (ValueError, msgspec.DecodeError, zlib.error, RecursionError) as error:
         raise Mismatch(f"The header Oarlock-Details is malformed ({error}); correct or remove it") from None
-
-
-def _from_whitespace(body: bytes) -> bytes:
-    digits = body[len(body.rstrip(_WHITESPACE)) :].translate(bytes.maketrans(_WHITESPACE, b"0123"))
-    if not digits or len(digits) % 4:
-        raise ValueError("the whitespace at the end of the body is missing or was changed")
-    return int(digits, 4).to_bytes(len(digits) // 4, "big")
 
 
 def _zone_name(zone: dt.tzinfo | None) -> str | None:

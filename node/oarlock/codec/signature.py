@@ -197,13 +197,13 @@ class Signature:
         """
         return self._parse(dict(parameters), _QUERY)
 
-    def with_details(self, arguments: Arguments, header: bytes, body: bytes = b"") -> Arguments:
+    def with_details(self, arguments: Arguments, header: bytes) -> Arguments:
         """Applies the header Oarlock-Details. Raises InvalidArguments.
 
         The fingerprint stays the same, because a retry may reach a member that ignores the header.
         """
         try:
-            restored = details.restore(arguments, details.from_header(header, body), in_response=False)
+            restored = details.restore(arguments, details.from_header(header), in_response=False)
         except (Mismatch, RecursionError) as error:
             raise InvalidArguments((error if isinstance(error, Mismatch) else too_deep()).describe("")) from None
         return _received_arguments(restored, arguments, arguments.sent if isinstance(arguments, _Received) else {})

@@ -16,7 +16,6 @@ import pytest
 from pydantic import BaseModel, Field, PlainSerializer, SecretBytes, SecretStr, field_serializer
 
 from oarlock import Removed
-from oarlock.client.typed_calls import encode_call
 from oarlock.codec import InvalidArguments, Signature, details
 
 ZONES = [f"Europe/{city}" for city in ("Berlin", "Paris", "Rome", "Madrid", "Vienna", "Prague", "Warsaw", "Zurich")]
@@ -66,24 +65,18 @@ def test_details_that_do_not_fit_the_value_leave_it_unchanged(header):
 def test_an_invalid_header_is_rejected():
     oversized = base64.b64encode(zlib.compress(b" " * details.MAX_JSON_BYTES + b"{}"))
     names = ["Europe", "../UTC", "", "leapseconds", "__init__/x", "UTC/x"]
-    for header in [b"{", b"\xff", b"AAAA", b"body", oversized, header_for("UTC", -1), *map(header_for, names)]:
+    for header in [b"{", b"\xff", b"AAAA", oversized, header_for("UTC", -1), *map(header_for, names)]:
         with pytest.raises(InvalidArguments, match=r"malformed|does not know"):
             arguments_with(header)
 
 
-@pytest.mark.parametrize("count", [1000, 12_000])
-def test_details_that_do_not_fit_into_the_header_follow_the_body(count):
-    times = random.Random(0).choices([NOON.replace(tzinfo=ZoneInfo(zone)) for zone in ZONES], k=count)
-    call, signature = encode_call("command", "echo", (), {"value": times}), signature_for(list[datetime])
-    header = call.headers["oarlock-details"].encode()
-    assert (header == b"body", list(json.loads(call.body))) == (count > 1000, ["value"])
-    restored = signature.with_details(signature.from_json(call.body), header, call.body)["value"]
-    assert [time.tzinfo for time in restored] == [time.tzinfo for time in times]
-
-
-def test_the_size_of_the_details_is_limited():
+def test_the_size_of_the_header_limits_only_the_changes_between_zones():
+    times = random.Random(0).choices([NOON.replace(tzinfo=ZoneInfo(zone)) for zone in ZONES], k=12_000)
+    for fitting in (times[:3000], sorted(times, key=lambda time: time.tzinfo.key)):
+        found = details.collect({"value": fitting}, in_response=False)
+        assert details.from_header(details.to_header(found).encode()) == found
     with pytest.raises(ValueError, match="split the call"):
-        details.to_request(details.Details({"value": [(zone, 1) for zone in ZONES] * 8000}))
+        details.to_header(details.collect({"value": times}, in_response=False))
 
 
 def test_an_unknown_zone_is_accepted_if_it_is_constant_or_an_alias():
