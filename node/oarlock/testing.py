@@ -20,6 +20,7 @@ import math
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from datetime import timedelta
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
@@ -34,7 +35,7 @@ from oarlock.machine.execution import Assignment
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.active_version import ActiveVersion
-from oarlock.typed.call_encoding import call_of, query_of, submitted_call, value_of
+from oarlock.typed.call_encoding import SEE_LOG, call_of, query_of, submitted_call, value_of
 from oarlock.typed.calls import Call, accepts_command_keyword
 from oarlock.typed.execution.timer_commands import Handled
 from oarlock.typed.execution.wait_list import CLOCK_MS
@@ -132,7 +133,7 @@ class LocalMember(Generic[M]):
         """
         signature = query_of(self._machine.cls, query).signature
         signature.bind(arguments, named)
-        return _Results(lambda: self.query(query, *arguments, **named), signature.value_response)
+        return _Results(lambda: self.query(query, *arguments, **named), signature.value_response, self._query_inputs)
 
     @contextmanager
     def read(self) -> Iterator[M]:
@@ -145,13 +146,15 @@ class LocalMember(Generic[M]):
         """Lists, retries and discards failed timers. A retried timer runs in the next call to `advance`."""
         return FailedTimers(self._read_failed_timers, self._run_timer_command)
 
-    def advance(self, seconds: float) -> None:
+    def advance(self, seconds: float | timedelta) -> None:
         """Advances both cluster time and wall time, and runs each timer and periodic command when it becomes due.
 
         If the command of a timer raises an exception, including `Rejected`, and the timer will not run again, a real
         member logs `timer_failed`. This method instead raises `MachineError`, after it has finished advancing the time.
         The cause of that error is the exception of the first such timer. See also `failed_timers`.
         """
+        if isinstance(seconds, timedelta):
+            seconds = seconds.total_seconds()
         if not seconds >= 0:
             raise ValueError(f"time cannot advance by {seconds!r} seconds")
         end_ms, end_wall_time = self._time_ms + round(seconds * 1000), self.wall_time + seconds
@@ -210,6 +213,10 @@ class LocalMember(Generic[M]):
         """The tables that commands cannot write to until the activation, because an index is changed or removed."""
         return self._active_version().restricted_tables
 
+    def _query_inputs(self) -> object:
+        """Returns a value that changes whenever the state, the class or the time changes."""
+        return self._environment.applied.index, self._term, self._time_ms, self.wall_time
+
     def _active_version(self) -> ActiveVersion:
         with self._environment.reader() as trees:
             return self._machine.active_version(trees)
@@ -242,7 +249,8 @@ class LocalMember(Generic[M]):
         try:
             return value_of(call, result)
         except MachineError as failed:
-            raise failed from cause
+            reason = failed.message.partition(SEE_LOG)[0]  # A LocalMember has no log, and attaches the cause instead.
+            raise MachineError(reason, code=failed.code) from cause
 
     def _read_failed_timers(self, start: bytes) -> RowPage:
         with self._environment.reader() as trees:
@@ -319,13 +327,18 @@ class LocalWaiting(Generic[M]):
 
 
 class _Results(Iterator[R]):
-    def __init__(self, evaluate: Callable[[], R], encode: Callable[[R], bytes]) -> None:
-        self._evaluate, self._encode = evaluate, encode
+    def __init__(self, evaluate: Callable[[], R], encode: Callable[[R], bytes], inputs: Callable[[], object]) -> None:
+        self._evaluate, self._encode, self._inputs = evaluate, encode, inputs
+        self._last_inputs: object = None
         self._last: bytes | None = None
 
     def __next__(self) -> R:
+        # Comparing results is not enough to end the iteration, because a result can contain a random value.
+        if (inputs := self._inputs()) == self._last_inputs:
+            raise StopIteration
         result = self._evaluate()
         previous, self._last = self._last, self._encode(result)
+        self._last_inputs = inputs
         if previous == self._last:
             raise StopIteration
         return result

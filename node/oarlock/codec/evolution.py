@@ -103,6 +103,25 @@ def same_defaults(old: str, new: str) -> bool:
         return False
 
 
+def missing_fields(old: str, new: str) -> list[str]:
+    """Returns the stored fields of the schema `old` that the schema `new` lacks, each as `Class.field`.
+
+    The result is only for error messages, because it omits the fields of renamed classes.
+    """
+    try:
+        return sorted(
+            {
+                f"{name}.{field}"
+                for comparison, _, _ in _comparisons(old, new)
+                for name in comparison.old.keys() & comparison.new.keys()
+                for field in stored_part(comparison.old[name]).get("properties", {})
+                if field not in comparison.new[name].get("properties", {})
+            }
+        )
+    except _MALFORMED:
+        return []
+
+
 def _comparisons(old: str, new: str) -> Iterator[tuple[_Comparison, Schema, Schema]]:
     """Yields the pairs of old and new types to compare, such as the old and the new key type of a table.
 

@@ -202,7 +202,8 @@ class ActiveVersion:
     def not_active_error(self, subject: str) -> VersionNotActive:
         return VersionNotActive(
             f"{subject} in version {self.cls.version} of {self.cls.__name__}, which is not active yet; retry when every"
-            " member runs that version, or if they all do, check the leader's log for migration_failed"
+            " member runs that version. If they all do, the activation may be held (see `oarlock member status`), or"
+            " the leader's log may show migration_failed"
         )
 
 

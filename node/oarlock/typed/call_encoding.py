@@ -17,6 +17,8 @@ from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.log_entries import CommandEntry, SubmittedCall, Wait, decode_failure, decode_not_yet, encode
 from oarlock.typed.user_errors import contained_exits, valid_code
 
+SEE_LOG = "; see the leader's log"
+
 
 def call_of(machine: type[Machine], command: Callable[..., Any]) -> Call:
     """Returns the `Call` that describes a method.
@@ -119,4 +121,4 @@ def machine_error(call: Call, result: Result) -> Error | None:
         case Status.TIMED_OUT:
             return MachineError(failure.message, code=failure.code)
     reason = f"the command {call.name} raised {failure.message} and changed nothing"
-    return MachineError(f"{reason}; see the leader's log (index {failure.index})")
+    return MachineError(f"{reason}{SEE_LOG} (index {failure.index})")

@@ -24,6 +24,7 @@ from collections.abc import Mapping
 from typing import Final, Literal
 
 from oarlock.codec import can_read
+from oarlock.codec.evolution import missing_fields
 from oarlock.codec.legacy.schema import is_same, only_adds_fields
 from oarlock.codec.removal import count_removed
 from oarlock.machine.errors import CannotApply
@@ -141,11 +142,13 @@ def _check_stored_types(cls: type[Machine], version: int, schema: Mapping[str, s
         if field is None:
             continue
         if not (kind_of(old) == kind_of(field.schema) and can_read(*comparable_schemas(field, schema))):
+            missing = missing_fields(*comparable_schemas(field, schema))
+            cause = f", because it lacks {', '.join(missing)}" if missing else ""
             raise CannotApply(
-                f"version {cls.version} of {cls.__name__} cannot read what version {version} has stored in {name}. You"
-                " can add fields with defaults, add Enum members and make a type optional. To remove a field, keep it"
-                " for one version, as in `limit: Removed[int] = 0`. A Value must keep its initial value. For any other"
-                " change, use a new name and copy the data in `migrate`"
+                f"version {cls.version} of {cls.__name__} cannot read what version {version} has stored in {name}"
+                f"{cause}. You can add fields with defaults, add Enum members and make a type optional. To remove a"
+                " field, keep it for one version, as in `limit: Removed[int] = 0`. A Value must keep its initial value."
+                " For any other change, use a new name and copy the data in `migrate`"
             )
 
 

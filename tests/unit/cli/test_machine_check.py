@@ -146,3 +146,7 @@ def test_a_terminated_check_gives_no_verdict_and_deletes_its_copy(backup: Path) 
         finally:
             process.kill()
     assert list(backup.parent.iterdir()) == [backup]
+
+
+def test_a_passed_check_states_that_it_ran_no_commands(backup: Path) -> None:
+    assert "ran no commands, queries or timers" in check(backup, "V1").stdout

@@ -50,6 +50,8 @@ def format_report(report: Report) -> str:
     for problem in report.problems:
         lines.append(f"{problem.code}: {problem.detail}")
         lines += [f"  {line}" for line in (problem.traceback or "").splitlines()]
+    if not report.problems:
+        lines.append("The check ran no commands, queries or timers. Test them with oarlock.testing.")
     lines.append(
         f"Version {report.class_version} of {report.machine} {'failed' if report.problems else 'passed'} the check"
         f" against a backup of version {report.backup_version}."
