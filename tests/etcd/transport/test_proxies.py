@@ -120,7 +120,7 @@ def test_values_lists_and_snapshots(curl: Curl, tmp_path: Path) -> None:
 
 def test_oarlock_command_and_python_client(url: str, member: Member, tmp_path: Path) -> None:
     environment = {**os.environ, "OARLOCK_ENDPOINTS": url, "OARLOCK_CA_FILE": str(member.files.authority)}
-    command = [sys.executable, "-m", "oarlock", "snapshot", "save", tmp_path / "backup"]
+    command = [Path(sys.executable).with_name("oarlock"), "snapshot", "save", tmp_path / "backup"]
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=100)
     assert done.returncode == 0, done.stderr
     keys = {f"odd/{name}" for name in ("a//b", "x/../a", "a b", "a%2Fb", "a?b", "a#b", "a;b", "a\\b", "a\0b", "ü")}
