@@ -914,6 +914,15 @@ spec:
                     maxItems: 64
                     type: array
                 type: object
+              keepHistorySeconds:
+                description: Period for which automatic compaction keeps all history,
+                  regardless of `keepRevisions`, if the volumes have enough space.
+                  If unset, it is 300 seconds. Images up to 0.3.0 ignore this field.
+                  A change starts a rolling update.
+                format: int32
+                maximum: 1000000000
+                minimum: 300
+                type: integer
               keepRevisions:
                 anyOf:
                 - type: integer
@@ -945,6 +954,24 @@ spec:
                 format: int32
                 maximum: 1000000
                 minimum: 64
+                type: integer
+              maxRequestBytes:
+                description: Maximum size of a request to the key-value store. If
+                  unset, it is 1.5 MiB. It can be at most an eighth of `requestMemoryMib`.
+                  Do not set it for a custom state machine. Images up to 0.3.0 ignore
+                  this field. A change starts a rolling update.
+                format: int32
+                maximum: 16777216
+                minimum: 1572864
+                type: integer
+              maxTxnOps:
+                description: Maximum number of operations in a transaction. If unset,
+                  it is 128. Each operation needs 8 KiB of `requestMemoryMib`. Do
+                  not set it for a custom state machine. Images up to 0.3.0 ignore
+                  this field. A change starts a rolling update.
+                format: int32
+                maximum: 16384
+                minimum: 128
                 type: integer
               minReadySeconds:
                 default: 30
@@ -1568,9 +1595,8 @@ spec:
                     description: The appProtocol of the client port. If TLS is required,
                       the default is https. Otherwise the default is tcp, because
                       the port carries both HTTP/1.1 and gRPC. If a service mesh or
-                      gateway must parse the traffic, set this field to http (for
-                      HTTP/1.1) or kubernetes.io/h2c (for gRPC). All clients must
-                      then use that protocol.
+                      gateway must parse the traffic, set this field to kubernetes.io/h2c
+                      (for all APIs) or http (if no client uses gRPC).
                     pattern: ^([a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
                     type: string
                   ipFamilyPolicy:
@@ -1598,8 +1624,8 @@ spec:
                           required, the default is https. Otherwise the default is
                           tcp, because the port carries both HTTP/1.1 and gRPC. If
                           a service mesh or gateway must parse the traffic, set this
-                          field to http (for HTTP/1.1) or kubernetes.io/h2c (for gRPC).
-                          All clients must then use that protocol.
+                          field to kubernetes.io/h2c (for all APIs) or http (if no
+                          client uses gRPC).
                         pattern: ^([a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
                         type: string
                       ipFamilyPolicy:

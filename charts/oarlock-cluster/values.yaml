@@ -67,6 +67,19 @@ requestMemoryMib: null
 # If unset, the members keep 10,000 revisions. Older images ignore this field. A change starts a rolling update.
 keepRevisions: null
 
+# Period for which automatic compaction keeps all history, regardless of `keepRevisions`, if the volumes have enough
+# space. If unset, it is 300 seconds. Images up to 0.3.0 ignore this field. A change starts a rolling update.
+keepHistorySeconds: null
+
+# Maximum size of a request to the key-value store. If unset, it is 1.5 MiB. It can be at most an eighth of
+# `requestMemoryMib`. Do not set it for a custom state machine. Images up to 0.3.0 ignore this field. A change starts a
+# rolling update.
+maxRequestBytes: null
+
+# Maximum number of operations in a transaction. If unset, it is 128. Each operation needs 8 KiB of `requestMemoryMib`.
+# Do not set it for a custom state machine. Images up to 0.3.0 ignore this field. A change starts a rolling update.
+maxTxnOps: null
+
 # Whether each member keeps two snapshots, from which it can repair its state without a peer. They need a larger volume.
 # If unset or `auto`, a member keeps them if it is the only voter or its state is small (up to 256 to 384 MiB). Images
 # up to 0.3.0 always keep them. A change starts a rolling update.

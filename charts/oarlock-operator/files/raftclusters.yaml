@@ -222,6 +222,30 @@ spec:
                   are kept regardless of this number. Set this field to `all` if the clients compact the history themselves,
                   as the Kubernetes API server does. If unset, the members keep 10,000 revisions. Older images ignore this
                   field. A change starts a rolling update.
+              keepHistorySeconds:
+                maximum: 1000000000
+                minimum: 300
+                type: integer
+                description: Period for which automatic compaction keeps all history, regardless of `keepRevisions`, if the
+                  volumes have enough space. If unset, it is 300 seconds. Images up to 0.3.0 ignore this field. A change starts
+                  a rolling update.
+                format: int32
+              maxRequestBytes:
+                maximum: 16777216
+                minimum: 1572864
+                type: integer
+                description: Maximum size of a request to the key-value store. If unset, it is 1.5 MiB. It can be at most
+                  an eighth of `requestMemoryMib`. Do not set it for a custom state machine. Images up to 0.3.0 ignore this
+                  field. A change starts a rolling update.
+                format: int32
+              maxTxnOps:
+                maximum: 16384
+                minimum: 128
+                type: integer
+                description: Maximum number of operations in a transaction. If unset, it is 128. Each operation needs 8 KiB
+                  of `requestMemoryMib`. Do not set it for a custom state machine. Images up to 0.3.0 ignore this field. A
+                  change starts a rolling update.
+                format: int32
               retainSnapshots:
                 enum:
                 - always
@@ -594,8 +618,7 @@ spec:
                     type: string
                     description: The appProtocol of the client port. If TLS is required, the default is https. Otherwise the
                       default is tcp, because the port carries both HTTP/1.1 and gRPC. If a service mesh or gateway must parse
-                      the traffic, set this field to http (for HTTP/1.1) or kubernetes.io/h2c (for gRPC). All clients must
-                      then use that protocol.
+                      the traffic, set this field to kubernetes.io/h2c (for all APIs) or http (if no client uses gRPC).
                   perPod:
                     properties:
                       type:
@@ -624,8 +647,8 @@ spec:
                         type: string
                         description: The appProtocol of the client port. If TLS is required, the default is https. Otherwise
                           the default is tcp, because the port carries both HTTP/1.1 and gRPC. If a service mesh or gateway
-                          must parse the traffic, set this field to http (for HTTP/1.1) or kubernetes.io/h2c (for gRPC). All
-                          clients must then use that protocol.
+                          must parse the traffic, set this field to kubernetes.io/h2c (for all APIs) or http (if no client
+                          uses gRPC).
                     type: object
                     description: If set, the operator creates an additional Service for each member, named after the member's
                       Pod. These Services let clients outside Kubernetes connect to individual members.
