@@ -54,11 +54,13 @@ class Bucket:
         self._prefix = "/".join(filter(None, (destination.prefix.strip("/"), directory)))
         self.location = f"s3://{destination.bucket}/{self._prefix}"
         self._store = create_s3_client(destination, environment)
-        self._writer = (
-            create_s3_client(destination, environment, checksum_algorithm="SHA256")
-            if destination.checksums
-            else self._store
-        )
+        self._writers = [self._store]  # Subdirectories share this list, so they all stop sending rejected checksums.
+        if destination.checksums:
+            self._writers.append(create_s3_client(destination, environment, checksum_algorithm="SHA256"))
+
+    @property
+    def _writer(self) -> S3Store:
+        return self._writers[-1]
 
     def below(self, directory: str) -> Bucket:
         """Returns the store for a subdirectory. It shares this store's connections."""
@@ -100,7 +102,7 @@ class Bucket:
         Later uploads then omit the checksums.
         """
         if self._writer is not self._store and parse(error).rejects("checksum"):
-            self._writer = self._store
+            self._writers.pop()
             raise ChecksumsRejected(str(self._convert_error(error))) from error
 
     async def create(self, name: str, data: bytes) -> None:

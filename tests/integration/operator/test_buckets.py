@@ -19,7 +19,7 @@ from tests.s3.proxy import Rule, proxying
 from tests.support.process_cluster import free_ports
 
 from oarlock.stores.bucket import PAGE_KEYS, BucketSettings, create_s3_client
-from oarlock.stores.interface import PART_BYTES, BackupStore, ObjectExists, StoreError
+from oarlock.stores.interface import PART_BYTES, BackupStore, ChecksumsRejected, ObjectExists, StoreError
 from oarlock_operator.api.destination import Destination, S3Destination
 from oarlock_operator.backups.job_protocol import MANIFEST, BackupManifest, BackupOwner, JobOrder
 from oarlock_operator.backups.worker import listing, stored_backups
@@ -91,6 +91,16 @@ async def test_backup_succeeds_in_a_store_without_checksums(s3: server.Server, b
     unsupported = (400, "InvalidRequest", "Unsupported header 'x-amz-checksum-sha256' received for this API call.")
     async with proxying(s3.url, lambda one: unsupported if one.method == method and has_checksum(one) else None) as url:
         assert await taken(opened(s3, bucket, endpoint=url)) == await stored_backups.find_manifest(opened(s3, bucket))
+
+
+async def test_all_subdirectories_stop_sending_rejected_checksums(s3: server.Server, bucket: str) -> None:
+    unsupported = (400, "InvalidRequest", "Checksums are not supported.")
+    async with proxying(s3.url, lambda one: unsupported if has_checksum(one) else None) as url:
+        store = opened(s3, bucket, endpoint=url)
+        with pytest.raises(ChecksumsRejected):
+            await store.below("log").create("chunk", b"data")
+        await store.below("log").create("chunk", b"data")
+        assert await store.names() == ["log/chunk"]
 
 
 @pytest.mark.parametrize("status", [400, 501])
