@@ -139,6 +139,16 @@ def test_a_fast_leader_clock_does_not_end_a_restore_early(recording):
     assert recording.extract(LATEST).revision == 2
 
 
+def test_a_base_from_a_slow_archiver_clock_does_not_restore_later_writes(recording):
+    revision, before_ms = recording.write(PUT), recording.now_ms
+    recording.commands(PUT, wall_ms=before_ms + 600_000)
+    recording.base()
+    recording.chunk()
+    with pytest.raises(ArchiveError, match=r"contains a later write.*--revision"):
+        recording.extract(Target(before_ms))
+    assert recording.extract(Target(revision=revision)).revision == revision
+
+
 def test_an_idle_period_is_restorable_only_up_to_its_last_record(recording):
     recording.write(PUT)
     recording.chunk()

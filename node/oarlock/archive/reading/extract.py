@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from oarlock.archive.errors import ArchiveError
 from oarlock.archive.machines import machine_named
 from oarlock.archive.reading.reader import Reader
 from oarlock.archive.reading.replay import replay_from_nearest_base
 from oarlock.archive.reading.targets import Target, find_segment, only_timeline
-from oarlock.machine.applied_metadata import write_archived_revision
+from oarlock.machine.applied_metadata import read_last_write_ms, write_archived_revision
 from oarlock.machine.read_ahead import is_large
 from oarlock.machine.verify import inspect_any
 from oarlock.times import format_time
@@ -24,6 +25,12 @@ def extract(reader: Reader, target: Target, timeline: str | None, path: Path) ->
             reader.reporter.note(f"warning: {error}; this point does not need it")
         highest_revision = max(point.revision, reader.catalog.highest_revision)
         with replay.state.write_offline() as (own, trees):
+            written_ms = read_last_write_ms(trees.txn, own.state)
+            if target.time_ms is not None and written_ms > target.time_ms:
+                raise ArchiveError(
+                    f"the base for {target} contains a later write, dated {format_time(written_ms)}, so a clock was"
+                    " wrong: find the point with `oarlock archive log`, and use --revision"
+                )
             write_archived_revision(trees.txn, own.state, highest_revision)
         if is_large(replay.state.path):
             reader.reporter.note("writing the backup")

@@ -82,6 +82,7 @@ class Archiver:
                     await create_object(self._store, f"{timeline}/{name.path}", data)
             except (StoreError, TimeoutError) as error:
                 self.state.report("StorageFailed", str(error) or f"an upload to {self._store.location} timed out")
+                maintenance.on_rejected(timeline, name)
                 await asyncio.sleep(self._settings.poll_seconds)
             else:
                 self.state.resolve("StorageFailed")

@@ -33,9 +33,22 @@ async def choose_member(members: Members, *, prefer_follower: bool) -> str:
     return url
 
 
-async def prepare_base(members: Members, url: str, timeline: str, path: Path, recipients: tuple[str, ...]) -> BaseName:
-    """Writes a base to `path`, in the form in which it is stored. Raises ArchiveError, CallError or OSError."""
-    time_ms = await members.download(url, timeline, path)
+async def limit_to_member_clocks(members: Members, time_ms: int) -> int:
+    """Returns `time_ms`, or the latest clock of the responding members if that is earlier.
+
+    A base that is dated in the future would block restores to a time, new bases and the retention until that date.
+    """
+    clocks = []
+    for url in reversed(members.urls):  # The member that provided the base is asked first.
+        with suppress(CallError):
+            clocks.append((await members.page(url)).wall_ms)
+            if clocks[-1] >= time_ms:
+                return time_ms
+    return max(clocks, default=time_ms)
+
+
+async def prepare_base(url: str, path: Path, time_ms: int, recipients: tuple[str, ...]) -> BaseName:
+    """Converts the backup from `url` at `path` to the form in which it is stored. Raises ArchiveError or OSError."""
     pipe = asyncio.subprocess.PIPE
     child = await asyncio.create_subprocess_exec(*_PACK, path, str(time_ms), *recipients, stdout=pipe, stderr=pipe)
     try:

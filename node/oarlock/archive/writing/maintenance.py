@@ -17,10 +17,10 @@ from oarlock.archive.catalog import Catalog, Timeline
 from oarlock.archive.errors import ArchiveError
 from oarlock.archive.names import ChunkName, compact_time
 from oarlock.archive.objects import create_object, load_catalog, read_text
-from oarlock.archive.writing.bases import choose_member, prepare_base, store_base
+from oarlock.archive.writing.bases import choose_member, limit_to_member_clocks, prepare_base, store_base
 from oarlock.archive.writing.members import Members
 from oarlock.archive.writing.ownership import claim
-from oarlock.archive.writing.retention import prune
+from oarlock.archive.writing.retention import prune, without_other_writers
 from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.archive.writing.state import ArchiverState, now_ms
 from oarlock.errors import CallError
@@ -45,6 +45,15 @@ class Maintenance:
         self._unbroken_after = 0  # This process has uploaded every entry from after this index up to `_uploaded`.
         self._bytes_until_base = math.inf
         self._failed_bases = 0
+        self._base_path = ""  # the newest base in the last listing
+        self._base_taken_at = -math.inf
+        self._rejected: tuple[str, int] | None = None  # the timeline and the time of a first upload that failed
+
+    def on_rejected(self, timeline: str, chunk: ChunkName) -> None:
+        """Applies the retention even before the first upload, so that a shorter one can free a full store."""
+        if self._uploaded is None and self._rejected is None:
+            self._rejected = timeline, chunk.time_ms
+            self._due.set()
 
     def on_uploaded(self, timeline: str, chunk: ChunkName) -> None:
         state = self._state
@@ -71,6 +80,7 @@ class Maintenance:
             state.earliest_ms = state.latest_ms = state.base_ms = 0
             return
         base = ranges[-1].bases[-1]
+        self._base_path = f"{timeline.name}/{base.path}"
         uploaded_ms = self._uploaded.time_ms if self._uploaded is not None and state.is_restorable else 0
         state.earliest_ms, state.base_ms = ranges[0].start.time_ms, base.time_ms
         state.latest_ms = state.protected_ms = max(ranges[-1].end.time_ms, uploaded_ms)
@@ -79,45 +89,70 @@ class Maintenance:
 
     async def run(self) -> None:
         """Runs until it is canceled. Raises NotOwner."""
-        await self._due.wait()  # The first upload proves that the store works, before a base costs a member anything.
+        await self._due.wait()
         delay = RETRY_SECONDS
         while True:
             self._due.clear()
+            failed_bases = self._failed_bases
             try:
                 seconds = await self._run_round()
             except (ArchiveError, CallError, StoreError, OSError) as error:
                 self._state.report("BaseFailed", str(error))
-                await asyncio.sleep(delay)
                 # Only an attempt that may have cost a member a snapshot justifies a long pause.
-                delay = min(2 * delay, ROUND_SECONDS if self._failed_bases else OUTAGE_RETRY_SECONDS)
+                delay = min(delay, ROUND_SECONDS if self._failed_bases > failed_bases else OUTAGE_RETRY_SECONDS)
+                await asyncio.sleep(delay)
+                delay *= 2
             else:
                 delay = RETRY_SECONDS
                 self._state.resolve("BaseFailed")
                 with suppress(TimeoutError):
-                    await asyncio.wait_for(self._due.wait(), seconds)
+                    async with asyncio.timeout(seconds):
+                        await self._wait_until_due()
+
+    async def _wait_until_due(self) -> None:
+        """Also returns if the newest base has disappeared, for example because the store was emptied or unmounted."""
+        while not self._due.is_set():
+            try:
+                async with asyncio.timeout(self._settings.idle_seconds):
+                    await self._due.wait()
+            except TimeoutError:
+                with suppress(StoreError, TimeoutError):  # The uploads report an outage of the store.
+                    async with asyncio.timeout(OUTAGE_RETRY_SECONDS):
+                        if self._state.is_restorable and await self._store.size(self._base_path) is None:
+                            return
 
     async def _run_round(self) -> float:
         """Returns the delay until the next round."""
         await claim(self._store, self._settings.owner)
+        if self._uploaded is None:  # An upload must prove that the store works, before a base costs a member anything.
+            assert self._rejected is not None
+            await self._prune(await load_catalog(self._store), *self._rejected)
+            return ROUND_SECONDS
         catalog = await self._survey()
         if self._seconds_until_base() <= 0:
-            await self._take_base(self._state.timeline)
-            catalog = await self._survey()
-        assert self._uploaded is not None
+            if self._failed_bases:  # The store may lack the space for a base.
+                await self._prune(catalog, self._state.timeline, self._uploaded.time_ms)
+            catalog = await self._take_base(self._state.timeline)
+        await self._prune(catalog, self._state.timeline, self._uploaded.time_ms)
+        return min(ROUND_SECONDS, max(self._settings.poll_seconds, self._seconds_until_base()))
+
+    async def _prune(self, catalog: Catalog, timeline: str, time_ms: int) -> None:
+        """Takes the time of a chunk. Two clocks limit that time, so a single wrong clock cannot expire the archive."""
+        catalog = without_other_writers(catalog, timeline, time_ms)
         try:
-            # The time of a chunk is bounded by two clocks, so a single wrong clock cannot expire the archive.
-            if deleted := await prune(self._store, catalog, self._uploaded.time_ms, self._settings.keep_seconds):
+            if deleted := await prune(self._store, catalog, time_ms, self._settings.keep_seconds):
                 log.info("archive_pruned", objects=deleted)
                 await self._survey()
             self._state.resolve("PruneFailed")
         except StoreError as error:
             self._state.report("PruneFailed", str(error))
-        return min(ROUND_SECONDS, max(self._settings.poll_seconds, self._seconds_until_base()))
 
     def _seconds_until_base(self) -> float:
         if not self._state.is_restorable or self._bytes_until_base < 0:
             return 0.0
-        return self._settings.base_seconds - (now_ms() - self._state.base_ms) / 1000
+        # If this host's clock is fast, even a new base looks old.
+        age = min((now_ms() - self._state.base_ms) / 1000, time.monotonic() - self._base_taken_at)
+        return self._settings.base_seconds - age
 
     async def _survey(self) -> Catalog:
         catalog, note = await load_catalog(self._store), self._settings.note
@@ -129,14 +164,19 @@ class Maintenance:
             await create_object(self._store, f"{timeline.name}/note/{compact_time(now_ms())}.txt", note.encode())
         return catalog
 
-    async def _take_base(self, timeline: str) -> None:
+    async def _take_base(self, timeline: str) -> Catalog:
+        """Returns a listing that includes the new base."""
+        assert self._uploaded is not None
+        archived_ms = self._uploaded.time_ms  # A slow clock must not date the base before the stored log.
         url = await choose_member(self._members, prefer_follower=not self._failed_bases)
         log.info("archive_base_started", timeline=timeline, member=url)
         self._failed_bases += 1
         directory = tempfile.TemporaryDirectory(dir=self._scratch)
         try:
             path = Path(directory.name, "base")
-            base = await prepare_base(self._members, url, timeline, path, self._settings.recipients)
+            time_ms = await self._members.download(url, timeline, path)
+            time_ms = max(archived_ms, await limit_to_member_clocks(self._members, time_ms))
+            base = await prepare_base(url, path, time_ms, self._settings.recipients)
             await self._wait_for_log(base.time_ms)
             if timeline != self._state.timeline:
                 raise ArchiveError("the timeline changed while a base was taken")
@@ -151,9 +191,17 @@ class Maintenance:
                     await asyncio.sleep(RETRY_SECONDS**attempt)
         finally:
             await asyncio.to_thread(directory.cleanup)
-        self._failed_bases = 0
         self._state.uploaded_bytes += base.size
+        self._base_taken_at = time.monotonic()
+        catalog = await self._survey()
+        if not any(base in segment.bases for segment in catalog.ranges):
+            raise StoreError(
+                f"{timeline}/{base.path} was stored, but the listing of {self._store.location} lacks it: use a store"
+                " with consistent listings, and no symbolic links within an archive"
+            )
+        self._failed_bases = 0
         log.info("archive_base_stored", timeline=timeline, revision=base.revision, bytes=base.size)
+        return catalog
 
     async def _wait_for_log(self, time_ms: int) -> None:
         """Lets the stored log pass a new base, which would otherwise appear to follow a gap."""

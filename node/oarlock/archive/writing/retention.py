@@ -15,7 +15,17 @@ from oarlock.archive.objects import delete_object
 from oarlock.stores.interface import BackupStore
 
 CONCURRENT_DELETES = 16
-ABANDONED_MS = 86_400_000  # the age at which an unfinished file belongs to no running archiver
+ABANDONED_MS = 86_400_000  # the age at which an unfinished file or a timeline belongs to no running archiver
+
+
+def without_other_writers(catalog: Catalog, own_timeline: str, now_ms: int) -> Catalog:
+    """Omits the timelines that another cluster's archiver, with its own retention, may still be writing."""
+    timelines = [
+        timeline
+        for timeline in catalog.timelines
+        if timeline.name == own_timeline or timeline.segments[-1].end.time_ms < now_ms - ABANDONED_MS
+    ]
+    return catalog._replace(timelines=timelines)
 
 
 async def prune(store: BackupStore, catalog: Catalog, now_ms: int, keep_seconds: float) -> int:

@@ -1,0 +1,124 @@
+"""Drives an archiver's maintenance with a real directory, and with backups that have no content. Rule 54 (archives)."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from oarlock.archive.names import BaseName, ChunkName
+from oarlock.archive.writing import maintenance
+from oarlock.archive.writing.members import Members
+from oarlock.archive.writing.settings import ArchiverSettings
+from oarlock.archive.writing.state import ArchiverState, now_ms
+from oarlock.errors import CallError
+from oarlock.stores.folder import Folder
+
+DAY_MS = 86_400_000
+DIGEST = "0" * 32
+
+
+class Scene(Members):
+    """The member's clock stands still at `wall_ms`."""
+
+    def __init__(self, root):
+        super().__init__("a", str)
+        self.root, self.state, self.wall_ms = root / "archive", ArchiverState(), now_ms()
+        self.downloads, self.downloads_fail, self.has_quorum = 0, False, True
+        settings = ArchiverSettings(interval_seconds=0.001, keep_seconds=60)
+        self.maintenance = maintenance.Maintenance(Folder(self.root, "archive"), self, root, settings, self.state)
+
+    async def page(self, url, after=None):
+        return SimpleNamespace(is_confirmed=self.has_quorum, is_leader=True, wall_ms=self.wall_ms)
+
+    async def download(self, url, timeline, path):
+        self.downloads += 1
+        if self.downloads_fail:
+            raise CallError("the download failed")
+        path.touch()
+        return now_ms()
+
+    def store(self, timeline, name):
+        path = self.root / timeline / name.path
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch()
+        return path
+
+    def chunk(self, timeline="main"):
+        self.store(timeline, name := ChunkName(0, 9, 1, 0, 9, self.wall_ms, DIGEST, False))
+        return timeline, name
+
+    def old_bases(self, timeline="main"):
+        return [self.store(timeline, BaseName(n, n, self.wall_ms - (5 - n) * DAY_MS, DIGEST, False)) for n in (1, 2)]
+
+
+@pytest.fixture
+async def scene(tmp_path, monkeypatch):
+    async def prepare_base(url, path, time_ms, recipients):
+        return BaseName(9, 9, time_ms, DIGEST, False)
+
+    monkeypatch.setattr(maintenance, "prepare_base", prepare_base)
+    monkeypatch.setattr(maintenance, "RETRY_SECONDS", 0.001)
+    monkeypatch.setattr(maintenance, "LOG_WAIT_SECONDS", 0)
+    scene = Scene(tmp_path)
+    task = asyncio.create_task(scene.maintenance.run())
+    yield scene
+    task.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await task
+
+
+async def until(condition):
+    async with asyncio.timeout(30):
+        while not condition():  # noqa: ASYNC110
+            await asyncio.sleep(0.005)
+
+
+async def test_a_deleted_base_is_replaced(scene):
+    scene.maintenance.on_uploaded(*scene.chunk())
+    await until(lambda: scene.state.is_restorable)
+    (base,) = scene.root.glob("main/base/*")
+    base.unlink()
+    await until(base.exists)
+
+
+async def test_a_base_that_is_not_listed_is_a_problem(scene, tmp_path):
+    scene.maintenance.on_uploaded(*scene.chunk())
+    (scene.root / "main/base").symlink_to(tmp_path)
+    await until(lambda: scene.state.problems or scene.downloads > 1)
+    assert "lacks it" in scene.state.status().message
+
+
+async def test_a_fast_archiver_clock_neither_dates_nor_repeats_a_base(scene):
+    scene.wall_ms -= 30 * DAY_MS
+    scene.maintenance.on_uploaded(*scene.chunk())
+    await until(lambda: scene.state.is_restorable)
+    await asyncio.sleep(0.1)
+    assert (scene.state.base_ms, scene.downloads) == (scene.wall_ms, 1)
+
+
+@pytest.mark.parametrize("event", ["on_rejected", "on_uploaded"])
+async def test_retention_needs_neither_an_upload_nor_a_new_base(scene, event):
+    scene.downloads_fail = True
+    expired, needed = scene.old_bases()
+    getattr(scene.maintenance, event)(*scene.chunk())
+    await until(lambda: not expired.exists())
+    assert (needed.exists(), scene.downloads > 0) == (True, event == "on_uploaded")
+
+
+async def test_retention_spares_the_timeline_of_another_running_cluster(scene):
+    own, running, ended = (scene.old_bases(timeline)[0] for timeline in ("main", "running", "ended"))
+    scene.chunk("running")
+    scene.maintenance.on_uploaded(*scene.chunk())
+    await until(lambda: scene.state.earliest_ms == scene.wall_ms - 3 * DAY_MS)
+    assert (own.exists(), running.exists(), ended.exists()) == (False, True, False)
+
+
+async def test_an_outage_that_interrupts_a_base_does_not_lengthen_the_pauses(scene, monkeypatch):
+    monkeypatch.setattr(maintenance, "OUTAGE_RETRY_SECONDS", 0.001)
+    scene.downloads_fail = True
+    scene.maintenance.on_uploaded(*scene.chunk())
+    await until(lambda: scene.downloads)
+    scene.has_quorum = False
+    await until(lambda: scene.state.failures > 20)  # Doubling pauses would take 17 minutes.
