@@ -155,6 +155,8 @@ def inspect(
         facts = {"format": "etcd", **facts, **summary._asdict(), "etcd_version": summary.etcd_version or None}
         facts |= {"users": backup.etcd.users, "roles": backup.etcd.roles}
     if output is Output.JSON:
+        if backup.etcd is not None:
+            facts["token_commands"] = backup.etcd.token_commands if report.access.on else []
         print_result(json.dumps(facts, indent=2))
         return
     rows = []
