@@ -13,6 +13,7 @@ from tests.console.data_support import MARKUP, button, check_no_markup, column, 
 from tests.support.board_machine import Board
 from tests.support.client_certificates import certifying_member
 from tests.support.mounted_member import mounted_member
+from tests.support.waiting import async_wait_until
 
 LARGE = 2**64 + 1
 
@@ -162,18 +163,22 @@ async def test_more_than_six_live_queries_work_with_tls(browser: Browser, tmp_pa
         certifying_member(tmp_path, *options, ca_option="") as member,
         console_tab(browser, ignore_https_errors=True) as console,
     ):
-        route = "machine?command=add&query=available"
-        tabs = [console, *[Console(await console.page.context.new_page()) for _ in range(6)]]
-        for tab in tabs:
-            commands, queries = cards(await tab.open(member.url, route))
-            await button(queries, "Watch").click()
-            await expect(queries.get_by_label("Query result")).to_have_text("[]")
+        page = await console.open(member.url, "machine?command=add&query=available")
+        # These streams stand for other windows, which would each need their own browser process.
+        await page.evaluate("""() => {
+            window.results = [];
+            for (let i = 0; i < 8; i++) {
+                const source = new EventSource("/v1/queries/available");
+                source.addEventListener("result", (event) => { results[i] = event.data; });
+            }
+        }""")
+        commands, queries = cards(page)
+        await button(queries, "Watch").click()
         await button(commands, "Add to seats").click()
         await fill(commands, {"seats[1]": "a1"})
         await button(commands, "Run").click()
-        for tab in tabs:
-            await expect(tab.page.get_by_label("Query result")).to_have_text('[ "a1" ]')
-            assert not tab.errors()
+        await expect(queries.get_by_label("Query result")).to_have_text('[ "a1" ]')
+        await async_wait_until(lambda: page.evaluate("results.filter((data) => data.includes('a1')).length === 8"))
 
 
 async def test_the_load_of_a_state_machine_has_callers_but_no_prefixes(console: Console, machine: Served) -> None:
