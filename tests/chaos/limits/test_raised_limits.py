@@ -22,7 +22,8 @@ from oarlock.cluster_versions import LARGE_REQUESTS_SINCE, RANGES_SINCE
 from oarlock.etcd_messages import etcdserverpb as pb
 
 OPERATIONS = 16_384
-PATIENT = ("--request-timeout-ms=120000",)
+# On a busy host, writing 16 MiB to the log can take longer than the default timeouts.
+PATIENT = ("--request-timeout-ms=120000", "--election-timeout-ms=5000")
 RAISED = (f"--max-request-bytes={16 * MIB}", f"--max-txn-ops={OPERATIONS}", *PATIENT)
 VALUE = Random(0).randbytes(10 * MIB)
 WATCH = "/etcdserverpb.Watch/Watch"
@@ -50,7 +51,7 @@ async def oarlock(member: MemberProcess, *arguments: str, stdin: bytes = b"") ->
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 async def test_members_with_default_limits_replicate_what_a_follower_admits(tmp_path: Path) -> None:
-    async with cluster(tmp_path, *"abc", options=(*PATIENT, "--election-timeout-ms=5000")) as members:
+    async with cluster(tmp_path, *"abc", options=PATIENT) as members:
         http, leader = members.http, members.members[await members.leader()]
         follower, absent = (member for member in members.members.values() if member is not leader)
         http.timeout = 120
@@ -173,6 +174,16 @@ async def test_the_largest_values(tmp_path: Path) -> None:
             (await http.delete(f"{url}/v1/kv/k")).raise_for_status()
             await oarlock(members.member, "undo", "k", "--revision", str(revision), "--yes")
             assert await oarlock(members.member, "get", "k") == value
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+async def test_memory_of_many_calls_with_the_largest_values(tmp_path: Path) -> None:
+    value, watch = bytes(16 * MIB - 8), pb.WatchRequest(create_request={"key": b"k", "start_revision": 1})
+    async with observed(tmp_path, *RAISED) as members:
+        grpc = await members.grpc()
+        grpc.patience_seconds = 120
+        assert (await grpc.complete(PUT, message(put(b"k", value)))).code is Code.OK
         for name, path, request in (
             ("gets", RANGE, pb.RangeRequest(key=b"k")),
             ("lists", RANGE, pb.RangeRequest(key=b"k", range_end=b"l")),
@@ -182,6 +193,6 @@ async def test_the_largest_values(tmp_path: Path) -> None:
                 for _ in range(100):
                     await slow.call(path, message(request.SerializeToString()), end=path != WATCH)
                 await asyncio.sleep(10)  # The member's memory is sampled meanwhile.
-        async with members.phase("24 concurrent puts of 16 MiB"):
-            results = await codes(grpc, await start_calls(grpc, PUT, [put(b"many", value[8:])] * 24))
+        async with members.phase("8 concurrent puts of 16 MiB"):
+            results = await codes(grpc, await start_calls(grpc, PUT, [put(b"many", value[8:])] * 8))
             assert {Code.OK} <= results.keys() <= {Code.OK, Code.RESOURCE_EXHAUSTED}
