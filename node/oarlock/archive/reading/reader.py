@@ -104,4 +104,7 @@ class Reader:
 
 
 def _unusable(timeline: str, name: BaseName | ChunkName, error: Exception) -> Unusable:
+    if isinstance(error, StoreError):
+        advice = "The object may be intact, so check the store before you settle for another point"
+        return Unusable(f"{timeline}/{name.path} could not be downloaded: {error}. {advice}")
     return Unusable(f"{timeline}/{name.path} cannot be used: {error}")

@@ -45,6 +45,7 @@ class Maintenance:
         self._unbroken_after = 0  # This process has uploaded every entry from after this index up to `_uploaded`.
         self._bytes_until_base = math.inf
         self._failed_bases = 0
+        self._listed_end = ("", 0)  # the timeline and the index at which the last listing ended
         self._base_path = ""  # the newest base in the last listing
         self._base_taken_at = -math.inf
         self._rejected: tuple[str, int] | None = None  # the timeline and the time of a first upload that failed
@@ -61,7 +62,8 @@ class Maintenance:
             state.timeline, self._uploaded = timeline, None
             state.earliest_ms = state.latest_ms = state.base_ms = state.gaps = state.last_gap_ms = 0
         if self._uploaded is None or chunk.after != self._uploaded.last:
-            state.is_restorable, self._unbroken_after = False, chunk.after
+            state.is_restorable &= self._uploaded is None and self._listed_end == (timeline, chunk.after)
+            self._unbroken_after = chunk.after
             self._due.set()
         self._uploaded = chunk
         state.uploaded_bytes += chunk.size
@@ -75,6 +77,7 @@ class Maintenance:
         """Updates the status from a listing, which may be older than the last upload."""
         state, newest, gaps = self._state, timeline.segments[-1], timeline.gaps
         state.timeline, state.gaps, state.last_gap_ms = timeline.name, len(gaps), gaps[-1][1].time_ms if gaps else 0
+        self._listed_end = timeline.name, newest.last
         state.is_restorable = bool(newest.bases) and newest.last >= self._unbroken_after
         if not (ranges := timeline.ranges):
             state.earliest_ms = state.latest_ms = state.base_ms = 0

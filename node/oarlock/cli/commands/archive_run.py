@@ -93,7 +93,7 @@ def run(
         asyncio.run(_run_until_signal(archiver, address))
     except OSError as error:
         raise CommandError(error.strerror or str(error)) from None
-    if archiver.state.spool_bytes or not archiver.state.latest_ms:
+    if archiver.state.spool_bytes or not archiver.state.is_restorable:
         reason = archiver.state.status().message or "an upload had not finished"
         raise CommandError(f"the archive does not have the latest writes: {reason}")
 
