@@ -30,7 +30,7 @@ def import_warnings(reader: SnapshotReader, summary: ImportSummary) -> Iterator[
         (summary.max_revision_bytes, "bytes", "--max-request-bytes", DEFAULT_REQUEST_BYTES, CEILING_REQUEST_BYTES),
     ):
         if size > default:
-            remedy = f"start the members with etcd's value of {option}, up to {ceiling}"
+            remedy = f"make sure that the members run with etcd's value of {option}, up to {ceiling}"
             if size > ceiling:
                 remedy = f"{option} can be at most {ceiling}, so the client must split such requests"
             yield f"a client of etcd wrote {size} {unit} in one request, but the default limit is {default}; {remedy}"
