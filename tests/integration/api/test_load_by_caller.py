@@ -116,6 +116,19 @@ async def test_requests_are_attributed_to_a_name_that_only_the_load_shows(tmp_pa
                 assert "secret/" not in text
 
 
+async def test_failed_login_is_not_attributed_to_the_previous_token_of_its_connection(tmp_path: Path) -> None:
+    async with certifying_member(tmp_path) as member:
+        files, root = member.certificate("proxy"), await member.switch_authentication(True)
+        pems = (path.read_bytes() for path in (member.own.authority, files.key, files.certificate))
+        with EtcdClient(member.url, root, grpc.ssl_channel_credentials(*pems)) as etcd:
+            etcd.call("Range", key=b"k")
+            with pytest.raises(grpc.RpcError):
+                etcd.call("Authenticate", name="web", password="wrong")
+        async with member.http(files, root) as admin:
+            load = await load_of(admin)
+        assert [row["caller"] for row in load["callers"] if row["per_second"]["errors"]] == ["proxy"]
+
+
 async def test_watch_events_count_as_response_bytes_of_the_watched_prefix(tmp_path: Path) -> None:
     async with cluster(tmp_path, "a") as running, client_of(running.members["a"]) as http:
         with EtcdClient(running.members["a"].client_url) as etcd:

@@ -116,7 +116,9 @@ class EtcdAdapter:
         if not self.node.clients.is_open:
             await self._admit(rpc, request)
         check_certificate(self.node, rpc.call.certificate_name)  # The permissions may have been unknown at the start.
-        if not procedure.public:
+        if procedure.public:
+            rpc.usage.flow = rpc.usage.account.anonymous_flow
+        else:
             rpc.context.caller = await self._callers.authenticate(rpc.call)
             rpc.usage.identify(rpc.context.caller.name)
         if procedure.uses_store and not self._first_revision.exists:

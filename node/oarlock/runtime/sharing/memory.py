@@ -109,6 +109,11 @@ class Account:
         self.caller.used_bytes += self.used_bytes
         self.flow = (REQUESTS, name, self._number)
 
+    @property
+    def anonymous_flow(self) -> Flow:
+        """The flow of a request without a token. Behind a proxy, the previous token may be a different client's."""
+        return (REQUESTS, self.connection_name, self._number)
+
     def reserve(self, size_bytes: int, multiple: int = NEEDED) -> bool:
         """Adds to the account's memory. Returns False, and adds nothing, if the account may not grow that much."""
         budget, caller, held = self.budget, self.caller, self.used_bytes + size_bytes
