@@ -23,7 +23,7 @@ from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix, upper_bound
 from oarlock.machine.auth import AuthState
 from oarlock.machine.command import ANYBODY, MEMBER, Status
 from oarlock.machine.permissions import Permissions
-from oarlock.machine.roles import RolePermissions, covers
+from oarlock.machine.roles import RolePermissions, covers, is_restricted_user
 from oarlock.runtime.auth_gate import ALONE_SECONDS, UNKNOWN
 from oarlock.runtime.errors import no_leader
 from oarlock.runtime.node import Node
@@ -58,11 +58,11 @@ class Caller(NamedTuple):
 
     def check_read(self, key: bytes) -> None:
         if self.permissions is not None and not self.permissions.may_read(key):
-            raise _missing_permission("read", key)
+            raise _missing_permission(self, "read", key)
 
     def check_write(self, key: bytes) -> None:
         if self.permissions is not None and not self.permissions.may_write(key):
-            raise _missing_permission("write", key)
+            raise _missing_permission(self, "write", key)
 
     def check_read_range(self, start: bytes, end: bytes) -> None:
         """Raises an error unless the caller may read the whole key range (see kv/key_ranges.py).
@@ -71,12 +71,12 @@ class Caller(NamedTuple):
         """
         allowed = self.permissions
         if allowed is not None and not (allowed.admin or _may_read_range(allowed, start, end)):
-            raise _missing_permission("read", _common_prefix(start, end))
+            raise _missing_permission(self, "read", _common_prefix(start, end))
 
     def check_write_range(self, start: bytes, end: bytes) -> None:
         allowed = self.permissions
         if allowed is not None and not (allowed.admin or _may_write_range(allowed, start, end)):
-            raise _missing_permission("write", _common_prefix(start, end))
+            raise _missing_permission(self, "write", _common_prefix(start, end))
 
     def check_read_prefix(self, prefix: bytes) -> None:
         self.check_read_range(prefix, end_of_prefix(prefix))
@@ -86,7 +86,7 @@ class Caller(NamedTuple):
 
     def check_lock(self, name: bytes) -> None:
         if self.permissions is not None and not self.permissions.may_lock(name):
-            raise _missing_permission("lock", name)
+            raise _missing_permission(self, "lock", name)
 
     def check_view_lock(self, name: bytes) -> None:
         if self.permissions is not None and not _may_read_range(self.permissions, name + b"/", name + b"0"):
@@ -279,8 +279,13 @@ def _common_prefix(start: bytes, end: bytes) -> bytes:
     return prefix
 
 
-def _missing_permission(verb: str, key: bytes) -> ServiceError:
+def _missing_permission(caller: Caller, verb: str, key: bytes) -> ServiceError:
     printable_key = key[:_PRINTED_KEY_BYTES].decode("utf-8", "backslashreplace")
+    if caller.permissions is not None and is_restricted_user(caller.permissions):
+        return _forbidden(
+            f"this user may not {verb} all requested keys, which start with {printable_key!r};"
+            " an administrator can grant the permission with `etcdctl role grant-permission`"
+        )
     return _forbidden(
         f"this token may not {verb} {printable_key!r}; an administrator can grant the permission with --{verb} PREFIX"
     )

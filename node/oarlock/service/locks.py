@@ -49,6 +49,7 @@ MAX_LISTED_BYTES: Final = 1 << 20
 # A queue key consists of the lock's name, a slash and the lease ID.
 MAX_NAME_BYTES: Final = MAX_KEY_BYTES - len(queue_key(b"", 1 << 60))
 _NOT_HELD: Final = Result(int(Status.STALE_FENCE), 0)
+_AUTH_ERRORS: Final = ("rights_changed", "unauthenticated", "forbidden")
 
 
 class _NotAcquired(Enum):
@@ -98,9 +99,11 @@ class Locks:
                 is_sent_away = isinstance(error, RequestError) and error.code == "stopping"
                 is_canceled = isinstance(error, Disconnected)
                 if not may_come_back and not is_sent_away:
-                    await self._abandon_entry(
+                    is_removed = await self._abandon_entry(
                         request, entry, entry_revision, persist=is_canceled and bool(request.lease)
                     )
+                    if is_removed and isinstance(error, ServiceError) and error.code in _AUTH_ERRORS:
+                        context.took_effect = False  # An unknown outcome would reach an etcd client as a timeout.
                 if isinstance(error, RequestError) and not isinstance(error, ServiceError):
                     # The command that created the queue entry has been applied.
                     raise error.with_unknown_outcome() from None
@@ -222,8 +225,8 @@ class Locks:
 
     async def _abandon_entry(
         self, request: LockRequest, entry: QueueEntry, entry_revision: int, *, persist: bool
-    ) -> None:
-        """Tries to remove the queue entry of a request that ended without the lock.
+    ) -> bool:
+        """Tries to remove the queue entry of a request that ended without the lock. Returns True on success.
 
         If that fails, the entry lasts as long as its lease, which a client may renew forever. With `persist`, this
         method therefore retries until the cluster responds or this member stops.
@@ -238,12 +241,11 @@ class Locks:
         leave = Leave(request.name, entry.token, entry_revision, waits=is_repeat)
         while True:
             try:
-                await asyncio.shield(self._propose(leave))
-                return
+                return (await asyncio.shield(self._propose(leave))).status == Status.OK
             except (RequestError, DeadlineExceeded) as error:
                 log.debug("place_not_given_up", why=repr(error))
             if not persist or self._node.clients.rejection(Kind.CALL) is not None:
-                return
+                return False
             await asyncio.sleep(RETRY_SECONDS)
 
     # -- holders ----------------------------------------------------------------------------------------------------

@@ -23,6 +23,7 @@ from tests.support.etcd_users import (
     log_in,
     serving_users,
 )
+from tests.support.waiting import wait_until
 
 
 @contextlib.contextmanager
@@ -105,7 +106,7 @@ def test_a_permission_for_one_key_does_not_cover_it_as_a_prefix(single: tuple[Sh
         assert status_of(client.call, "LeaseRevoke", ID=lease) == DENIED
         assert status_of(client.call, "LeaseTimeToLive", ID=lease, keys=True) == DENIED
     expected = {"PUT kv/one": 201, "GET kv/one": 200, "GET locks/job": 200, "GET browse?prefix=job/": 200}
-    denied = [f"GET {route}?prefix=one/" for route in ("kv", "browse", "usage", "watch")]
+    denied = [f"GET {route}?prefix=one/" for route in ("kv", "browse", "usage", "watch", "deleted")]
     denied += ["DELETE kv?prefix=one/", "GET locks/one", "GET locks/drop%2Flock", "GET tokens"]
     denied += [f"{method} leases/{lease:x}" for method in ("GET", "DELETE")]
     for request, status in (expected | dict.fromkeys(denied, 403)).items():
@@ -114,6 +115,8 @@ def test_a_permission_for_one_key_does_not_cover_it_as_a_prefix(single: tuple[Sh
             assert response.status_code == status, request
     listed = shared.http.get(f"{shared.urls[0]}/v1/locks", headers=headers).json()["locks"]
     assert [lock["lock"] for lock in listed] == ["job"]
+    problem = shared.http.get(f"{shared.urls[0]}/v1/kv?prefix=one/", headers=headers).json()
+    assert "etcdctl role grant-permission" in problem["detail"]
 
 
 def test_a_watch_ends_when_its_role_is_revoked(single: tuple[SharedCluster, EtcdClient]) -> None:
@@ -127,6 +130,22 @@ def test_a_watch_ends_when_its_role_is_revoked(single: tuple[SharedCluster, Etcd
         admin.call("UserRevokeRole", name="watcher", role="watcher")
         admin.call("Put", key=b"watched")
         assert status_of(watch.receive)[0] == "UNAVAILABLE"
+
+
+def test_a_lock_waiter_learns_that_its_user_has_changed(single: tuple[SharedCluster, EtcdClient]) -> None:
+    shared, admin = single
+    add_user(admin, "waiter", ("READWRITE", b"queue/", b"queue0"))
+    held = admin.call("Lock", name=b"queue", lease=admin.call("LeaseGrant", TTL=600).ID)
+    with EtcdClient(shared.urls[0]) as client:
+        log_in(client, "waiter")
+        lease = client.call("LeaseGrant", TTL=600).ID
+        waiting = client.start("Lock", name=b"queue", lease=lease)
+        wait_until(lambda: admin.call("Range", key=b"queue/", range_end=b"queue0").count == 2)
+        admin.call("RoleGrantPermission", name="waiter", perm={"key": b"unrelated"})
+        admin.call("Unlock", key=held.key)
+        assert status_of(waiting.result) == ("INVALID_ARGUMENT", "etcdserver: revision of auth store is old")
+        assert admin.call("Range", key=b"queue/", range_end=b"queue0").count == 0
+        assert client.call("Lock", name=b"queue", lease=lease).key
 
 
 def test_any_name_works_and_is_printed_as_text(single: tuple[SharedCluster, EtcdClient]) -> None:
