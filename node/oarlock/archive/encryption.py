@@ -52,4 +52,7 @@ def decrypt(source: BinaryIO, target: BinaryIO, identities: Sequence[Any]) -> No
     except (_pyrage().DecryptError, OSError) as error:  # The library reports a damaged payload as an OSError.
         if isinstance(error, OSError) and error.errno:
             raise
-        raise Unusable(f"it cannot be decrypted with the given identity ({error})") from None
+        raise Unusable(
+            f"it cannot be decrypted with the given identity ({error}). First check that `age-keygen -y IDENTITY_FILE`"
+            " prints a public key that the archiver used"
+        ) from None
