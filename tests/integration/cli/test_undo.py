@@ -245,6 +245,27 @@ def test_a_saved_plan_outlives_the_history_but_needs_a_new_confirmation(store: S
     assert (code, "warning: the history" in output, store.content()) == (0, True, {b"a/0000": b"old"})
 
 
+def test_an_old_plan_is_resumed_only_on_request(store: Store, tmp_path: Path) -> None:
+    keys, revision = store.lose(2)
+    later, arguments = {b"a/0001": b"later"}, ("undo", "a/", "--revision", revision, "--yes")
+    store.undo_at_terminal(revision, lambda: store.write(later))
+    (path,) = tmp_path.glob("oarlock-undo-*/*.plan")
+    os.utime(path, (0, time.time() - 3600))
+    store.shell.output(*arguments, "--resume", "--dry-run")  # Looking at the plan must not make it recent.
+    assert (store.shell.run(*arguments).returncode, store.content()) == (USAGE, later)
+    store.lines(*arguments, "--resume")
+    assert b"no unfinished plan" in store.shell.run(*arguments, "--resume").stderr
+    assert store.content() == keys | later
+
+
+def test_the_preview_shows_deletions_first_and_warns_of_a_wrong_prefix(store: Store) -> None:
+    _, revision = store.lose(30)
+    store.write({b"a/new": b""})
+    notes = store.shell.run("undo", "a/", "b/*", "--revision", revision, "--yes").stderr
+    assert b"delete  a/new\ncreate  a/0000\n" in notes
+    assert (notes.count(b"warning:"), b"no key that starts with 'b/*'" in notes) == (1, True)
+
+
 def test_a_long_undo_notices_deletions_while_compaction_follows_it(store: Store) -> None:
     keys, revision = store.lose(3 * BATCH_KEYS)
     victims = [b"a/0000", max(keys)]  # The member must notice the first key, and the client must notice the second.

@@ -159,7 +159,7 @@ async def test_an_etcd_snapshot_is_restored_without_a_manifest(
                 await restored(file="truncated")
             assert await restored(file=name, keep_revision=True) == 7
             assert await restored(file=name, keep_revision=True) == 7, "a repeated Job must get the same result"
-            with pytest.raises(AttemptFailed, match="bootstrapped by another request"):
+            with pytest.raises(AttemptFailed, match="bootstrapped by another request; a restore needs"):
                 await restored(file=name)
         assert (await street.http.get(f"{seed.client_url}/v1/kv/a")).content == b"1"
     finally:

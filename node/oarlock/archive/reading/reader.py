@@ -45,7 +45,10 @@ class Reader:
         self.location, self.reporter = store.location, reporter
         self.catalog: Catalog = loop.run_until_complete(load_catalog(store))
         if not self.catalog.timelines:
-            raise ArchiveError(f"{store.location} contains no archive: give the location that the archiver writes to")
+            raise ArchiveError(
+                f"{store.location} contains no archive: give the location that the archiver writes to, not one of its"
+                " subdirectories. If the location is right, check the archiver's log"
+            )
 
     def text(self, path: str) -> str:
         return self._loop.run_until_complete(read_text(self._store, path)) or ""

@@ -6,7 +6,6 @@ import os
 import sqlite3
 from collections import Counter
 from collections.abc import Iterator
-from itertools import islice
 from typing import Annotated
 
 import typer
@@ -23,9 +22,11 @@ from oarlock.cli.undo.layout import keys, step_lines, summary
 from oarlock.cli.undo.live_store import LiveStore, is_compacted
 from oarlock.cli.undo.plan import Plan, State, open_plan
 from oarlock.cli.undo.sources import Source, compared
+from oarlock.client.diagnostics import NOT_APPLIED_SENTENCE
 from oarlock.errors import CallError
 
 PREVIEW_KEYS = 20
+STALE_MINUTES = 10
 
 PrefixesArgument = Annotated[
     list[str] | None, typer.Argument(metavar="PREFIX...", help="Prefixes of the keys.", show_default=False)
@@ -107,6 +108,9 @@ def undo(
     one_by_one: Annotated[
         bool, typer.Option("--one-by-one", help="Write each key at its own revision, as is always done in /registry/.")
     ] = False,
+    resume: Annotated[
+        bool, typer.Option("--resume", help="Resume an unfinished plan of any age, and fail if there is no such plan.")
+    ] = False,
     start_over: Annotated[
         bool, typer.Option("--start-over", help="Make a new plan instead of resuming an unfinished plan.")
     ] = False,
@@ -118,7 +122,7 @@ def undo(
 
     The command shows its plan, asks for confirmation, and writes the earlier values as new revisions. It skips keys
     that had or have a lease, and it stops if a key has changed since the plan was made. To resume, run the same command
-    again. It then skips the changed keys.
+    with --resume. It then skips the changed keys.
 
     Examples:
 
@@ -130,12 +134,14 @@ def undo(
     """
     source = Source(revision, time, file, archive, timeline, identity, other_cluster)
     selected = _selected_prefixes(prefixes, all_keys)
+    if resume and start_over:
+        raise CommandError("--start-over would replace the plan that --resume continues: omit one option", USAGE)
     if not (yes or dry_run or stdin_is_terminal()):
         raise CommandError("stdin is not a terminal, so the undo cannot be confirmed: add --yes or --dry-run", USAGE)
     store = LiveStore(connect(endpoint, client_token), selected)
     command = store.cluster_id, selected, only_deleted, revision, time, _file_identity(file), archive, timeline
     with exit_on_signals(), open_plan(command) as plan:
-        if resumes := plan.is_saved and not start_over:
+        if resumes := not start_over and _should_resume(plan, requested=resume):
             _prepare_resumption(store, plan)
         else:
             with compared(store, source, only_deleted=only_deleted) as comparison:
@@ -153,6 +159,8 @@ def undo(
             _confirm(plan, yes=yes)
             _write(store, plan, skips_changed=resumes)
         _report(plan, output)
+        if resumes:
+            print_note(f"The saved plan did not cover changes after revision {plan.header.revision}.")
         plan.discard()
 
 
@@ -166,6 +174,22 @@ def _selected_prefixes(prefixes: list[str] | None, all_keys: bool) -> list[bytes
 def _file_identity(file: str | None) -> object:
     """Keeps a saved plan from being resumed for a different file with the same name."""
     return (os.path.realpath(file), os.path.getmtime(file)) if file and os.path.isfile(file) else file
+
+
+def _should_resume(plan: Plan, *, requested: bool) -> bool:
+    """Raises CommandError if the user may mean a different plan. The same command can be typed for a later accident."""
+    if requested and not plan.is_saved:
+        raise CommandError(
+            f"{plan.path.parent} has no unfinished plan for this command. Use the same prefixes, source, host, user and"
+            " TMPDIR as before, or omit --resume to make a new plan"
+        )
+    if not requested and plan.paused_seconds > STALE_MINUTES * 60:
+        raise CommandError(
+            f"the same command left an unfinished plan {plan.paused_seconds / 60:,.0f} minutes ago, which returns to"
+            f" {plan.header.earlier}. Add --resume to finish that plan, or --start-over to make a new plan",
+            USAGE,
+        )
+    return plan.is_saved
 
 
 def _prepare_resumption(store: LiveStore, plan: Plan) -> None:
@@ -186,11 +210,11 @@ def _steps(plan: Plan, output: Output, *states: State, values: bool = False) -> 
 
 
 def _preview(plan: Plan, *, values: bool) -> None:
-    steps = _steps(plan, Output.TEXT, "pending", "leased", "changed", values=values)
-    for lines in islice(steps, PREVIEW_KEYS):
-        for line in lines:
+    steps = plan.preview(PREVIEW_KEYS + 1)
+    for state, step in steps[:PREVIEW_KEYS]:
+        for line in step_lines(step, Output.TEXT, values=values, changed=state == "changed"):
             print_note(line)
-    if next(steps, None):
+    if len(steps) > PREVIEW_KEYS:
         print_note("... To see the whole plan, add --dry-run.")
 
 
@@ -207,13 +231,15 @@ def _write(store: LiveStore, plan: Plan, *, skips_changed: bool) -> None:
     def advice() -> str:
         return (
             f"The undo stopped after {keys(plan.header.undone)}. To resume it and skip any changed keys, run the same"
-            f" command again. To abandon it, delete {plan.path}"
+            f" command with --resume. To abandon it, delete {plan.path}"
         )
 
     try:
         execute(store, plan, skips_changed=skips_changed)
     except CallError as error:
         cause = "the history since the plan was made has been compacted" if is_compacted(error) else str(error)
+        if plan.header.undone:
+            cause = cause.removesuffix(f" {NOT_APPLIED_SENTENCE}")  # That is true only of the last request.
         code = UNKNOWN if error.unknown or plan.header.undone else FAILED
         problem = {**error.problem, "undone": plan.header.undone}
         raise CommandError(f"{cause.rstrip('.')}. {advice()}", code, reason=error.reason, problem=problem) from None

@@ -11,6 +11,7 @@ import os
 import sqlite3
 import stat
 import tempfile
+import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
@@ -55,6 +56,7 @@ class Plan:
         row = database.execute("SELECT data FROM header").fetchone()
         self.is_saved = row is not None
         self.header = msgspec.msgpack.decode(row[0], type=Header) if row else Header()
+        self.paused_seconds = time.time() - path.stat().st_mtime if row else 0.0
 
     def fill(self, earlier: str, revision: int, differences: Iterable[Difference]) -> None:
         """Replaces the content. A saved plan is lost only when `save` is called."""
@@ -87,6 +89,12 @@ class Plan:
     def steps(self, state: State) -> Iterator[Difference]:
         rows = self._database.execute("SELECT data FROM steps WHERE state = ? ORDER BY rowid", (state,))
         return (_decode(data) for (data,) in rows)
+
+    def preview(self, limit: int) -> list[tuple[State, Difference]]:
+        """Returns up to `limit` steps. Deletions and updates come first, because they replace current data."""
+        order = "state != 'pending', action = 'create', action, rowid"
+        rows = self._database.execute(f"SELECT state, data FROM steps ORDER BY {order} LIMIT ?", (limit,))
+        return [(state, _decode(data)) for state, data in rows]
 
     def next_batch(self) -> list[Difference]:
         """Returns the pending keys for one transaction. A value that exceeds BATCH_BYTES is alone in its batch."""

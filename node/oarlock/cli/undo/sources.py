@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -10,10 +9,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
+from oarlock.archive.scratch import scratch_directory
 from oarlock.cli.archive_access import extract_backup
 from oarlock.cli.backup_file import BackupFile, open_backup
-from oarlock.cli.output import USAGE, CommandError
+from oarlock.cli.output import USAGE, CommandError, print_note
 from oarlock.cli.progress import counted
+from oarlock.cli.safe_text import text_field
 from oarlock.cli.undo.differences import Difference, Version, compare
 from oarlock.cli.undo.live_store import LiveStore, is_compacted
 from oarlock.errors import CallError
@@ -71,9 +72,24 @@ def compared(store: LiveStore, source: Source, *, only_deleted: bool) -> Iterato
     """Yields a comparison whose differences are read page by page, within the block. Raises CallError."""
     with ExitStack() as stack:
         description, earlier = _open_earlier(stack, store, source)
+        earlier = _warn_of_empty_prefixes(earlier, store.prefixes)
         revision = store.revision()
         found = compare(counted("earlier keys read", earlier), counted("current keys read", store.versions(revision)))
         yield Comparison(description, revision, (one for one in found if one.current is None or not only_deleted))
+
+
+def _warn_of_empty_prefixes(earlier: Iterator[Version], prefixes: Iterable[bytes]) -> Iterator[Version]:
+    """Yields `earlier`. Without the warning, a wrong prefix or a point after the deletion would look like a success."""
+    empty = tuple(prefixes)
+    for version in earlier:
+        if version.key.startswith(empty):
+            empty = tuple(prefix for prefix in empty if not version.key.startswith(prefix))
+        yield version
+    for prefix in empty:
+        print_note(
+            f"warning: the earlier state has no key that starts with '{text_field(prefix)}'. To bring keys back, choose"
+            " a point before their deletion, and give their exact prefix without wildcards."
+        )
 
 
 def revision_at(times: Iterable[tuple[int, int]], time_ms: int) -> tuple[int, int]:
@@ -110,7 +126,7 @@ def _open_earlier(stack: ExitStack, store: LiveStore, source: Source) -> tuple[s
         backup = stack.enter_context(open_backup(source.file))
         description = f"{_describe(backup.report.head.revision, backup.report.written_ms)} of the backup"
     elif source.archive is not None:
-        path = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="oarlock-"))) / "backup"
+        path = stack.enter_context(scratch_directory()) / "backup"
         point = extract_backup(
             source.archive,
             path,

@@ -121,7 +121,7 @@ async def restore_cluster(
             raise RequestError("not_idle", "another request changed this member during the restore", retryable=False)
         recorded = (bootstrap.request_id, bootstrap.cluster_id, *restored.backup, restored.keep_revision, restored.jump)
         if recorded != (request_id, cluster_id, *backup):
-            why = "this member was bootstrapped by another request"
+            why = "this member was bootstrapped by another request; a restore needs a new, empty data directory"
             raise RequestError("already_bootstrapped", why, retryable=False)
         while not bootstrap.done and node.directory.identity.bootstrap == bootstrap:
             if node.participation.disabled is not None or node.stopping:
