@@ -16,6 +16,10 @@ spec:
   {{- $labels := set ($pod.labels | default dict) "monitoring.oarlock.dev/own-monitor" "true" }}
   {{- $_ := set $fields "pod" (set $pod "labels" $labels) }}
   {{- end }}
+  {{- if and .Values.archive (not (.Values.archive).job) }}
+  {{- /* Server-side apply rejects null for a field that has no default. */}}
+  {{- $_ := set $fields "archive" (omit .Values.archive "job") }}
+  {{- end }}
   {{- /* These fields are copied unchanged. An unset field is omitted, so that `kubectl scale` can own `replicas`. */}}
   {{- range $key, $value := omit $fields "image" "storage" "etcdMetrics" "tls" "snapshots" "auth" }}
   {{- if not (has (toJson $value) (list "null" "{}" `""`)) }}

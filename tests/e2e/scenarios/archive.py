@@ -121,7 +121,7 @@ def check_copy_leaves_the_archive_alone(original: RaftCluster, bucket: Path) -> 
     kube.kubectl("delete", "namespace", COPY, "--wait=false")
 
 
-@pytest.mark.timeout(1500)
+@pytest.mark.timeout(1500, func_only=True)
 def test_encrypted_archive_serves_undo_and_restores(installed: Kubernetes, shell: Shell, tmp_path: Path) -> None:
     kube, identity, key = installed, pyrage.x25519.Identity.generate(), tmp_path / "key.txt"
     key.write_text(str(identity))
@@ -173,7 +173,7 @@ def test_encrypted_archive_serves_undo_and_restores(installed: Kubernetes, shell
         wait_for_reason(db, "UpToDate")
 
 
-@pytest.mark.timeout(1200)
+@pytest.mark.timeout(1200, func_only=True)
 def test_job_queue_is_restored_across_a_migration(installed: Kubernetes, shell: Shell, tmp_path: Path) -> None:
     """The only base has version 1 of the class. The replay runs in the operator's image, which has neither version."""
     kube = installed
