@@ -32,8 +32,12 @@ SUPPORT = ROOT / "tests/integration/support"
 UNHURRIED = 10  # times faster, where members come back: by sixty, their ten seconds would be ten minutes
 EXPIRES = "tests/charts/test_alerts.py::test_certificate_alert_fires_for_a_real_member_until_renewal"
 CONDITIONS = "tests/charts/test_condition_alerts.py::test_exported_conditions_fire_their_alerts"
-RELEASE = "tests/charts/test_alerts.py::test_release_alerts_fire_for_a_real_member_until_the_release_succeeds"
+RELEASE = "tests/alerts/single_member.py::test_release_alerts_fire_for_a_real_member_until_the_release_succeeds"
+ARCHIVE = "tests/alerts/single_member.py::test_archive_alerts_fire_for_a_real_archiver"
 ELSEWHERE = {  # `make test-long PART=alerts` runs these, too
+    "OarlockArchiveLag warning": ARCHIVE,
+    "OarlockArchiveGap warning": ARCHIVE,
+    "OarlockArchiverFailing warning": ARCHIVE,
     "OarlockCertificateExpires warning": EXPIRES,
     "OarlockCertificateExpires critical": EXPIRES,
     "OarlockRolloutStalled warning": CONDITIONS,

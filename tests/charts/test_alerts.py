@@ -396,32 +396,6 @@ async def test_certificate_alert_fires_for_a_real_member_until_renewal(tmp_path:
             prometheus.until(firing, lambda told: told == {}, by="severity")
 
 
-@pytest.mark.long
-async def test_release_alerts_fire_for_a_real_member_until_the_release_succeeds(tmp_path: pathlib.Path) -> None:
-    firing = 'ALERTS{alertname=~"Oarlock(ActivationHeld|TablesRestricted|MigrationFailed)",alertstate="firing"}'
-    rules = tmp_path / "alerts.yaml"
-    rules.write_text(alerts.rules(faster=DAY))
-    releases = ROOT / "tests/integration/support/releases_machine.py"
-    async with cluster(tmp_path, "db-0", options=["--machine", f"{releases}:V1"]) as running:
-        member = running.members["db-0"]
-        targets = {"db-0": member.ops_url.removeprefix("http://")}
-        with scraping(tmp_path, {"members": targets}, rules=[rules]) as prometheus:
-            prometheus.until(
-                "oarlock_machine_active_class_version", lambda found: found == {"db-0": 1}, by="pod", seconds=90
-            )
-            for release, options, expected in (
-                ("NO_INDEX", ["--hold-class-version"], {"OarlockActivationHeld", "OarlockTablesRestricted"}),
-                ("RAISES", [], {"OarlockMigrationFailed"}),
-                ("V2", [], set()),
-            ):
-                member.kill()
-                member.options = ["--machine", f"{releases}:{release}", *options]
-                member.start()
-                prometheus.until(
-                    firing, lambda found, expected=expected: set(found) == expected, by="alertname", seconds=90
-                )
-
-
 async def test_alerts_use_only_exported_metrics(tmp_path: pathlib.Path) -> None:
     async with running_member(tmp_path) as member:
         text = (await member.ops.get("/metrics")).text

@@ -43,6 +43,7 @@ def test_the_table_has_exactly_the_codes_that_members_return() -> None:
     computed = {code for code, _, _ in STATUS_ERRORS.values()} | {disk_error("", OSError()).code, "rejected"}
     computed |= {Disabled(state, "").rejection.code for state in ("Corrupt", "Outdated", "Frozen", "Copied")}
     computed |= {"not_yet", "unique_violation", "too_many_timers", "command_timeout"}  # These are results of commands.
+    computed |= {"invalid_page"}  # `Index.page` raises it as a rejection.
     assert codes_in_sources() | computed == {row.code for row in ROWS}
     assert len({(row.code, row.variant) for row in ROWS}) == len(ROWS)
 

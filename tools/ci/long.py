@@ -44,7 +44,7 @@ E2E = {  # a file, or some of its tests, on a Kubernetes of its own
     "cert-manager": ("tests/e2e/scenarios/cert_manager.py",),  # Its build takes too long for the rotation.
 }
 CHAOS = ("oracles", "processes", "partitions", "disks", "clocks", "bytes", "snapshots", "membership", "power_cuts")
-APPLICATIONS = ("patroni", "coredns", "client_libraries", "vault")
+APPLICATIONS = ("patroni", "coredns", "client_libraries", "vault", "juicefs")
 KUBERNETES = {  # Each of these files tests a Kubernetes whose store is Oarlock.
     "operator": "tests/e2e/test_smoke.py",
     "faults": "tests/etcd/kubernetes/faults.py",

@@ -8,6 +8,7 @@ This module is not called programs.py, because the tier `etcd` would then instal
 from __future__ import annotations
 
 import hashlib
+import json
 import re
 import shutil
 import subprocess
@@ -27,6 +28,8 @@ SYSTEM_PYTHON = (
     "/usr/bin/python3"  # Patroni runs as an unprivileged user, who may be unable to read other interpreters.
 )
 PACKAGES = {"dig": "bind9-dnsutils", "javac": "default-jdk-headless", "mvn": "maven", "node": "nodejs", "npm": "npm"}
+JUICEFS_OMITTED = """azure b2 badger bos cos dragonfly gateway gs hdfs ibmcos mysql nfs obs oss pg qingstore qiniu sftp
+sqlite swift tikv ufile webdav"""
 LIBRARY_SECTIONS = {"java": "Connect with jetcd", "node": "Connect with the npm package etcd3"}
 
 
@@ -74,6 +77,19 @@ def vault() -> Path:
     return conda_program("vault", "1.21")
 
 
+def juicefs() -> Path:
+    """Builds JuiceFS with few other backends. Its go.mod replaces modules, so it must be built as the main module."""
+    module = "github.com/juicedata/juicefs@v1.3.1"
+    tags = ",".join(f"no{name}" for name in JUICEFS_OMITTED.split())
+    directory = _cache_directory("juicefs", module, tags)
+    with made_once(directory) as partial:
+        if partial:
+            sources = json.loads(go_build.go("mod", "download", "-json", module, cwd=partial))["Dir"]
+            variables = [f"{name}={value}" for name, value in {**go_build.ENVIRONMENT, "CGO_ENABLED": "1"}.items()]
+            _output("env", *variables, "go", "build", f"-tags={tags}", "-o", partial / "juicefs", ".", cwd=sources)
+    return directory / "juicefs"
+
+
 def conda_program(name: str, version: str) -> Path:
     """Returns conda-forge's build of a program. The installation needs micromamba."""
     package = f"{name}={version}"
@@ -105,6 +121,7 @@ def install_all() -> None:
     postgresql()
     coredns()
     vault()
+    juicefs()
     traefik()
     for language in LIBRARY_SECTIONS:
         example(language)

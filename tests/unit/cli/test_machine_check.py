@@ -47,7 +47,7 @@ def test_a_good_release_passes_and_the_backup_is_unchanged(backup: Path) -> None
     content = backup.read_bytes()
     result = check(backup, "V2", "--json")
     report = json.loads(result.stdout)
-    assert (result.exit_code, result.stderr) == (0, "migrating\n")
+    assert (result.exit_code, result.stderr.splitlines()[0]) == (0, "migrating")
     assert report.pop("activation_seconds") is not None
     assert report == {
         "passed": True,

@@ -2,23 +2,17 @@
 
 import time
 from dataclasses import dataclass, field, make_dataclass, replace
-from typing import Any
 from uuid import UUID, uuid4
 
 import msgspec
 import pydantic
 import pytest
 from tests.support.stored_rows import stored_rows
-from tests.unit.typed.test_versions import failing, notes, rows
+from tests.unit.typed.support import Old, failing, notes, rows, running
 
-from oarlock import Error, Index, MachineError, Rejected, Table, Value, command
+from oarlock import Error, Index, MachineError, Rejected, Table, Value
 from oarlock.testing import LocalMember
 from oarlock.typed import compatibility
-
-
-@dataclass
-class Old:
-    text: str
 
 
 @dataclass
@@ -34,13 +28,6 @@ class New:
     rank: int = 1
     id: UUID = field(default_factory=uuid4)
     origin: Origin = field(default_factory=Origin)
-
-
-def running(number, note, body=lambda self: None, **members):
-    def run(self) -> Any:
-        return body(self)
-
-    return notes(number, note, run=command(run), **members)
 
 
 FIRST = running(1, Old)

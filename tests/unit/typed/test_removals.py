@@ -8,8 +8,7 @@ from typing import Annotated, NamedTuple, NotRequired, TypedDict
 import msgspec
 import pytest
 from tests.support.stored_rows import stored_rows
-from tests.unit.typed.test_before_activation import Old, running
-from tests.unit.typed.test_versions import notes, rows
+from tests.unit.typed.support import Old, notes, rows, running
 
 from oarlock import Index, MachineError, Removed, Table, Value, command
 from oarlock.machine import CannotApply

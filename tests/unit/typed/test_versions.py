@@ -2,32 +2,15 @@
 
 import enum
 from dataclasses import dataclass, field, make_dataclass
-from typing import Any
 from uuid import UUID, uuid4
 
 import pytest
+from tests.unit.typed.support import failing, notes, rows
 
 from oarlock import Index, Machine, MachineError, Table, Value, command
 from oarlock.machine import CannotApply
 from oarlock.testing import LocalMember
 from oarlock.typed.execution import default_fill
-
-
-def notes(number: int, note: Any, **members: Any) -> Any:
-    class Notes(Machine):
-        version = number
-        notes: Table[int, note]
-
-        @command
-        def put(self, key: int, value: note) -> None:
-            self.notes[key] = value
-
-    return type("Notes", (Notes,), members)
-
-
-def rows(member):
-    with member.read() as state:
-        return dict(state.notes.items())
 
 
 def test_a_changed_command_body_needs_no_new_version():
@@ -163,12 +146,6 @@ def test_a_version_is_not_activated_while_a_pending_timer_does_not_fit_it(remedy
 
 async def asynchronous(self, from_version):
     self.notes[0] = "migrated"
-
-
-def failing(self, from_version):
-    self.notes[0] = "half"
-    yield
-    raise KeyError("a mistake")
 
 
 @pytest.mark.parametrize(("migrate", "why"), [(asynchronous, "cannot be async"), (failing, "a mistake")])

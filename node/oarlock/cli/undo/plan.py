@@ -135,7 +135,9 @@ def open_plan(identity: object) -> Iterator[Plan]:
                     path.unlink(missing_ok=True)
     except (sqlite3.Error, msgspec.DecodeError) as error:
         if getattr(error, "sqlite_errorcode", 0) == sqlite3.SQLITE_BUSY:
-            raise CommandError("the same undo is already running: wait for it, or stop it") from None
+            raise CommandError(
+                "the same undo is already running: wait for it, or stop it", problem={"retryable": True}
+            ) from None
         message = f"the plan {path} cannot be used: {error}. Free some space there, or delete the file if it is damaged"
         raise CommandError(message, reason="file_error") from None
 

@@ -11,7 +11,6 @@ from datetime import UTC, datetime
 
 import pytest
 import uvloop
-from tests.support import grpc_server
 from tests.support.grpc_server import serving, until
 
 from oarlock.api.http import connection
@@ -57,20 +56,20 @@ async def test_a_burst_of_requests_is_parsed_in_steps(monkeypatch):
         requests.append(scope)
         await respond(send, 200, [], b"")
 
-    monkeypatch.setattr(grpc_server, "_hello", record)
     monkeypatch.setattr(connection, "MAX_READS", 4)
-    async with serving() as server:
+    async with serving(app=record) as server:
         server.scheduler.clock = itertools.count().__next__
         assert await most_per_iteration(server.port, REQUEST, requests, 40) <= 5
 
 
 @pytest.mark.parametrize("run", [uvloop.run, asyncio.run], ids=["uvloop", "asyncio"])
-def test_a_partly_read_tls_response_counts_and_arrives_intact(files, monkeypatch, run):
+def test_a_partly_read_tls_response_counts_and_arrives_intact(files, run):
     body, context = random.Random(0).randbytes(8 * MIB), CertificateReloader(files).now.client_port
-    monkeypatch.setattr(grpc_server, "_hello", lambda scope, receive, send: respond(send, 200, [], body))
 
     async def read_slowly():
-        async with serving(TlsPolicy(Mode.REQUIRED, lambda: context)) as server:
+        async with serving(
+            TlsPolicy(Mode.REQUIRED, lambda: context), app=lambda _, __, send: respond(send, 200, [], body)
+        ) as server:
             server.listener.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 17)
             trust = ssl.create_default_context(cafile=files.authority)
             reader, writer = await asyncio.open_connection("127.0.0.1", server.port, ssl=trust)

@@ -33,7 +33,8 @@ export function pathLinks(name, view = "keys") {
  * @param {string} [view]
  */
 export function readablePrefixes({ permissions }, prefix, view = "keys") {
-  if (permissions.read.length === 0) return h("p", { class: "empty" }, "Your token has no read permission for a prefix.");
+  if (permissions.read.length === 0)
+    return h("p", { class: "empty" }, "Your token has no read permission for a prefix.");
   const below = permissions.read.filter((one) => startsWith(one, prefix));
   const links = (below.length > 0 ? below : permissions.read).map((one) => nameLink(view, "prefix", one));
   const items = links.map((link) => h("li", {}, link));
