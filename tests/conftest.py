@@ -10,7 +10,9 @@ The long tests in subdirectories of tests/chaos are not part of the rotation.
 Collecting tests must not install, build or start anything. Such work belongs in a fixture or in `tools/ci/tiers.py`.
 """
 
+import fcntl
 import gc
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -19,7 +21,7 @@ from tools.ci import rotation
 
 OMITTED_MARKERS = {"quick": ("slow", "long"), "ci": ("long",), "long": ()}
 TESTS = Path(__file__).parent
-CHAOS, ETCD = TESTS / "chaos", TESTS / "etcd"
+CHAOS, ETCD, INTEGRATION = TESTS / "chaos", TESTS / "etcd", TESTS / "integration"
 POWER_CUTS = TESTS / "simulation" / "test_power_cuts.py"
 
 collect_ignore = ["console"]  # These tests have their own pytest.ini, which applies only to `pytest tests/console`.
@@ -72,6 +74,23 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         omitted.remove(rotating[rotation.number() % len(rotating)])
     config.hook.pytest_deselected(items=[item for item in items if item in omitted])
     items[:] = [item for item in items if item not in omitted]
+    items.sort(key=is_alone, reverse=True)  # The other workers begin with short tests, so these wait little.
+
+
+def is_alone(item: pytest.Item) -> bool:
+    return item.get_closest_marker("alone") is not None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
+    """These tests share a lock, or hold it alone. The first lock keeps others from overtaking a waiting test."""
+    if {ETCD, INTEGRATION}.isdisjoint(item.path.parents):
+        return (yield)
+    with open(__file__) as turn, open(TESTS.parent / "pyproject.toml") as host:
+        fcntl.flock(turn, fcntl.LOCK_EX)
+        fcntl.flock(host, fcntl.LOCK_EX if is_alone(item) else fcntl.LOCK_SH)
+        fcntl.flock(turn, fcntl.LOCK_UN)
+        return (yield)
 
 
 def pytest_collection_finish() -> None:

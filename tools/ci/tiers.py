@@ -55,7 +55,7 @@ class Tier:
     optional_packages: tuple[str, ...] = ()  # of Debian; without them some tests are skipped
     requirements: tuple[Callable[[], None], ...] = ()  # raise CannotRun at once
     preparations: tuple[Callable[[], None], ...] = ()  # may take long
-    limit_minutes: float = 25  # one that takes longer hangs, and is ended
+    limit_minutes: float = 35  # one that takes longer hangs, and is ended
 
 
 # -- preparations ------------------------------------------------------------------------------------------------------

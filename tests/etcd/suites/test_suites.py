@@ -20,7 +20,11 @@ def go_tests() -> Iterator[Any]:
     rotating = [test for test in tests if not test.quick and test.use is not Use.WITHOUT_SERVER]
     share = rotation.etcd_share(rotating, rotation.number())
     for test in tests:
-        yield pytest.param(test, id=str(test), marks=() if test.quick or test in share else pytest.mark.long)
+        marks = [] if test.quick or test in share else [pytest.mark.long]
+        # These tests allow ten seconds for starting a cluster and for many logins, each of which computes a hash.
+        if test.package == "common" and "Auth" in test.name:
+            marks.append(pytest.mark.alone)
+        yield pytest.param(test, id=str(test), marks=marks)
 
 
 @pytest.mark.usefixtures("_fork_servers_ready")

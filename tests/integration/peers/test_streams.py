@@ -538,7 +538,7 @@ async def test_peer_that_does_not_read_loses_its_stream(a: TestMember) -> None:
         (HEADER.pack(MAX_FRAME_BYTES + 1, 0), "oversized"),
         (HEADER.pack(2**32 - 1, 2**32 - 1), "oversized"),
         (HEADER.pack(5, 12345) + b"hello", "damaged"),
-        (b"\x00garbage that is no frame at all, and long enough", "oversized"),
+        (b"\x7fgarbage that is no frame at all, and long enough", "oversized"),
     ],
 )
 async def test_oversized_or_damaged_frame_closes_the_stream_and_is_counted(
