@@ -32,8 +32,8 @@ def test_manifests_conform_to_the_kubernetes_schemas(kubernetes: str) -> None:
 
 
 def test_monitors_conform_to_the_prometheus_operator_schemas() -> None:
-    assert conform.monitors(template(OPERATOR, "--api-versions", MONITORING)) == 3
-    assert conform.monitors(template(OPERATOR, **FULL)) == 3
+    assert conform.monitors(template(OPERATOR, "--api-versions", MONITORING)) == 4
+    assert conform.monitors(template(OPERATOR, **FULL)) == 4
     assert conform.monitors(template(OPERATOR)) == 0
     assert conform.monitors(template(CLUSTER, metrics__podMonitor="Always")) == 1
 

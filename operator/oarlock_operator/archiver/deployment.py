@@ -25,6 +25,8 @@ from ..state.tls_stage import TlsStage
 from .launch import HOME_VARIABLE, ROOT_CA_VARIABLE
 
 CONTAINER = "archiver"
+# An archiver buffers the log while it verifies a base, so it needs more memory than a backup Job.
+RESOURCES = {"requests": {"cpu": "200m", "memory": "256Mi"}, "limits": {"cpu": "1", "memory": "1Gi"}}
 SCRAPE = {"prometheus.io/scrape": "true", "prometheus.io/port": str(names.PROGRESS_PORT)}
 
 
@@ -62,6 +64,7 @@ def build_deployment(
         "ports": [{"name": "metrics", "containerPort": names.PROGRESS_PORT, "protocol": "TCP"}],
         "readinessProbe": probe | {"periodSeconds": 5},
         "livenessProbe": probe | {"periodSeconds": 30, "failureThreshold": 6},
+        "resources": RESOURCES,
         "terminationMessagePolicy": "FallbackToLogsOnError",
     }
     settings = job_pod.dump_settings(job_pod.cluster_settings(cluster.spec)) | job_pod.dump_settings(archive.job)

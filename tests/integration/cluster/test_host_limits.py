@@ -52,7 +52,7 @@ async def test_idle_clients_leave_files_for_the_log_the_peers_and_the_operator(t
             for port in member.ports:
                 for _ in range(CLIENTS):
                     clients.enter_context(socket.create_connection(("127.0.0.1", port), timeout=10))
-            await asyncio.sleep(1.1)  # until they count as idle
+            await asyncio.sleep(3)  # A connection counts as idle one second after the member has accepted it.
             answer = await made.http.put(f"{member.client_url}/v1/kv/key", content=b"1")
             assert answer.status_code == 201, answer.text
             assert (await made.http.post(f"{member.peer_url}/admin/snapshot")).status_code == 200
