@@ -54,6 +54,7 @@ SMALL_TXN_BYTES: Final = 1 << 10
 OPERATION_BYTES: Final = 400  # the memory of one planned operation, without its key and value
 NESTED_EXPANSION: Final = 40  # An operation can have only ten bytes in a request, and nesting allows any number.
 PARSED_EXPANSION: Final = 12  # the part of that memory which protobuf has already allocated
+SHORT_BYTES: Final = 5 * DEFAULT_TXN_OPERATIONS  # A valid comparison or operation takes at least five bytes.
 
 
 class KvService:
@@ -118,7 +119,7 @@ class KvService:
         return self._txns.prepare_put(rpc.context, key, request.value, lease and unsigned(lease), self._header)
 
     def prepare_txn(self, rpc: Rpc, request: pb.TxnRequest) -> PreparedWrite[bytes | Remainder] | None:
-        if not _is_conditional_put(request):
+        if (rpc.usage.request_bytes > SHORT_BYTES and _is_long(request)) or not _is_conditional_put(request):
             return None
         plan = complete(_plan(request, rpc.context, self._max_operations))
         if plan.queries:
@@ -259,7 +260,7 @@ def _reads_one_item(request: pb.RangeRequest) -> bool:
 def _is_conditional_put(request: pb.TxnRequest) -> bool:
     """Returns True if a transaction's success branch has only puts, and its failure branch has only reads."""
     success, failure = request.success, request.failure
-    if not success or _is_long(request):
+    if not success:
         return False
     for operation in success:
         if not operation.HasField("request_put") or operation.request_put.prev_kv:

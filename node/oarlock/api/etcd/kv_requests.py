@@ -115,10 +115,12 @@ def transaction_of(request: pb.TxnRequest, allowed: int) -> Steps[TxnRequest]:
     The limit of a nested transaction is its parent's limit minus the length of its parent's longest list.
     """
     compares, success, failure = request.compare, request.success, request.failure
-    allowed -= max(len(compares), len(success), len(failure))
+    longest = max(len(compares), len(success), len(failure))
+    allowed -= longest
     if allowed < 0:
         raise etcd_error(Code.INVALID_ARGUMENT, "too many operations in txn request")
-    conditions = tuple((yield from collect(map(_compare, compares))))
+    converted = map(_compare, compares)
+    conditions = tuple((yield from collect(converted)) if longest > STEP_ITEMS else converted)
     then = yield from _steps(success, allowed)
     return TxnRequest(conditions, then, (yield from _steps(failure, allowed)) if failure else ())
 

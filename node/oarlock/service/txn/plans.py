@@ -99,8 +99,8 @@ def _command(request: TxnRequest, plan: TxnPlan) -> Steps[RangeTxn]:
 
 def _command_steps(branch: Sequence[TxnStep], plan: TxnPlan) -> Steps[tuple[RangeStep, ...]]:
     steps: list[RangeStep] = []
-    plan.steps += len(branch)
     for count, step in enumerate(branch, 1):
+        plan.steps += 1
         if not count % STEP_ITEMS:
             yield
         if isinstance(step, RangeQuery):
