@@ -288,7 +288,7 @@ MOMENT = "2026-01-01T00:00:00.000Z"
 
 
 class ArchivedNamespace(Namespace):
-    """Has the available cluster `three`, and stands in for the Pod that replays its archive."""
+    """Has the available cluster `three`, and simulates the Pod that replays its archive."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, fault: str = ""):
         super().__init__("three", claims=("data-three-0",))

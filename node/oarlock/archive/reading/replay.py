@@ -22,7 +22,7 @@ from oarlock.machine.errors import UnknownEntry
 from oarlock.raft.types import Entry
 from oarlock.times import format_time
 
-MAX_SKEW_MS = 10_000
+MAX_SKEW_MS = 10_000  # If the leader's clock was further ahead of the archiver's, a restore to a time fails.
 
 
 @contextmanager

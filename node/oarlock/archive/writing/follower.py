@@ -23,7 +23,7 @@ from oarlock.errors import CallError
 from oarlock.event_logging import log
 from oarlock.peers.log_page import LogPage
 
-MAX_SKEW_MS = 5000
+MAX_SKEW_MS = 5000  # The archiver reports a larger difference between the clocks, before it makes restores fail.
 
 
 class Follower:

@@ -20,7 +20,7 @@ from oarlock.archive.names import BaseName
 from oarlock.machine.errors import StateOutOfSpace, WrongState
 from oarlock.machine.verify import inspect_any
 
-MAX_SKEW_MS = 60_000
+MAX_SKEW_MS = 60_000  # A last write that is dated further ahead does not change the time of its base.
 
 
 def pack_base(path: Path, time_ms: int, recipients: Sequence[str]) -> BaseName:
