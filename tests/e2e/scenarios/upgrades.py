@@ -20,6 +20,8 @@ from tests.e2e.scenarios.helm import Helm
 from tests.e2e.scenarios.rolling_update import images, rolled
 from tests.support.releases import NEWEST, V0_2_0
 
+from oarlock.kv.machine import KvMachine
+
 NOW = IMAGES["node"].rpartition(":")[2]
 RELEASE = "oarlock-operator"  # Helm's, and the Deployment's name either way
 
@@ -87,7 +89,16 @@ async def test_a_release_is_upgraded(
     cluster = found(name, minReadySeconds=15, dnsCacheSeconds=None)
     assert images(cluster) == {f"oarlock/node:{release}"}
     before = {member["nodeID"] for member in cluster.get()["status"]["members"]}
-    goal = lambda: rolled(cluster, f"oarlock/node:{NOW}")  # noqa: E731
+
+    def versions() -> tuple[str | None, int | None]:
+        status = cluster.get()["status"]
+        return status.get("version"), status.get("clusterVersion")
+
+    def goal() -> None:
+        """Keeps the load running until the new formats are active, so that the check for lost writes covers them."""
+        rolled(cluster, f"oarlock/node:{NOW}")
+        until("the new cluster version is active", lambda: versions() == (NOW, KvMachine.version), 90)
+
     async with trial(cluster, logs, cluster.name) as tried:
         async with tried.disturbance(f"upgrade from {release}", goal, kill=kill) as upgrade:
             await asyncio.to_thread(way.upgrade)
