@@ -24,9 +24,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.3.0"
+    helm.sh/chart: "oarlock-operator-0.4.0"
 automountServiceAccountToken: false
 
 ---
@@ -42,8 +42,8 @@ metadata:
     app.kubernetes.io/instance: oarlock-operator
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: oarlock-operator-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: oarlock-operator-0.4.0
   name: raftclusters.oarlock.dev
 spec:
   group: oarlock.dev
@@ -2385,8 +2385,8 @@ metadata:
     app.kubernetes.io/instance: oarlock-operator
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: oarlock-operator-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: oarlock-operator-0.4.0
   name: raftusers.oarlock.dev
 spec:
   group: oarlock.dev
@@ -2586,8 +2586,8 @@ metadata:
     app.kubernetes.io/instance: oarlock-operator
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: oarlock-operator-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: oarlock-operator-0.4.0
   name: raftbackups.oarlock.dev
 spec:
   group: oarlock.dev
@@ -3075,8 +3075,8 @@ metadata:
     app.kubernetes.io/instance: oarlock-operator
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: oarlock-operator-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: oarlock-operator-0.4.0
   name: raftbackupschedules.oarlock.dev
 spec:
   group: oarlock.dev
@@ -3562,9 +3562,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.3.0"
+    helm.sh/chart: "oarlock-operator-0.4.0"
 rules:
   - apiGroups: [oarlock.dev]
     resources: [raftclusters]
@@ -3657,9 +3657,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.3.0"
+    helm.sh/chart: "oarlock-operator-0.4.0"
 rules:
   - apiGroups: [""]
     resources: [nodes]
@@ -3677,9 +3677,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.3.0"
+    helm.sh/chart: "oarlock-operator-0.4.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -3698,9 +3698,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.3.0"
+    helm.sh/chart: "oarlock-operator-0.4.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -3720,9 +3720,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.3.0"
+    helm.sh/chart: "oarlock-operator-0.4.0"
 spec:
   selector:
     app.kubernetes.io/name: oarlock-operator
@@ -3744,9 +3744,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.3.0"
+    helm.sh/chart: "oarlock-operator-0.4.0"
 spec:
   replicas: 1
   # Overlapping Pods would gain nothing, because the new Pod would wait for the Leases that the old Pod holds.
@@ -3762,8 +3762,8 @@ spec:
         app.kubernetes.io/instance: oarlock-operator
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: oarlock-operator
-        app.kubernetes.io/version: 0.3.0
-        helm.sh/chart: oarlock-operator-0.3.0
+        app.kubernetes.io/version: 0.4.0
+        helm.sh/chart: oarlock-operator-0.4.0
       annotations:
         prometheus.io/path: /metrics
         prometheus.io/port: "8080"
@@ -3779,14 +3779,14 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: "oarlock/operator:0.3.0"
+          image: "oarlock/operator:0.4.0"
           imagePullPolicy: IfNotPresent
           env:
             - name: OARLOCK_OPERATOR_NODE_IMAGE
-              value: "oarlock/node:0.3.0"
+              value: "oarlock/node:0.4.0"
             # The backup and restore Jobs run this image too.
             - name: OARLOCK_OPERATOR_IMAGE
-              value: "oarlock/operator:0.3.0"
+              value: "oarlock/operator:0.4.0"
             - name: OARLOCK_OPERATOR_NAMESPACE
               valueFrom:
                 fieldRef:

@@ -1,3 +1,3 @@
-"""Defines the version of Oarlock, which must match the version in pyproject.toml."""
+"""Defines the version of Oarlock. The package's metadata and the default image tags derive from it."""
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"

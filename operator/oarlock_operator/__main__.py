@@ -12,12 +12,12 @@ import contextlib
 import os
 import signal
 import sys
-from importlib.metadata import version
 
 import structlog
 from pydantic import ValidationError
 
 from oarlock import stdio
+from oarlock.version import __version__
 
 from . import logs
 from .settings import PREFIX, CannotStart, MustRestart, Settings
@@ -45,7 +45,7 @@ def main() -> None:
         signal.signal(number, lambda *_: sys.exit())
     stdio.write_in_background()
     parser = argparse.ArgumentParser(prog="oarlock-operator", description="Runs RaftClusters on Kubernetes.")
-    parser.add_argument("--version", action="version", version=f"oarlock-operator {version('oarlock')}")
+    parser.add_argument("--version", action="version", version=f"oarlock-operator {__version__}")
     parser.parse_args()
     try:
         settings = Settings()

@@ -9,6 +9,8 @@ import socket
 from pydantic import Field, ValidationInfo, field_validator
 from pydantic_settings import BaseSettings, SettingsConfigDict
 
+from oarlock.version import __version__
+
 PREFIX = "OARLOCK_OPERATOR_"
 
 
@@ -23,8 +25,12 @@ class MustRestart(Exception):
 class Settings(BaseSettings):
     model_config = SettingsConfigDict(env_prefix=PREFIX, frozen=True)
 
-    node_image: str = Field(default="oarlock/node:0.3.0", description="Member image to use if spec.image is unset.")
-    image: str = Field(default="oarlock/operator:0.3.0", description="The operator's image, also used by backup Jobs.")
+    node_image: str = Field(
+        default=f"oarlock/node:{__version__}", description="Member image to use if spec.image is unset."
+    )
+    image: str = Field(
+        default=f"oarlock/operator:{__version__}", description="The operator's image, also used by backup Jobs."
+    )
     namespace: str = Field(default="", description="Namespace that the operator runs in. Empty outside a Pod.")
     watch_namespace: str = Field(default="", description="Namespaces to manage, separated by commas. Empty means all.")
     leader_lease: str = Field(default="", description="Name of the Lease with which replicas elect their leader.")

@@ -9,6 +9,7 @@ import pytest
 from tests.charts.rendering import CLUSTER, REFUSED, manifests, notes, restricted, run, sets
 from tests.operator.member_settings import extreme_settings
 
+from oarlock.version import __version__
 from oarlock_operator.api.spec import Spec
 
 HOOK_KINDS = ("ServiceAccount", "Role", "RoleBinding", "Pod")
@@ -53,14 +54,14 @@ def test_replicas_is_rendered_only_if_the_value_is_set() -> None:
     [
         ("", "", None),
         ("", "9", "oarlock/node:9"),
-        ("r.example/n", "", "r.example/n:0.3.0"),
+        ("r.example/n", "", f"r.example/n:{__version__}"),
         ("r:5000/n", "9", "r:5000/n:9"),
     ],
 )
 def test_image_is_left_to_the_operator_unless_the_values_set_it(repository: str, tag: str, image: str | None) -> None:
     assert spec(image__repository=repository, image__tag=tag).get("image") == image
     made = manifests(CLUSTER, image__repository=repository, image__tag=tag)
-    assert made["Pod/op-helm-test"]["spec"]["containers"][0]["image"] == (image or "oarlock/node:0.3.0")
+    assert made["Pod/op-helm-test"]["spec"]["containers"][0]["image"] == (image or f"oarlock/node:{__version__}")
 
 
 def test_every_value_reaches_the_spec() -> None:

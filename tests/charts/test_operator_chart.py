@@ -12,6 +12,7 @@ import yaml
 from tests.charts.rendering import MONITORING, OPERATOR, REFUSED, ROOT, manifests, notes, restricted, run
 from tests.operator.builders import world
 
+from oarlock.version import __version__
 from oarlock_operator import names
 from oarlock_operator.k8s import client
 from oarlock_operator.resources import services
@@ -87,8 +88,8 @@ def test_default_deployment_runs_one_restricted_operator_pod() -> None:
     assert deployment["spec"]["strategy"] == {"type": "Recreate"}
     assert deployment["spec"]["replicas"] == 1
     assert restricted(pod)
-    assert container["image"] == "oarlock/operator:0.3.0"
-    assert {"name": "OARLOCK_OPERATOR_NODE_IMAGE", "value": "oarlock/node:0.3.0"} in container["env"]
+    assert container["image"] == f"oarlock/operator:{__version__}"
+    assert {"name": "OARLOCK_OPERATOR_NODE_IMAGE", "value": f"oarlock/node:{__version__}"} in container["env"]
     waits = {t["key"]: t["tolerationSeconds"] for t in pod["tolerations"]}
     assert waits["node.kubernetes.io/unreachable"] == 20
 

@@ -25,12 +25,13 @@ import yaml
 from tests.support.waiting import wait_until
 from tools.cache import CACHE
 from tools.kube.progress import Progress
+from tools.versions import NEXT_VERSION, VERSION
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 KUBE = ROOT / "tools/kube/kube.py"
 STATE = CACHE / "kube"
-IMAGES = {"node": "docker.io/oarlock/node:0.3.0", "operator": "docker.io/oarlock/operator:0.3.0"}
-NEXT = "0.3.1"  # what the programs of the second pair of images report; their tag too
+IMAGES = {target: f"docker.io/oarlock/{target}:{VERSION}" for target in ("node", "operator")}
+NEXT = NEXT_VERSION  # The second pair of images has this tag, and its programs report this version.
 
 Object = dict[str, Any]
 T = TypeVar("T")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tests.e2e.cluster import Kubernetes, until
+from tools.versions import VERSION
 
 RESTRICTED = {
     "allowPrivilegeEscalation": False,
@@ -17,7 +18,7 @@ def pod(name: str, namespace: str, *command: str, env: Sequence[dict] = ()) -> d
     """A pod of the member's image that runs `command` once, allowed under Pod Security "restricted"."""
     container = {
         "name": "main",
-        "image": "oarlock/node:0.3.0",
+        "image": f"oarlock/node:{VERSION}",
         "command": list(command),
         "env": list(env),
         "securityContext": RESTRICTED,

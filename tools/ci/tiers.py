@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from tools.cache import CACHE
 from tools.ci import host_capabilities, rotation
 from tools.ci.host_capabilities import CannotRun
+from tools.versions import NEXT_VERSION
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 LOGS = ROOT / "build/test-logs"
@@ -159,7 +160,7 @@ def images() -> None:
 def next_images() -> None:
     """What the long scenarios upgrade to."""
     for target in ("node", "operator"):
-        prepare(PYTHON, "tools/images/build.py", target, "--version", "0.3.1")
+        prepare(PYTHON, "tools/images/build.py", target, "--version", NEXT_VERSION)
 
 
 # -- Python 3.13, from this machine or from a Debian root file system --------------------------------------------------

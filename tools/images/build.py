@@ -30,6 +30,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT)]
 
 from tools.cache import CACHE  # noqa: E402
+from tools.versions import VERSION  # noqa: E402
 
 # A store of our own: a person's images stay apart from ours, and `make kube-clean` can remove it whole.
 STORE = CACHE / "containers"
@@ -38,7 +39,7 @@ SUITE = "trixie"
 PACKAGES = "python3,python3-venv,python3-pip,ca-certificates"
 UNNEEDED = ("var/cache/apt", "var/lib/apt/lists", "usr/share/doc", "usr/share/man", "usr/share/locale", "var/log")
 KEPT_LAYERS = 100  # of earlier builds, so that the packages are not installed again
-NAMES = {"node": "docker.io/oarlock/node:0.3.0", "operator": "docker.io/oarlock/operator:0.3.0"}
+NAMES = {target: f"docker.io/oarlock/{target}:{VERSION}" for target in ("node", "operator")}
 SOURCES = ("Dockerfile", ".dockerignore", "pyproject.toml", "README.md", "LICENSE", "requirements", "node", "operator")
 
 
@@ -126,7 +127,7 @@ def archive_with_version(target: str, version: str, name: str | None = None) -> 
 
 
 def user_archive(directory: pathlib.Path, name: str) -> pathlib.Path:
-    """An OCI archive of the Dockerfile in `directory`, which begins `FROM oarlock/node:0.3.0`: a user's own image."""
+    """An OCI archive of the Dockerfile in `directory`, which begins `FROM oarlock/node:VERSION`: a user's image."""
     of = archive("node")
     output = directory / "image.tar"
     with build_lock():

@@ -10,11 +10,12 @@ import time
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from functools import partial
-from importlib.metadata import version
 
 import httpx
 import structlog
 from prometheus_client import ProcessCollector
+
+from oarlock.version import __version__
 
 from .. import names
 from ..admin_client import MemberClient
@@ -286,9 +287,7 @@ async def operate(settings: Settings) -> None:
         asyncio.create_task(restart_when_hung(ended), name="end of the watches"),
     ]
     try:
-        log.info(
-            "operator_started", version=version("oarlock"), identity=settings.identity, node_image=settings.node_image
-        )
+        log.info("operator_started", version=__version__, identity=settings.identity, node_image=settings.node_image)
         if election is not None:
             await election.wait_until_leader()
             background_tasks.append(asyncio.create_task(election.stay_leader(), name="leader election"))

@@ -14,14 +14,15 @@ import pytest
 from tests.e2e.cluster import ROOT, Kubernetes, until
 from tests.e2e.raftcluster import Found, RaftCluster
 from tools.images import build
+from tools.versions import VERSION
 
 from oarlock import Error, Rejected
 from oarlock.client import AsyncClient
 
 WORKERS = 4
 VISIBILITY_SECONDS = 12  # This leaves enough time to delete the leader's Pod while the timer is pending.
-DOCKERFILE = """\
-FROM oarlock/node:0.3.0
+DOCKERFILE = f"""\
+FROM oarlock/node:{VERSION}
 COPY job_queue.py .
 ENV OARLOCK_MACHINE=job_queue:JobQueue
 """

@@ -11,6 +11,7 @@ from tests.e2e.cluster import NEXT, Kubernetes, until
 from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster, manifest
+from tools.versions import VERSION
 
 
 @pytest.mark.timeout(600)
@@ -39,7 +40,7 @@ async def test_two_operators_of_different_versions_take_over_from_each_other(
     found: Found, logs: LogKeeper, newer: dict[str, str]
 ) -> None:
     """Each takes over when the other dies in the middle of an operation; they never undo each other's work."""
-    cluster = found("two", image="oarlock/node:0.3.0")
+    cluster = found("two", image=f"oarlock/node:{VERSION}")
     kube = cluster.kube
     second = operators.another("oarlock-operator-next", newer["operator"])
     kube.apply(*second)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import tomllib
 from pathlib import Path
 
 import yaml
@@ -21,8 +20,9 @@ FILES_WITH_IMAGES = (
 )
 
 
-def test_package_and_charts_have_the_version_of_the_program():
-    assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == __version__
+def test_charts_have_the_version_of_the_program():
+    example = yaml.safe_load((ROOT / "charts/oarlock-cluster/examples/production.yaml").read_text())
+    assert example["image"]["tag"] == __version__
     charts = [yaml.safe_load(path.read_text()) for path in ROOT.glob("charts/*/Chart.yaml")]
     assert {chart[field] for chart in charts for field in ("version", "appVersion")} == {__version__}
 
