@@ -94,15 +94,16 @@ kube-plan:
 kube-clean: ## Remove everything that `make kube` left on this host
 	@$(PYTHON) -m tools.kube.footprint clean
 
-bench: .venv/ready ## Benchmark Oarlock and etcd, and update docs/concepts/performance.md (about an hour; requires root and an idle host)
+BENCHMARKS := etcd_api coordination machines noisy_clients archive
+bench: .venv/ready ## Benchmark Oarlock and etcd, and update docs/concepts/performance.md (under an hour; requires root, Go and an idle host)
 	@$(BIN)/python -m tools.ci.run --prepare bench
-	@status=0; $(BIN)/python -m benchmarks || status=1; for part in etcd_api coordination machines noisy_clients archive; do \
-	  $(BIN)/python -m benchmarks.$$part --write docs/concepts/performance.md || status=1; done; exit $$status
+	@status=0; for module in benchmarks $(BENCHMARKS:%=benchmarks.%); do \
+	  $(BIN)/python -m $$module --write docs/concepts/performance.md || status=1; done; exit $$status
 
 GB ?= 3
 bench-large: .venv/ready ## Benchmark a store of GB=N gigabytes and a slow disk, and update docs/concepts/performance.md (requires root, Go and an idle host)
 	@$(BIN)/python -m tools.ci.run --prepare bench
-	@status=0; for parts in "large small --gb $(GB)" "small --limited-disk"; do \
+	@status=0; for parts in "large --gb $(GB)" "small --limited-disk"; do \
 	  $(BIN)/python -m benchmarks.large_store $$parts --write docs/concepts/performance.md || status=1; done; \
 	  $(BIN)/python -m benchmarks.archive large --gb $(GB) --write docs/concepts/performance.md || status=1; exit $$status
 

@@ -2,8 +2,8 @@
 
     python -m benchmarks.coordination [NAME...] [--write docs/concepts/performance.md]
 
-Each result is printed with its target, and the exit status is 1 if a target is missed. The clients share the cores with
-the members, so a target is either a ratio within one run or far above what a healthy member needs.
+Each result is printed with its target. The exit status is 1 after an error or a broken guarantee, such as a lease that
+expired early, but not if a target for speed or memory is missed.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from benchmarks.harness.connections import close, connect, watchers
 from benchmarks.harness.load_generators import wrk
 from benchmarks.harness.probes import own_memory
 from benchmarks.harness.request_formats import Case, OarlockDialect
-from benchmarks.report.page import replace_table
+from benchmarks.report.page import describe_environment, replace_table
 from benchmarks.report.table import markdown
 from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 from tools.ci import tiers
@@ -50,6 +50,7 @@ class Row:
     found: str
     bound: str
     holds: bool
+    is_guarantee: bool = False
 
 
 def pid_of(member: MemberProcess) -> int:
@@ -166,7 +167,9 @@ async def leases(running: ProcessCluster) -> AsyncIterator[Row]:
     load = f"About {LEASES:,} leases, each renewed every 3 s"
     yield Row(load, "CPU usage of the leader", f"{share:.2f} cores", "0.33 cores", share < 1 / 3)
     lost = len(opened) - left + sum(refused)
-    yield Row(load, "Leases that expired early during three leader changes", f"{lost}", "0", lost == 0)
+    yield Row(
+        load, "Leases that expired early during three leader changes", f"{lost}", "0", lost == 0, is_guarantee=True
+    )
 
 
 def _post(path: bytes, body: bytes) -> bytes:
@@ -230,7 +233,7 @@ async def revoke(running: ProcessCluster) -> AsyncIterator[Row]:
     load = f"Revoking a lease with {KEYS:,} keys"
     yield Row(load, "Longest concurrent write", f"{write:.2f} s", "2 s", write < 2)
     yield Row(load, "Longest concurrent read", f"{read:.2f} s", "2 s", read < 2)
-    yield Row(load, "Leader elections", f"{elections}", "0", not elections)
+    yield Row(load, "Leader elections", f"{elections}", "0", not elections, is_guarantee=True)
 
 
 async def counting(running: ProcessCluster) -> AsyncIterator[Row]:
@@ -275,7 +278,8 @@ async def stalled(running: ProcessCluster) -> AsyncIterator[Row]:
     close(opened)
     load = "1,000 watchers that stop reading"
     yield Row(load, "Additional memory on their member", f"{grown / 1e6:.0f} MB", "200 MB", grown < 200e6)
-    yield Row(load, "Watchers that receive a revision to resume from", f"{resumable:,}", "1,000", resumable == 1000)
+    measurement = "Watchers that receive a revision to resume from"
+    yield Row(load, measurement, f"{resumable:,}", "1,000", resumable == 1000, is_guarantee=True)
 
 
 async def tokens(running: ProcessCluster) -> AsyncIterator[Row]:
@@ -352,6 +356,10 @@ def table(rows: Iterable[Row]) -> str:
     return markdown(("Workload", "Measurement", "Result"), [(row.load, row.measurement, row.found) for row in rows])
 
 
+def exit_status(rows: Iterable[Row]) -> int:
+    return 1 if any(row.is_guarantee and not row.holds for row in rows) else 0
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument(
@@ -359,12 +367,14 @@ def main() -> int:
     )
     parser.add_argument("--write", type=pathlib.Path, help="replace the table of results in this Markdown file")
     arguments = parser.parse_args()
+    if arguments.write and arguments.names:
+        parser.error("--write replaces the whole table, so it cannot be combined with NAME")
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     rows = asyncio.run(measure(arguments.names or LOADS, tiers.python_313()))
     if arguments.write:
-        replace_table(arguments.write, "loads", table(rows))
-    return 0 if all(row.holds for row in rows) else 1
+        replace_table(arguments.write, "loads", f"{describe_environment([])}\n\n{table(rows)}")
+    return exit_status(rows)
 
 
 if __name__ == "__main__":

@@ -5,8 +5,9 @@
     python -m benchmarks.large_store small --limited-disk          compares the puts of a small store with 0.3.0
     python -m benchmarks.large_store --write docs/concepts/performance.md   publishes the saved results
 
-The results are saved after each phase. A run replaces only the results of the same size, disk and system. The exit
-status is 1 if a measurement fails or a saved result misses its target.
+The results are saved after each phase. A run replaces only the results of the same size, disk and system. `--write`
+keeps the published tables for which this host has no results. If a measurement fails, nothing is published and the exit
+status is 1. A missed target is not a failure.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ import msgspec
 from benchmarks.etcd_api.clients import load_program
 from benchmarks.harness import limited_disk
 from benchmarks.harness.clusters import DATA, running
-from benchmarks.large_store import small_store, systems
+from benchmarks.large_store import publishing, small_store, systems
 from benchmarks.large_store.phases import Phases, Plan
 from benchmarks.large_store.results import Figures, Results, Run, section
 from benchmarks.report import page
@@ -128,12 +129,12 @@ def main() -> int:
     with limited_disk.mounted() if arguments.limited_disk else contextlib.nullcontext(DATA) as parent:
         benchmark = Benchmark(arguments, parent)
         succeeded = asyncio.run(benchmark.run())
-    if arguments.write:
+    if arguments.write and succeeded:
         about = page.describe_environment([systems.TITLES[systems.ETCD]])
-        page.replace_table(arguments.write, MARKER, f"{about}\n\n{section(benchmark.results)}")
-    text = section(benchmark.results, targets=True)
-    print(f"\n{text}")
-    return 0 if succeeded and "MISSED" not in text else 1
+        published, measured = page.read_table(arguments.write, MARKER), f"{about}\n\n{section(benchmark.results)}"
+        page.replace_table(arguments.write, MARKER, publishing.merge(published, measured))
+    print(f"\n{section(benchmark.results, targets=True)}")
+    return 0 if succeeded else 1
 
 
 if __name__ == "__main__":

@@ -15,6 +15,7 @@ Figures = dict[str, float]
 Run = dict[str, Figures]  # by phase; a failed phase has no figures
 
 FIXED_DISK_BYTES = 0.5e9
+CALIBRATION = "Calibration of the disks"
 LAST_PHASE = "defragment"
 
 
@@ -35,6 +36,7 @@ class Measure:
     value: Callable[[Run], float]
     format_value: Callable[[float], str] = "{:.2f}".format
     limit: Callable[[Mapping[str, Run]], float] | None = None  # the target, from the runs of all systems
+    is_published: bool = True  # The terminal output has every row.
 
 
 def _restarts(run: Run, figure: str = "serving_seconds") -> list[float]:
@@ -60,14 +62,20 @@ MEASURES = (
         seconds,
         lambda runs: 0.3 * statistics.median(_restarts(runs[ETCD])),
     ),
-    Measure("From `kill -9` to serving, slowest", lambda run: max(_restarts(run)), seconds),
-    Measure("CPU time of a restart, median", lambda run: statistics.median(_restarts(run, "cpu_seconds")), seconds),
+    Measure("From `kill -9` to serving, slowest", lambda run: max(_restarts(run)), seconds, is_published=False),
+    Measure(
+        "CPU time of a restart, median",
+        lambda run: statistics.median(_restarts(run, "cpu_seconds")),
+        seconds,
+        is_published=False,
+    ),
     Measure("Peak anonymous memory, running", lambda run: _peak(run, "anonymous_bytes"), megabytes, lambda _: 400e6),
     Measure(
         "Peak anonymous memory, restarting",
         lambda run: max(_restarts(run, "anonymous_bytes")),
         megabytes,
         lambda _: 400e6,
+        is_published=False,
     ),
     Measure(
         "Disk per live byte, steady state",
@@ -79,11 +87,18 @@ MEASURES = (
         "Disk per live byte, after deleting 90% and defragmenting",
         lambda run: run["defragment"]["settled_disk_bytes"] / run["delete"]["remaining_bytes"],
         limit=lambda runs: 2 + FIXED_DISK_BYTES / runs[CHECKOUT]["delete"]["remaining_bytes"],
+        is_published=False,
     ),
-    Measure("Bytes written per byte put, filling", _per_byte("fill", "written_bytes"), limit=lambda _: 6),
+    Measure(
+        "Bytes written per byte put, filling", _per_byte("fill", "written_bytes"), limit=lambda _: 6, is_published=False
+    ),
     Measure("Bytes written per byte put, overwriting", _per_byte("overwrite", "written_bytes"), limit=lambda _: 6),
-    Measure("Bytes that reach the device per byte put, overwriting", _per_byte("overwrite", "device_bytes")),
-    Measure("Bytes read per byte returned, after a restart", _per_byte("cold reads", "read_bytes")),
+    Measure(
+        "Bytes that reach the device per byte put, overwriting",
+        _per_byte("overwrite", "device_bytes"),
+        is_published=False,
+    ),
+    Measure("Bytes read per byte returned, after a restart", _per_byte("cold reads", "read_bytes"), is_published=False),
     Measure("Time per GB, filling", _per_byte("fill", "seconds", 1e9), seconds),
     Measure("Time per GB, overwriting and compacting", _per_byte("overwrite", "seconds", 1e9), seconds),
     Measure(
@@ -91,6 +106,7 @@ MEASURES = (
         lambda run: 1000 * _peak(run, "loop_cpu_seconds"),
         milliseconds,
         lambda _: 100,
+        is_published=False,
     ),
     Measure(
         "Longest event loop iteration, wall time", lambda run: 1000 * _peak(run, "loop_wall_seconds"), milliseconds
@@ -108,6 +124,8 @@ def _if_measured(function: Callable[..., float] | None, argument: object) -> flo
 def large_table(runs: Mapping[str, Run], *, targets: bool) -> str:
     names, rows = [name for name in TITLES if name in runs], []
     for measure in MEASURES:
+        if not (targets or measure.is_published):
+            continue
         values = {name: _if_measured(measure.value, runs[name]) for name in names}
         cells = ["" if value is None else measure.format_value(value) for value in values.values()]
         ours, limit, target = values.get(CHECKOUT), _if_measured(measure.limit, runs), ""
@@ -145,4 +163,4 @@ def _tables(results: Results, *, targets: bool) -> Iterator[tuple[str, str]]:
         yield title, small_table(rounds, targets=targets)
     if disks := results.calibrations:
         rows = [[row, *(f"{disk[row]:,.0f}" for disk in disks.values())] for row in next(iter(disks.values()))]
-        yield "Calibration of the disks", markdown(["Measurement", *map(str.capitalize, disks)], rows)
+        yield CALIBRATION, markdown(["Measurement", *map(str.capitalize, disks)], rows)

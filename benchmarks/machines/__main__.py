@@ -2,8 +2,8 @@
 
     python -m benchmarks.machines [NAME...] [--write docs/concepts/performance.md]
 
-Each result is printed with its target. The exit status is 1 if a target is missed or a part fails. If a part fails, the
-other parts still run, but the page is not updated.
+Each result is printed with its target. A missed target is not a failure. If a part fails, the other parts still run, but
+the page is not updated and the exit status is 1.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ PARTS = {
     "waiting": waiting.measure,
     "counter": counter.measure,
 }
-FULL = Scale(turns=7, seconds=1, rounds=1, keys=(1_000, 100_000), kills=0)
+FULL = Scale(turns=7, seconds=1, keys=(1_000, 100_000))
 QUICK = dataclasses.replace(FULL, turns=1, keys=(1_000,))
 
 
@@ -54,7 +54,7 @@ async def measure(names: list[str], scale: Scale) -> dict[str, Report]:
     return reports
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"run only these parts: {', '.join(PARTS)}")
     parser.add_argument("--write", type=pathlib.Path, help="replace the table of results in this Markdown file")
@@ -76,9 +76,8 @@ def main() -> int:
         raise SystemExit(f"These parts failed, so no page was updated: {', '.join(failed)}")
     if arguments.write:
         about = page.describe_environment([pysyncobj_install.name()])
-        page.replace_table(arguments.write, "machines", page.text(about, scale, reports, (), arguments.write.stem))
-    return 0 if all(row.holds for report in reports.values() for row in report.rows) else 1
+        page.replace_table(arguments.write, "machines", page.text(about, scale, reports.values()))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -1,33 +1,18 @@
-"""Measures how CPU-bound queries slow down the commands and the small queries of the same member.
-
-    python -m benchmarks.machines queries
-    python -m benchmarks.machines.queries COMMIT
-
-The second form instead compares the throughput of small queries with that of an earlier commit.
-"""
+"""Measures how CPU-bound queries slow down the commands and the small queries of the same member."""
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import dataclasses
-import pathlib
-import subprocess
-import sys
-import tempfile
 from functools import partial
 
 import httpx
-from benchmarks.harness import load_generators
-from benchmarks.harness.clusters import DATA
 from benchmarks.harness.load_generators import Figure, Load, LoadFailed, rates
-from benchmarks.harness.request_formats import Case
 from benchmarks.harness.rounds import run_rounds
-from benchmarks.harness.scale import FULL, QUICK, Scale
+from benchmarks.harness.scale import Scale
 from benchmarks.machines.sample_cluster import fill, roles, sample_cluster, wrk_load
-from benchmarks.report.table import Report, at_least, format_rate, paired, table
+from benchmarks.report.table import Report, format_rate, paired
 from tests.support.process_cluster import MemberProcess
-from tools.ci import tiers
 
 ROWS = 10_000
 MAX_ROUNDS = 5
@@ -75,36 +60,3 @@ async def measure(scale: Scale) -> Report:
         if members.elected() != elections:
             raise LoadFailed("there was an election during the measurement")
     return report
-
-
-async def compare(commit: str, checkout: pathlib.Path, scale: Scale) -> Report:
-    report = Report()
-    async with sample_cluster("Rows") as ours, sample_cluster("Rows", checkout) as theirs:
-        leaders = {"this checkout": (await roles(ours))[0], commit: (await roles(theirs))[0]}
-        for leader in leaders.values():
-            await fill(leader, ROWS)
-            await wrk_load(leader, GET_SCRIPT)(1)
-        for case in (Case("Small queries, 64 connections", 64), Case("Small queries, 1 connection", 1)):
-            loads = {n: partial(load_generators.http, one.client_url, GET_SCRIPT, case) for n, one in leaders.items()}
-            now, before = map(rates, (await run_rounds(case.name, loads, scale)).values())
-            report.rows.append(paired(case.name, now, before, format_rate, at_least(0.8), baseline=commit))
-    return report
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("commit")
-    parser.add_argument("--quick", action="store_true", help="run only one round, to test the benchmark code")
-    arguments = parser.parse_args()
-    scale = QUICK if arguments.quick else dataclasses.replace(FULL, seconds=1)
-    DATA.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=DATA) as checkout:
-        sources = subprocess.check_output(["git", "archive", arguments.commit, "node"], cwd=tiers.ROOT)
-        subprocess.run(["tar", "-x", "-C", checkout], input=sources, check=True)
-        report = asyncio.run(compare(arguments.commit, pathlib.Path(checkout), scale))
-    print(table([report], targets=True))
-    return 0 if all(row.holds for row in report.rows) else 1
-
-
-if __name__ == "__main__":
-    sys.exit(main())

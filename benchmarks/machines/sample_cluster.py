@@ -42,12 +42,12 @@ Send = Callable[..., Awaitable[Any]]
 
 
 @contextlib.asynccontextmanager
-async def sample_cluster(class_name: str, checkout: pathlib.Path = tiers.ROOT) -> AsyncIterator[ProcessCluster]:
-    """Runs three members from the sources in `checkout`, and waits until the leader executes the commands."""
+async def sample_cluster(class_name: str) -> AsyncIterator[ProcessCluster]:
+    """Runs three members, and waits until the leader executes the commands."""
     DATA.mkdir(parents=True, exist_ok=True)
     options = ("--machine", f"{SAMPLE}:{class_name}", "--max-connections", "2000")
     python = tiers.in_313(
-        "env", "OARLOCK_QUERY_TIMEOUT=60", f"PYTHONPATH={checkout}/node", tiers.venv313() / "bin/python"
+        "env", "OARLOCK_QUERY_TIMEOUT=60", f"PYTHONPATH={tiers.ROOT}/node", tiers.venv313() / "bin/python"
     )
     with tempfile.TemporaryDirectory(dir=DATA) as root:
         async with cluster(pathlib.Path(root), *NAMES[:3], options=options, python=python) as running:

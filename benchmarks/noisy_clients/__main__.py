@@ -1,12 +1,12 @@
 """Measures a quiet client that shares three members with one noisy client at a time. It requires root and Go.
 
-    python -m benchmarks.noisy_clients                                          measures everything
-    python -m benchmarks.noisy_clients lists --systems oarlock --parts shared   repeats one run
+    python -m benchmarks.noisy_clients                                          measures every scenario
+    python -m benchmarks.noisy_clients lists --systems oarlock                  repeats one run
     python -m benchmarks.noisy_clients --saved --write docs/concepts/performance.md   publishes the saved results
 
-The part "shared" runs both clients against this checkout and etcd. The part "alone" runs only the noisy client, against
-this checkout and the baseline. Each run replaces its own saved result. The exit status is 1 if a run could not be
-measured, but not if it misses a target.
+The part "shared" runs both clients against this checkout and etcd. `--parts alone` instead runs only the noisy client,
+against this checkout and the baseline, and is not published. Each run replaces its own saved result. The exit status is
+1 if a run could not be measured, but not if it misses a target.
 """
 
 from __future__ import annotations
@@ -37,21 +37,22 @@ from tests.support import releases
 MARKER = "noisy-clients"
 LOGS = DATA / "noisy_clients"
 BASELINE, SHARED, ALONE = "baseline", "shared", "alone"
+ALONE_TITLE = "The noisy client alone"
 DEFAULT_SYSTEMS = {SHARED: (CHECKOUT, ETCD), ALONE: (CHECKOUT, BASELINE)}
 
 
 def selected_runs(arguments: argparse.Namespace) -> list[tuple[str, str, str]]:
-    """Returns the scenario, the part and the system of each run. If both are named, any system can run any part."""
+    """Returns the scenario, the part and the system of each run."""
     return [
         (scenario, part, arguments.baseline if system == BASELINE else system)
-        for scenario, part in itertools.product(arguments.scenarios or SCENARIOS, arguments.parts or DEFAULT_SYSTEMS)
+        for scenario, part in itertools.product(arguments.scenarios or SCENARIOS, arguments.parts)
         for system in arguments.systems or DEFAULT_SYSTEMS[part]
-        if (arguments.parts or system in DEFAULT_SYSTEMS[part]) and (part == SHARED or SCENARIOS[scenario].workload)
+        if part == SHARED or SCENARIOS[scenario].workload
     ]
 
 
 def table_title(plan: Plan) -> str:
-    clients = "The noisy client alone" if plan.alone else f"Both clients{' as one caller' if plan.same_caller else ''}"
+    clients = ALONE_TITLE if plan.alone else f"Both clients{' as one caller' if plan.same_caller else ''}"
     return f"{clients}, with the load on {'a follower' if plan.on_follower else 'the leader'}"
 
 
@@ -108,7 +109,7 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("scenarios", nargs="*", metavar="SCENARIO", help=f"{', '.join(SCENARIOS)} (default: all)")
     add("--systems", nargs="+", choices=(CHECKOUT, ETCD, BASELINE))
-    add("--parts", nargs="+", choices=(SHARED, ALONE))
+    add("--parts", nargs="+", choices=(SHARED, ALONE), default=[SHARED])
     add("--seconds", type=int, default=8, help="the duration of a repeated load beside the quiet client (default: 8)")
     add("--baseline", type=commit_of, default=releases.V0_3_0, metavar="COMMIT", help="default: release 0.3.0")
     add("--same-caller", action="store_true", help="connect both clients from the same address")
@@ -122,6 +123,8 @@ def parse_arguments() -> argparse.Namespace:
         arguments.seconds, arguments.results = 1, arguments.results.with_suffix(".quick.json")
     if unknown := set(arguments.scenarios) - set(SCENARIOS):
         parser.error(f"no such scenario: {', '.join(sorted(unknown))}; the scenarios are {', '.join(SCENARIOS)}")
+    if arguments.write and SHARED not in arguments.parts:
+        parser.error("only the part shared is published; remove --write, or add shared to --parts")
     if arguments.seconds < 1:
         parser.error("--seconds must be at least 1")
     if arguments.saved and not arguments.results.exists():
@@ -141,7 +144,8 @@ def main() -> int:
     succeeded = arguments.saved or run_all(arguments, results)
     if arguments.write:
         about = page.describe_environment([TITLES[ETCD]])
-        page.replace_table(arguments.write, MARKER, f"{about}\n\n{section(results)}")
+        shared = {title: scenarios for title, scenarios in results.items() if not title.startswith(ALONE_TITLE)}
+        page.replace_table(arguments.write, MARKER, f"{about}\n\n{section(shared)}")
     print(f"\n{section(results)}\n\nThe logs are in {LOGS}.")
     for title, scenarios in results.items():
         for name, runs in scenarios.items():

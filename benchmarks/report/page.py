@@ -1,4 +1,4 @@
-"""Writes the generated parts of docs/concepts/performance.md: the test environment, the tables and the plots."""
+"""Writes the generated parts of docs/concepts/performance.md: the test environment and the tables."""
 
 from __future__ import annotations
 
@@ -9,13 +9,14 @@ import statistics
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable
 
 from benchmarks.harness.clusters import DATA
 from benchmarks.harness.scale import Scale
-from benchmarks.report.svg import svg
 from benchmarks.report.table import Report, table
 from tools.ci import tiers
+
+MEASURED = "These figures were measured"  # Every description of an environment starts with these words.
 
 
 def describe_environment(baselines: Iterable[str]) -> str:
@@ -28,7 +29,7 @@ def describe_environment(baselines: Iterable[str]) -> str:
     beside = " and ".join(baselines) or "no etcd"
     return "\n".join(
         [
-            f"These figures were measured on {time.strftime('%Y-%m-%d')} in the following environment:",
+            f"{MEASURED} on {time.strftime('%Y-%m-%d')} in the following environment:",
             "",
             f"* Host: {os.cpu_count()} cores ({cpu.partition(':')[2].strip()}), {memory:.0f} GiB of memory, "
             f"Linux {platform.release()}.",
@@ -53,27 +54,15 @@ def sync_milliseconds() -> tuple[float, float]:
     return statistics.median(taken), statistics.quantiles(taken, n=100)[98]
 
 
-def text(about: str, scale: Scale, reports: Mapping[str, Report], missing: Iterable[str], folder: str) -> str:
-    """Returns the generated section of the page. `folder` is the directory of the plots, relative to the page."""
-    method = (
-        f"In each comparison, the workloads take turns for {scale.turns} rounds of {scale.seconds} s each."
-        "\nFigures are medians. The ratio is the result divided by the baseline. If a range follows the ratio, a ratio"
-        "\nwas computed for each round. The table then shows their median, and their 25th to 75th percentile."
-    )
-    remarks = [f"Some rows are omitted, because this program was not available: {what}." for what in missing]
-    remarks += [remark for one in reports.values() for remark in one.remarks]
-    plots = [f"![{plot.title}]({folder}/{plot.file}.svg)" for one in reports.values() for plot in one.plots]
-    parts = [about, method, table(reports.values()), "\n".join(f"* {remark}" for remark in remarks), *plots]
-    return "\n\n".join(part for part in parts if part)
+def text(about: str, scale: Scale, reports: Collection[Report]) -> str:
+    """Returns a generated section of the page. `about` describes the environment."""
+    rounds = f"* Loads: up to {scale.turns} rounds of {scale.seconds} s each."
+    return "\n\n".join([f"{about}\n{rounds}", table(reports), *(remark for one in reports for remark in one.remarks)])
 
 
-def write_plots(folder: pathlib.Path, reports: Mapping[str, Report]) -> None:
-    """Replaces all SVG files in `folder` with the plots of `reports`."""
-    folder.mkdir(parents=True, exist_ok=True)
-    for old in folder.glob("*.svg"):
-        old.unlink()
-    for plot in (plot for one in reports.values() for plot in one.plots):
-        (folder / f"{plot.file}.svg").write_text(svg(plot))
+def read_table(file: pathlib.Path, name: str) -> str:
+    """Returns the text between the `name:begin` and `name:end` markers in `file`."""
+    return file.read_text().partition(f"<!-- {name}:begin -->")[2].partition(f"<!-- {name}:end -->")[0].strip()
 
 
 def replace_table(file: pathlib.Path, name: str, text: str) -> None:

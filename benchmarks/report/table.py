@@ -22,20 +22,9 @@ class Row:
     baseline: str = ""  # the name of the baseline, such as "etcd 3.6.13"
 
 
-@dataclass(frozen=True)
-class Plot:
-    """A grouped bar chart. Each group has one bar for each series that has a value in that group."""
-
-    file: str
-    title: str
-    groups: dict[str, dict[str, float]]
-    digits: int = 0
-
-
 @dataclass
 class Report:
     rows: list[Row] = field(default_factory=list)
-    plots: list[Plot] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
 
 

@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import json
-from xml.etree import ElementTree
 
 import pytest
-from benchmarks import coordination, function_calls, growth, puts
+from benchmarks import coordination, http_api
 from benchmarks.harness.load_generators import Figure, LoadFailed, parse_wrk
-from benchmarks.harness.request_formats import EtcdDialect, OarlockDialect, key
-from benchmarks.harness.scale import QUICK
+from benchmarks.harness.scale import Scale
 from benchmarks.machines import live_queries
 from benchmarks.machines.counter_process import Increments
 from benchmarks.report import page
-from benchmarks.report.svg import svg
-from benchmarks.report.table import Plot, Report, at_least, at_most, compare, format_rate, paired, table
+from benchmarks.report.table import Report, at_least, at_most, compare, format_rate, paired, table
 
 WRK = """  Thread Stats   Avg      Stdev     Max   +/- Stdev
   Latency Distribution
@@ -49,7 +45,7 @@ def test_missed_target_is_reported() -> None:
 
 def test_page_tables_omit_targets() -> None:
     report = Report([compare("puts", 150, 100, format_rate, at_least(2), baseline="etcd")])
-    assert page.text("facts", QUICK, {"puts": report}, [], "performance").splitlines()[-3:] == [
+    assert page.text("facts", Scale(1, 1, ()), [report]).splitlines()[-3:] == [
         "| Workload | Result | Baseline | Ratio |",
         "|---|---|---|---|",
         "| puts | 150/s | 100/s (etcd) | 1.50x |",
@@ -58,9 +54,11 @@ def test_page_tables_omit_targets() -> None:
     assert coordination.table([missed]).splitlines()[-1] == "| watchers | memory | 300 MB |"
 
 
-def test_too_many_function_calls_miss_the_target() -> None:
-    report = function_calls.report({"http-put-1": 450, "http-put-64": 131})
-    assert [row.holds for row in report.rows] == [True, False]
+def test_broken_guarantee_fails_the_benchmark_but_a_missed_target_does_not() -> None:
+    missed = coordination.Row("watchers", "memory", "300 MB", "200 MB", holds=False)
+    broken = coordination.Row("leases", "expired early", "1", "0", holds=False, is_guarantee=True)
+    assert coordination.exit_status([missed]) == 0
+    assert coordination.exit_status([missed, broken]) == 1
 
 
 def test_missing_baseline_leaves_the_comparison_empty() -> None:
@@ -68,33 +66,9 @@ def test_missing_baseline_leaves_the_comparison_empty() -> None:
     assert "| puts | 150/s |  |  | ≥ 2.00x |" in table([Report([row])], targets=True)
 
 
-def test_puts_are_compared_with_the_faster_etcd_version() -> None:
-    figures = {"Oarlock": [Figure(300, 1, 1)], "etcd 3.4": [Figure(100, 1, 1)], "etcd 3.6": [Figure(200, 1, 1)]}
-    made = puts.report(dict.fromkeys(puts.GATEWAY, figures))
-    assert [row.baseline for row in made.rows[:2]] == ["etcd 3.6", "etcd 3.6"]
-    assert made.rows[0].found == "1.50x"
-
-
-def test_growth_report_without_etcd_shows_only_oarlock() -> None:
-    store = growth.Store([1e6], [1e6], [100], [1e6], [0.5])
-    made = growth.report({"Oarlock": {1_000: store, 2_000: store}})
-    assert [row.theirs for row in made.rows] == ["100/s", "", "", "", "", ""]  # the first one: with fewer keys
-
-
-def test_page_lists_missing_tools() -> None:
-    assert "this program was not available: Go." in page.text("facts", QUICK, {}, ["Go"], "performance")
-
-
-def test_oarlock_and_etcd_get_the_same_keys() -> None:
-    assert key(7) == "key000007"
-    assert OarlockDialect().put_all([key(7)]).body.startswith('{"then": [{"put": "key000007"')
-    assert json.loads(EtcdDialect().put(key(7)).body)["key"] == "a2V5MDAwMDA3"  # three groups, of three characters each
-
-
-def test_plot_is_valid_xml_with_a_bar_for_each_figure() -> None:
-    plot = Plot("file", "a < b", {"1": {"Oarlock": 3, "etcd": 1}, "2": {"Oarlock": 2}, "none": {}})
-    found = ElementTree.fromstring(svg(plot))
-    assert len([one for one in found.iter() if one.tag.endswith("rect")]) == 3 + 2  # and two in the legend
+def test_http_rate_is_that_of_three_members_and_five_are_relative_to_it() -> None:
+    rate, ratio = http_api.rows(http_api.CONCURRENT[0], {3: [Figure(200, 1, 2)], 5: [Figure(150, 3, 4)]})
+    assert (rate.ours, ratio.found) == ("200/s (p99 2.0 ms)", "0.75x")
 
 
 STREAM = b"HTTP/1.1 200 OK\r\ncontent-type: application/x-ndjson\r\n"

@@ -1,7 +1,9 @@
 """The large-store benchmark reports missed targets, and derives no figure from a phase that failed."""
 
-from benchmarks.large_store.results import large_table
+from benchmarks.large_store.publishing import merge
+from benchmarks.large_store.results import CALIBRATION, large_table
 from benchmarks.large_store.usage import longest_iteration
+from benchmarks.report.page import MEASURED
 
 
 def run(serving_seconds, **phases):
@@ -35,3 +37,15 @@ def test_longest_iteration_ignores_earlier_phases_and_a_partial_line(tmp_path):
     file = tmp_path / "iterations"
     file.write_text("1 9 9\n5 0.5 0.1\n6 0.3 0.2\n7 8")
     assert longest_iteration(file, 4) == {"loop_wall_seconds": 0.5, "loop_cpu_seconds": 0.2}
+
+
+def group(host, *sizes):
+    tables = [f"**{title}**\n\n| {title} on {host} |" for title in (*sizes, CALIBRATION)]
+    return "\n\n".join([f"{MEASURED} on {host}:\n\n* Host: {host}.", *tables])
+
+
+def test_run_on_a_new_host_keeps_the_other_sizes_with_their_environment():
+    merged = merge(group("old", "3 GB", "10 GB"), group("new", "3 GB"))
+    assert merged == f"{group('new', '3 GB')}\n\n{group('old', '10 GB')}"
+    assert merge(merged, group("new", "3 GB")) == merged
+    assert merge(merged, group("new", "3 GB", "10 GB")) == group("new", "3 GB", "10 GB")
