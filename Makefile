@@ -67,8 +67,8 @@ endif
 rotation: ## Print the simulation seeds and the Kubernetes scenario that CI runs for this commit, or for ROTATION=N
 	@$(PYTHON) -m tools.ci.rotation
 
-test-long: .venv/ready ## Run long tests and record their results in the manual: PART=e2e|chaos|alerts|etcd|kubernetes|large-store|limits|mutants, or PART=soak HOURS=N
-	@$(BIN)/python -m tools.ci.long $(PART) $(HOURS) $(if $(FIXED),--fixed)
+test-long: .venv/ready ## Run long tests and record their results in the manual: PART=e2e|chaos|alerts|etcd|kubernetes|large-store|limits|mutants, or PART=soak HOURS=N; limit a run with ONLY="NAME;NAME" or MINUTES=N
+	@$(BIN)/python -m tools.ci.long $(PART) $(HOURS) $(if $(FIXED),--fixed) $(if $(ONLY),--only "$(ONLY)") $(if $(MINUTES),--minutes $(MINUTES))
 
 SEEDS ?= 20
 HOURS ?=

@@ -7,15 +7,21 @@ neither git nor the named commits, so it also works in a source archive or a sha
 from __future__ import annotations
 
 import datetime
+import hashlib
 import pathlib
 import subprocess
 from dataclasses import dataclass
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 PAGE = ROOT / "docs/development/long-test-results.md"
+RESULTS = "tests/long-results"  # This directory has the result of each scenario (tools/ci/long_results.py).
+PARTS = ("e2e", "chaos", "alerts", "etcd", "kubernetes", "large-store", "limits", "mutants", "soak")
+NOT_RUN = "not run"
 
-SOURCES = (  # what a long test tests, or is made of
-    *("node", "operator", "charts", "manifests", "Dockerfile", "requirements", "pyproject.toml", "tests"),
+SOURCES = (  # The outcome of a long test can depend on these paths.
+    *("node", "operator", "charts", "manifests", "Dockerfile", "requirements", "pyproject.toml"),
+    *("tests", "tools", "benchmarks", "examples", "docs/guides"),  # Some scenarios run the commands of the guides.
+    f":!{RESULTS}",
     ":!tests/simulation/kept.json",  # a soak writes it
 )
 
@@ -23,7 +29,9 @@ _HEAD = """\
 # Long test results
 
 `make test-long PART=...` runs the tests that take too long for CI, and records the result on this page.
-Each result applies only to the commit that it names. `git log COMMIT..` lists what has changed since.
+A row combines the latest result of each scenario, and applies only to the commits that it lists, oldest first. Its date
+is that of its oldest result. `git log COMMIT..` lists what has changed since. A part is **incomplete** if no scenario
+has failed, but some have no result.
 
 * **e2e** installs, scales, updates, breaks and deletes clusters under load, on a real three-Node Kubernetes.
 * **chaos** injects process, network, disk and clock faults into real members under load.
@@ -45,30 +53,33 @@ Each result applies only to the commit that it names. `git log COMMIT..` lists w
 
 @dataclass(frozen=True)
 class Run:
-    """The last complete run of a part."""
+    """The row of a part on the page."""
 
     part: str
-    commit: str
+    commits: tuple[str, ...]  # in the order in which they were tested
     date: str  # YYYY-MM-DD
-    outcome: str  # passed | failed
+    outcome: str  # passed | failed | incomplete
     figures: str
 
 
 def parse(page: str) -> dict[str, Run]:
     runs = {}
     for line in page.splitlines():
-        if line.startswith("| ") and not line.startswith("| Part |"):
+        if line.startswith("| ") and not line.startswith("| Part |") and f"| {NOT_RUN} |" not in line:
             cells = line.strip("| ").split(" | ")
             if len(cells) != 5:
                 raise ValueError(f"{PAGE.name}: a row needs a part, commit, date, outcome and results: {line}")
-            runs[cells[0]] = Run(cells[0], cells[1].strip("`"), *cells[2:])
+            runs[cells[0]] = Run(cells[0], tuple(cells[1].replace("`", "").split(", ")), *cells[2:])
     return runs
 
 
 def render(runs: dict[str, Run]) -> str:
-    return _HEAD + "".join(
-        f"| {r.part} | `{r.commit}` | {r.date} | {r.outcome} | {r.figures} |\n" for r in runs.values()
-    )
+    return _HEAD + "".join(_row(runs.get(part, Run(part, (), "", NOT_RUN, ""))) for part in PARTS)
+
+
+def _row(run: Run) -> str:
+    commits = ", ".join(f"`{commit}`" for commit in run.commits)
+    return f"| {run.part} | {commits} | {run.date} | {run.outcome} | {run.figures} |\n"
 
 
 def read() -> dict[str, Run]:
@@ -89,20 +100,29 @@ def git(*arguments: str) -> str | None:
 
 
 def commit_of(part: str) -> str | None:
-    """The commit on which all of a part passed last; None if it did not, or if git or the commit is not there."""
+    """Returns the oldest commit of a part, or None if the part has not passed or git does not have that commit."""
     run = read().get(part)
     if run is None or run.outcome != "passed":
         return None
-    return git("rev-parse", "--verify", "--quiet", f"{run.commit}^{{commit}}")
+    return git("rev-parse", "--verify", "--quiet", f"{run.commits[0]}^{{commit}}")
 
 
-def head() -> str:
-    """The commit that is checked out. Raises SystemExit if a source differs from it."""
-    commit = git("rev-parse", "HEAD")
-    if commit is None:
+def tested_commit() -> str:
+    """Returns the last commit that changed a source. Raises SystemExit if a source differs from it."""
+    commit = git("log", "-1", "--format=%H", "--", *SOURCES)
+    if not commit:
         raise SystemExit("evidence names a commit, and git finds none here: run this in a clone of the repository")
     refuse_changes(commit)
-    return commit
+    return commit[:12]
+
+
+def source_hash() -> str:
+    """Identifies the content of the committed sources. Unlike a commit, it survives a rebase or a shallow clone."""
+    empty_tree = git("hash-object", "-t", "tree", "/dev/null")
+    files = empty_tree and git("diff-tree", "-r", "-z", empty_tree, "HEAD", "--", *SOURCES)
+    if not files:
+        raise SystemExit("git cannot list the committed sources: run this in a clone of the repository")
+    return hashlib.sha256(files.encode()).hexdigest()[:16]
 
 
 def refuse_changes(commit: str) -> None:
@@ -119,14 +139,14 @@ def refuse_changes(commit: str) -> None:
 def age(run: Run, today: datetime.date) -> str:
     """How long ago it ran; the commits since then only if git has them."""
     days = (today - datetime.date.fromisoformat(run.date)).days
-    commits = git("rev-list", "--count", f"{run.commit}..HEAD")
+    commits = git("rev-list", "--count", f"{run.commits[0]}..HEAD")
     return f"{days} days" + (f" and {commits} commits" if commits else "") + " ago"
 
 
 def main() -> None:
     today = datetime.datetime.now(datetime.UTC).date()
     for run in read().values():
-        print(f"long tests: {run.part} {run.outcome} {age(run, today)}, on {run.commit}")
+        print(f"long tests: {run.part} {run.outcome} {age(run, today)}, on {', '.join(run.commits)}")
 
 
 if __name__ == "__main__":

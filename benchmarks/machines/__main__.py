@@ -2,8 +2,8 @@
 
     python -m benchmarks.machines [NAME...] [--write docs/concepts/performance.md]
 
-Each result is printed with its target. A missed target is not a failure. If a part fails, the other parts still run, but
-the page is not updated and the exit status is 1.
+Each result is printed with its target. A missed target is not a failure. If a part fails, the other parts still run,
+but the page is not updated and the exit status is 1.
 """
 
 from __future__ import annotations

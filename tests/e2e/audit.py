@@ -72,7 +72,7 @@ def report(log: Path, rules: Iterable[Manifest], accounts: Iterable[str] = (INST
         used.add(right)
         if right.verb == "patch" and event.get("responseStatus", {}).get("code") == 201:
             used.add(Right(right.group, right.resource, "create"))
-    return Report(requests, tuple(refusals), tuple(sorted(set(_granted(rules)) - used)))
+    return Report(requests, tuple(refusals), tuple(sorted(set(granted(rules)) - used)))
 
 
 def _events(log: Path) -> Iterator[Manifest]:
@@ -85,7 +85,7 @@ def _events(log: Path) -> Iterator[Manifest]:
             raise ValueError(f"{log}:{number}: {error}") from error
 
 
-def _granted(rules: Iterable[Manifest]) -> Iterator[Right]:
+def granted(rules: Iterable[Manifest]) -> Iterator[Right]:
     for rule in rules:
         for group in rule.get("apiGroups", []):
             for resource in rule.get("resources", []):

@@ -1,11 +1,8 @@
 """Runs a part of the long tests (`make test-long PART=... [HOURS=N]`), and records the result in the manual.
 
-A part is a list of scenarios. After an interruption, the next run on the same commit resumes with the first unfinished
-scenario. The result is written when all scenarios have finished. It names a commit, so the sources must be committed.
-
-With FIXED=1, a run on a later commit repeats the scenarios that failed, and runs those that have no result yet. The
-result keeps the first commit, and also names these scenarios and their commit. A failed scenario cannot be repeated on
-the same commit, because that would hide the failure.
+A part is a list of scenarios. Each result is recorded in the repository when its scenario ends, so a later run
+continues with the remaining scenarios, in any clone. A result names a commit, so the sources must be committed.
+CONTRIBUTING.md describes the options.
 """
 
 from __future__ import annotations
@@ -18,22 +15,22 @@ import os
 import pathlib
 import re
 import shutil
-import statistics
 import subprocess
 import sys
 import time
 import tomllib
 import xml.etree.ElementTree as ElementTree
-from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
+import yaml
+from tests.e2e import audit
 from tools import evidence
-from tools.ci import rotation, tiers
+from tools.ci import long_results, rotation, tiers
+from tools.ci.long_results import Result
 
-Result = dict[str, Any]  # `passed`, `seconds`, `counts`; perhaps `tests` that passed, and `pauses` of clients
 Scenarios = Mapping[str, Callable[[], Result]]
 
 E2E = {  # a file, or some of its tests, on a Kubernetes of its own
@@ -53,18 +50,16 @@ KUBERNETES = {  # Each of these files tests a Kubernetes whose store is Oarlock.
     "one hour": "tests/etcd/kubernetes/soak.py",
 }
 KUBERNETES_PACKAGES = tiers.ROOT / "tests/etcd/kubernetes/integration.toml"
-PERMISSIONS_CHECK = "rights"  # This step reads the audit logs of all e2e scenarios, and is not counted as one of them.
 IN_BACKGROUND = ("one hour",)  # These scenarios mostly wait, so they run while the others do.
-PARTS = ("e2e", "chaos", "alerts", "etcd", "kubernetes", "large-store", "limits", "mutants", "soak")
 ETCD_WORKERS = str(2 * int(tiers.CORES))  # With more, the tests that have tight time limits lack processor time.
 
 
 def scenarios(part: str, hours: float, earlier: Mapping[str, Result]) -> Scenarios:
     """`earlier` has the results of the run that FIXED=1 continues."""
     if part == "e2e":
-        tested = {name: partial(pytest, part, name, *chosen, **rotation.SLOW_DNS) for name, chosen in E2E.items()}
+        tested = {name: partial(e2e, name, *chosen) for name, chosen in E2E.items()}
         built = {"cert-manager": partial(after_build, "tools.kube.cert_manager", tested["cert-manager"])}
-        return {**tested, **built, PERMISSIONS_CHECK: check_permissions}
+        return {**tested, **built}
     if part == "chaos":
         files = {name: f"tests/chaos/test_{name}.py" for name in CHAOS}
         files["simulated power cuts"] = "tests/simulation/test_power_cuts.py"
@@ -87,90 +82,84 @@ def scenarios(part: str, hours: float, earlier: Mapping[str, Result]) -> Scenari
     return {f"hour {n + 1}": partial(soak, min(1.0, hours - n)) for n in range(math.ceil(hours))}
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(usage=f"make test-long PART={'|'.join(PARTS)} [HOURS=N] [FIXED=1]")
-    parser.add_argument("part", choices=PARTS)
+def parse_arguments(argv: list[str]) -> argparse.Namespace:
+    usage = f'make test-long PART={"|".join(evidence.PARTS)} [HOURS=N] [ONLY="NAME;NAME"] [MINUTES=N] [FIXED=1]'
+    parser = argparse.ArgumentParser(usage=usage)
+    parser.add_argument("part", choices=evidence.PARTS)
     parser.add_argument("hours", nargs="?", type=float, default=0.0, help="how long the part soak runs")
-    parser.add_argument("--fixed", action="store_true", help="repeat the scenarios that failed on an earlier commit")
-    arguments = parser.parse_args()
-    part, hours = arguments.part, arguments.hours
-    if (part == "soak") != (hours > 0):
+    parser.add_argument("--only", help="run only these scenarios, whose names are separated by semicolons")
+    parser.add_argument("--minutes", type=float, default=math.inf, help="start no scenario after this time")
+    parser.add_argument("--fixed", action="store_true", help="do not repeat scenarios that passed on other sources")
+    arguments = parser.parse_args(argv)
+    if (arguments.part == "soak") != (arguments.hours > 0):
         parser.error("soak needs HOURS=N, a number above 0; the other parts take none")
-    commit = evidence.head()
+    if not arguments.minutes >= 0:
+        parser.error("MINUTES must be 0 or more")
+    return arguments
+
+
+def main(argv: list[str], clock: Callable[[], float] = time.monotonic) -> int:
+    arguments = parse_arguments(argv)
+    part, fixed, deadline = arguments.part, arguments.fixed, clock() + 60 * arguments.minutes
+    commit, sources, stored = evidence.tested_commit(), evidence.source_hash(), long_results.read(part)
+    known = scenarios(part, arguments.hours, stored if fixed else {})
+    names = [name.strip() for name in arguments.only.split(";")] if arguments.only else list(known)
+    if unknown := [name for name in names if name not in known]:
+        raise SystemExit(f"{part} has no scenario {unknown[0]!r}; ONLY accepts these names: {';'.join(known)}")
+    # The result of a removed scenario is dropped, but a shorter soak must not hide a failure on the same sources.
+    results = {name: result for name, result in stored.items() if name in known or result["sources"] == sources}
+
+    def due(among: Iterable[str]) -> Scenarios:
+        return {name: known[name] for name in among if long_results.is_due(results.get(name), sources, fixed=fixed)}
+
+    if due(names) and arguments.minutes:
+        prepare(part)
+    for name, result in run(due(names), lambda: clock() < deadline):
+        evidence.refuse_changes(commit)  # The result is worthless if the sources changed during the scenario.
+        result.pop("tests", None)
+        commits = {**result.get("commits", {}), commit: datetime.datetime.now(datetime.UTC).isoformat()}
+        results[name] = {**result, "sources": sources, "commits": commits}
+        print(f"{name}: {'passed' if result['passed'] else 'FAILED'}", flush=True)
+        record(part, known, results)
+    print(f"Scenarios left to run: {';'.join(due(known)) or 'none'}")
+    if not results:
+        return 0
+    row = record(part, known, results)
+    print(f"{part} {row.outcome} on {', '.join(row.commits)}: {row.figures}")
+    print(f"To keep the results, commit {evidence.RESULTS} and {evidence.PAGE.relative_to(evidence.ROOT)}.")
+    if row.outcome == "failed":
+        print("A failed scenario runs again only after the sources have changed. Commit a fix, and add FIXED=1.")
+    return 1 if row.outcome == "failed" else 0
+
+
+def prepare(part: str) -> None:
     tiers.LOGS.mkdir(parents=True, exist_ok=True)
     for tier in (*tiers.TIERS, tiers.ALERTS, tiers.KUBERNETES_STORE):
         if tier.name == part:
             tiers.prepare_tier(tier)
             if part == "e2e":
                 tiers.next_images()
-    progress = tiers.ROOT / f"build/long-{part}.json"
-    earlier = json.loads(progress.read_text())["results"] if arguments.fixed and progress.exists() else {}
-    results = run(scenarios(part, hours, earlier), commit, progress, fixed=arguments.fixed)
-    ended = evidence.Run(
-        part,
-        json.loads(progress.read_text())["commit"][:12],
-        datetime.datetime.now(datetime.UTC).date().isoformat(),
-        "passed" if all(result["passed"] for result in results.values()) else "failed",
-        summarize_results(results),
-    )
-    evidence.write(ended)
-    if ended.outcome == "passed":
-        progress.unlink()
-    print(f"{part} {ended.outcome}: {ended.figures}\nwritten to {evidence.PAGE}")
-    return 0 if ended.outcome == "passed" else 1
 
 
-def run(chosen: Scenarios, commit: str, progress: pathlib.Path, *, fixed: bool = False) -> dict[str, Result]:
-    """Returns each scenario's result. Earlier results in `progress` are kept if they are of this commit, or `fixed`."""
-    stored = json.loads(progress.read_text()) if progress.exists() else {}
-    if fixed and not stored:
-        raise SystemExit(f"FIXED=1 needs the results of an earlier run, and {progress} does not exist")
-    first = stored["commit"] if fixed else commit
-    results: dict[str, Result] = stored["results"] if stored.get("commit") == first else {}
-    if results:
-        print(f"{len(results)} scenarios have a result already; delete {progress} to run all of them", flush=True)
-
-    def is_due(name: str) -> bool:
-        earlier = results.get(name)
-        return earlier is None or (
-            not earlier["passed"] and earlier.get("repeated_on", earlier.get("ran_on", first)) != commit
-        )
-
+def run(chosen: Scenarios, has_time: Callable[[], bool]) -> Iterator[tuple[str, Result]]:
+    """Yields the name and the result of each scenario that starts in time. A started scenario always finishes."""
     with ThreadPoolExecutor() as background:
-        started = {name: background.submit(chosen[name]) for name in chosen if name in IN_BACKGROUND and is_due(name)}
+        started = {name: background.submit(chosen[name]) for name in chosen if name in IN_BACKGROUND and has_time()}
         for name, scenario in chosen.items():
-            if is_due(name):
-                later = {"repeated_on" if name in results else "ran_on": commit} if commit != first else {}
-                results[name] = {**(started[name].result() if name in started else scenario()), **later}
-                evidence.refuse_changes(commit)  # The result is worthless if the sources changed during the scenario.
-                progress.write_text(json.dumps({"commit": first, "results": results}))
-            print(f"{name}: {'passed' if results[name]['passed'] else 'FAILED'}", flush=True)
-    return results
+            if name not in started and has_time():
+                yield name, scenario()
+        for name, future in started.items():
+            yield name, future.result()
 
 
-def summarize_results(results: Mapping[str, Result]) -> str:
-    """The figures of all scenarios together, in words."""
-    counts: Counter[str] = Counter()
-    for result in results.values():
-        counts.update(result["counts"])
-    minutes = sum(result["seconds"] for result in results.values()) / 60
-    figures = ", ".join([*(f"{count:,} {what}" for what, count in counts.items()), f"{minutes:.0f} minutes"])
-    if pauses := [(seconds, name) for result in results.values() for seconds, name in result.get("pauses", ())]:
-        median, (longest, cause) = statistics.median(seconds for seconds, _ in pauses), max(pauses)
-        figures += f"; median client pause {median:.1f} s, longest {longest:.1f} s ({cause})"
-    repeated: dict[str, list[str]] = {}
-    for name, result in results.items():
-        if result["passed"] and "repeated_on" in result:
-            parts = result.get("repeated_parts") or [name]
-            repeated.setdefault(result["repeated_on"][:12], []).extend(f'"{part}"' for part in parts)
-    for commit, names in repeated.items():
-        figures += f"; {', '.join(names)} failed at first, and passed on `{commit}` after a fix"
-    later = [result["ran_on"] for name, result in results.items() if "ran_on" in result and name != PERMISSIONS_CHECK]
-    for commit, count in Counter(commit[:12] for commit in later).items():
-        figures += f"; {count} of the scenarios ran on `{commit}`"
-    if failed := [name for name, result in results.items() if not result["passed"]]:
-        figures += f"; failed: {', '.join(failed)}"
-    return figures
+def record(part: str, known: Scenarios, results: Mapping[str, Result]) -> evidence.Run:
+    """Writes the results of a part and its row on the page, and returns that row."""
+    long_results.write(part, results)
+    row = long_results.summarize(part, known, results)
+    if part == "e2e" and row.outcome == "passed":
+        row = long_results.summarize(part, known, results, check_permissions(results.values()))
+    evidence.write(row)
+    return row
 
 
 # -- kinds of scenarios ------------------------------------------------------------------------------------------------
@@ -178,10 +167,10 @@ def summarize_results(results: Mapping[str, Result]) -> str:
 
 def pytest(part: str, name: str, *arguments: str, **environment: str) -> Result:
     """Its tests have to pass, all of them: one that was skipped has not."""
-    report, loads, audit = log_of(part, name, "xml"), log_of(part, name, "loads"), log_of(part, name, "audit")
-    for old in (report, loads, audit):
+    report, loads, audit_log = log_of(part, name, "xml"), log_of(part, name, "loads"), log_of(part, name, "audit")
+    for old in (report, loads, audit_log):
         old.unlink(missing_ok=True)
-    stored = {"OARLOCK_LOADS": str(loads), "OARLOCK_AUDIT": str(audit)}
+    stored = {"OARLOCK_LOADS": str(loads), "OARLOCK_AUDIT": str(audit_log)}
     command = [sys.executable, "-m", "pytest", "-q", "-s", "--level=long", f"--junitxml={report}", *arguments]
     began = time.monotonic()
     code = subprocess.run(command, env={**os.environ, **environment, **stored}, cwd=tiers.ROOT).returncode
@@ -221,22 +210,28 @@ def log_of(part: str, name: str, kind: str) -> pathlib.Path:
     return tiers.LOGS / f"long-{part}-{name.replace(', ', '-').replace(' ', '-')}.{kind}"
 
 
-def check_permissions() -> Result:
-    """Over all scenarios together: was the operator refused anything, and does it have a right that it never used?"""
-    import yaml
-    from tests.e2e import audit
+def e2e(name: str, *arguments: str) -> Result:
+    """The result lists the permissions that the operator used. A denied request or a missing audit log is a failure."""
+    result = pytest("e2e", name, *arguments, **rotation.SLOW_DNS)
+    log, rules = log_of("e2e", name, "audit"), operator_rules()
+    if not log.exists():
+        print(f"The scenario did not write its audit log to {log}.", flush=True)
+        return {**result, "passed": False}
+    report = audit.report(log, rules)
+    for refusal in report.refusals:
+        print(f"The operator was denied: {refusal}", flush=True)
+    used = sorted(map(str, set(audit.granted(rules)) - set(report.unused)))
+    return {**result, "passed": result["passed"] and not report.refusals, "permissions": used}
 
-    logs = [log for name in E2E if (log := log_of("e2e", name, "audit")).exists()]
-    full_log = tiers.LOGS / "long-e2e.audit"
-    full_log.write_text("".join(log.read_text() for log in logs))
-    manifests = list(yaml.safe_load_all((tiers.ROOT / "manifests/install.yaml").read_text()))
-    report = audit.report(full_log, audit.rules_of(manifests))
-    print(
-        f"{report.requests} requests of the operator in {len(logs)} of {len(E2E)} scenarios", *report.refusals, sep="\n"
-    )
-    print(*(f"never used: {permission}" for permission in report.unused), sep="\n", flush=True)
-    passed = report.sound and len(logs) == len(E2E)
-    return {"passed": passed, "seconds": 0, "counts": {}}
+
+def check_permissions(results: Iterable[Result]) -> list[str]:
+    """Returns a message for each permission of the operator that none of the e2e scenarios has used."""
+    used = {permission for result in results for permission in result["permissions"]}
+    return [f"unused permission to {name}" for name in sorted(set(map(str, audit.granted(operator_rules()))) - used)]
+
+
+def operator_rules() -> list[dict[str, Any]]:
+    return audit.rules_of(yaml.safe_load_all((tiers.ROOT / "manifests/install.yaml").read_text()))
 
 
 def alerts() -> Result:
@@ -305,7 +300,9 @@ def mutant_groups() -> dict[str, list[str]]:
 
 def mutants(group: list[str], earlier: Result) -> Result:
     """Runs a group, or only its mutants that survived the `earlier` run. The last line of the output has the counts."""
-    began, last, survivors, names = time.monotonic(), "", [], earlier.get("survivors", [])
+    began, last, survivors = time.monotonic(), "", []
+    same_size = earlier.get("counts", {}).get("mutants") == len(group)
+    names = earlier["survivors"] if same_size and set(earlier["survivors"]) <= set(group) else []
     command = [sys.executable, "-m", "tests.mutants", *(names or group)]
     process = subprocess.Popen(command, cwd=tiers.ROOT, stdout=subprocess.PIPE, text=True)
     assert process.stdout is not None
@@ -318,9 +315,7 @@ def mutants(group: list[str], earlier: Result) -> Result:
     if names and "survived" in counts:
         total = earlier["counts"]["mutants"]
         counts.update(mutants=total, caught=total - counts["survived"])
-        result.update(
-            seconds=result["seconds"] + earlier["seconds"], repeated_parts=earlier.get("repeated_parts", names)
-        )
+        result.update(seconds=result["seconds"] + earlier["seconds"], commits=earlier["commits"])
     return result
 
 
@@ -346,4 +341,4 @@ def soak(hours: float) -> Result:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

@@ -33,7 +33,7 @@ def test_a_row_needs_a_test_that_runs(tests: str, kept: bool) -> None:
 def test_recorded_long_run_does_not_count_as_coverage_of_a_guarantee(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    passed = evidence.Run("e2e", "0123456789ab", "2026-01-01", "passed", "1 test")
+    passed = evidence.Run("e2e", ("0123456789ab",), "2026-01-01", "passed", "1 test")
     monkeypatch.setattr(evidence, "read", lambda: {"e2e": passed})
     monkeypatch.setattr(guarantees, "PAGE", tmp_path / "page.md")
     guarantees.PAGE.write_text(f"| promise | `{SCENARIO}` |")

@@ -1,0 +1,144 @@
+"""Runs `make test-long` in pieces, with trivial scenarios in a real Git repository."""
+
+from __future__ import annotations
+
+import json
+import pathlib
+import threading
+from functools import partial
+
+import pytest
+from tests.e2e import audit
+from tools import evidence
+from tools.ci import long, long_results, tiers
+
+
+class Project:
+    """Has the scenarios a, b and c, each of which takes a minute of virtual time."""
+
+    def __init__(self, root: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self._monkeypatch = monkeypatch
+        monkeypatch.setenv("GIT_CONFIG_GLOBAL", "/dev/null")
+        monkeypatch.setattr(long, "prepare", lambda part: None)
+        (root / "node").mkdir(parents=True)
+        self._enter(root)
+        evidence.git("init")
+        self.first = self.change_source("first")
+
+    def _enter(self, root: pathlib.Path) -> None:
+        self._monkeypatch.setattr(evidence, "ROOT", root)
+        self._monkeypatch.setattr(evidence, "PAGE", root / "page.md")
+
+    def commit(self) -> str | None:
+        evidence.git("add", "-A")
+        assert evidence.git("-c", "user.name=Test", "-c", "user.email=test@example.com", "commit", "-m", "change")
+        return evidence.git("rev-parse", "--short=12", "HEAD")
+
+    def change_source(self, text: str) -> str | None:
+        (evidence.ROOT / "node/source").write_text(text)
+        return self.commit()
+
+    def clone(self, *options: str) -> None:
+        self.commit()
+        clone = evidence.ROOT.with_name("clone")
+        evidence.git("clone", *options, evidence.ROOT.as_uri(), str(clone))
+        self._enter(clone)
+
+    def run(self, *options: str, failing: str = "", interrupted: str = "") -> tuple[str, str]:
+        """Returns the scenarios that ran, and the outcome on the page."""
+        ran: list[str] = []
+
+        def scenario(name: str) -> long_results.Result:
+            if name in interrupted:
+                raise KeyboardInterrupt
+            ran.append(name)
+            return {"passed": name not in failing, "seconds": 60, "counts": {}}
+
+        self._monkeypatch.setattr(long, "scenarios", lambda *_: {name: partial(scenario, name) for name in "abc"})
+        status = long.main(["chaos", *options], lambda: 60 * len(ran))
+        assert status == (row().outcome == "failed")
+        return "".join(ran), row().outcome
+
+
+def row() -> evidence.Run:
+    return evidence.read()["chaos"]
+
+
+@pytest.fixture
+def project(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Project:
+    return Project(tmp_path / "origin", monkeypatch)
+
+
+def test_run_that_reached_its_time_limit_continues_in_another_clone(project: Project) -> None:
+    assert project.run("--minutes=1.5") == ("ab", "incomplete")
+    assert row().figures == "2 minutes; no result for 1 of 3 scenarios"
+    project.clone()
+    assert project.run() == ("c", "passed")
+    assert (row().commits, row().figures) == ((project.first,), "3 minutes")
+
+
+def test_failure_survives_an_interruption_and_a_shallow_clone(project: Project) -> None:
+    with pytest.raises(KeyboardInterrupt):
+        project.run(failing="a", interrupted="b")
+    assert row().figures.endswith('no result for 2 of 3 scenarios; failed: "a"')
+    project.clone("--depth=1")
+    assert project.run("--fixed", "--only=a") == ("", "failed")
+    assert project.run() == ("bc", "failed")
+
+
+def test_row_lists_exactly_the_commits_of_the_current_results(project: Project) -> None:
+    project.run(failing="b")
+    fix = project.change_source("fix")
+    assert project.run("--fixed") == ("b", "passed")
+    assert row().commits == (project.first, fix)
+    assert row().figures == "3 minutes; 1 of 3 scenarios ran completely on the last commit"
+    assert project.run("--only=b; c") == ("c", "passed")
+    assert project.run() == ("a", "passed")
+    assert row().commits == (fix,)
+
+
+def test_unknown_scenarios_and_uncommitted_sources_are_rejected(project: Project) -> None:
+    with pytest.raises(SystemExit, match="no scenario 'd'; ONLY accepts these names: a;b;c"):
+        project.run("--only=a;d")
+    (evidence.ROOT / "node/source").write_text("uncommitted")
+    with pytest.raises(SystemExit, match="node/source"):
+        project.run()
+
+
+def test_background_scenario_runs_beside_the_others_and_finishes_after_the_time_limit() -> None:
+    first, second = threading.Event(), threading.Event()
+
+    def meet(own: threading.Event, other: threading.Event) -> long_results.Result:
+        own.set()
+        return {"passed": other.wait(60)}
+
+    chosen = {"a": partial(meet, first, second), "b": dict, "one hour": partial(meet, second, first)}
+    assert dict(long.run(chosen, lambda: not first.is_set())) == {"a": {"passed": True}, "one hour": {"passed": True}}
+
+
+@pytest.mark.parametrize(
+    ("verb", "code", "ending"),
+    [
+        ("list", 200, "0 minutes"),
+        ("get", 200, 'failed: "unused permission to list pods"'),
+        ("list", 403, 'failed: "b"'),
+    ],
+)
+def test_permissions_are_checked_without_the_audit_logs_of_earlier_pieces(
+    project: Project, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, verb: str, code: int, ending: str
+) -> None:
+    def scenario(part: str, name: str, verb: str, code: int, **_: str) -> long_results.Result:
+        request = {"user": {"username": audit.INSTALLED}, "verb": verb, "objectRef": {"resource": "pods"}}
+        long.log_of(part, name, "audit").write_text(json.dumps({**request, "responseStatus": {"code": code}}) + "\n")
+        return {"passed": True, "seconds": 0, "counts": {}}
+
+    rule = {"apiGroups": [""], "resources": ["pods"], "verbs": ["get", "list"]}
+    chosen = {"a": partial(long.e2e, "a", "get", 200), "b": partial(long.e2e, "b", verb, code)}
+    monkeypatch.setattr(tiers, "LOGS", tmp_path)
+    monkeypatch.setattr(long, "pytest", scenario)
+    monkeypatch.setattr(long, "operator_rules", lambda: [rule])
+    monkeypatch.setattr(long, "scenarios", lambda *_: chosen)
+    assert long.main(["e2e", "--only=a"]) == 0
+    long.log_of("e2e", "a", "audit").unlink()
+    assert long.main(["e2e"]) == ("failed" in ending)
+    assert evidence.read()["e2e"].figures.endswith(ending)

@@ -1,0 +1,72 @@
+"""Stores the latest result of each long scenario in the repository, and summarizes the results of a part.
+
+* A result applies to the content of the sources, so it stays valid in another clone and after unrelated commits.
+* A scenario runs only once on the same sources, because a repetition could hide a failure.
+* A part has passed only if each of its scenarios has a result, and all of them have passed.
+"""
+
+from __future__ import annotations
+
+import json
+import statistics
+from collections import Counter
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from tools import evidence
+
+Result = dict[str, Any]
+"""A scenario returns `passed`, `seconds` and `counts`, and perhaps `pauses`, `survivors` or `permissions`.
+
+A stored result also has the hash of its `sources`, and `commits`, which maps each tested commit to the time of its run.
+"""
+
+
+def read(part: str) -> dict[str, Result]:
+    file = evidence.ROOT / evidence.RESULTS / f"{part}.json"
+    return json.loads(file.read_text()) if file.exists() else {}
+
+
+def write(part: str, results: Mapping[str, Result]) -> None:
+    """Replaces the file atomically. Each scenario has one line, which keeps diffs and merges simple."""
+    file = evidence.ROOT / evidence.RESULTS / f"{part}.json"
+    file.parent.mkdir(parents=True, exist_ok=True)
+    lines = ",\n".join(f"{json.dumps(name)}: {json.dumps(result)}" for name, result in sorted(results.items()))
+    partial = file.with_suffix(".partial")
+    partial.write_text(f"{{\n{lines}\n}}\n")
+    partial.replace(file)
+
+
+def is_due(result: Result | None, sources: str, *, fixed: bool) -> bool:
+    """Returns True if a scenario has to run. With `fixed`, a pass on different sources still counts."""
+    return result is None or (result["sources"] != sources and not (fixed and result["passed"]))
+
+
+def summarize(
+    part: str, names: Collection[str], results: Mapping[str, Result], failed_checks: Collection[str] = ()
+) -> evidence.Run:
+    """Returns the row of a part whose scenarios are `names`. At least one scenario must have a result."""
+    runs = sorted((time, commit) for result in results.values() for commit, time in result["commits"].items())
+    commits = tuple(dict.fromkeys(commit for _, commit in runs))
+    notes = [_figures(results.values())]
+    if len(commits) > 1:
+        latest = sum(list(result["commits"]) == [commits[-1]] for result in results.values())
+        notes.append(f"{latest} of {len(results)} scenarios ran completely on the last commit")
+    if missing := [name for name in names if name not in results]:
+        notes.append(f"no result for {len(missing)} of {len(names)} scenarios")
+    if failed := [*(name for name, result in results.items() if not result["passed"]), *failed_checks]:
+        notes.append("failed: " + ", ".join(f'"{name}"' for name in failed))
+    outcome = "failed" if failed else "incomplete" if missing else "passed"
+    return evidence.Run(part, commits, runs[0][0].partition("T")[0], outcome, "; ".join(notes))
+
+
+def _figures(results: Collection[Result]) -> str:
+    counts: Counter[str] = Counter()
+    for result in results:
+        counts.update(result["counts"])
+    minutes = sum(result["seconds"] for result in results) / 60
+    figures = ", ".join([*(f"{count:,} {what}" for what, count in counts.items()), f"{minutes:.0f} minutes"])
+    if pauses := [(seconds, name) for result in results for seconds, name in result.get("pauses", ())]:
+        median, (longest, cause) = statistics.median(seconds for seconds, _ in pauses), max(pauses)
+        figures += f"; median client pause {median:.1f} s, longest {longest:.1f} s ({cause})"
+    return figures
