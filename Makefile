@@ -1,14 +1,16 @@
-# Run `make` to list the targets. They write their build output to .venv/, build/ and ~/.cache/oarlock.
+# Run `make` to list the targets. They write their build output to .venv/, build/, dist/ and ~/.cache/oarlock.
 PYTHON ?= python3
 BIN := .venv/bin
 TIERS ?=
 MUST ?=
+# These tiers may be skipped, or may skip tests, even if MUST lists them.
+OPTIONAL_TIERS ?=
 ifdef ROTATION
 export OARLOCK_ROTATION := $(ROTATION)
 endif
 SHELL := /bin/bash
 
-.PHONY: help venv lock format format-console screenshots check docs test rotation test-long sim mutants demo kube kube-plan kube-clean bench bench-large image clean
+.PHONY: help venv lock format format-console screenshots check docs test rotation test-long sim mutants demo kube kube-plan kube-clean bench bench-large image dist release clean
 .DEFAULT_GOAL := help
 
 help: ## List the targets
@@ -61,7 +63,7 @@ test: .venv/ready ## Run the quick tests (about 3 min); use TIERS=all for every 
 ifeq ($(strip $(TIERS)$(MUST)),)
 	@env -u PYTHONDONTWRITEBYTECODE $(BIN)/python -m pytest -n logical --maxprocesses 8 --dist worksteal
 else
-	@$(BIN)/python -m tools.ci.run $(TIERS) $(if $(MUST),--must "$(MUST)")
+	@$(BIN)/python -m tools.ci.run $(TIERS) $(if $(MUST),--must "$(filter-out $(OPTIONAL_TIERS),$(MUST))")
 endif
 
 rotation: ## Print the simulation seeds and the Kubernetes scenario that CI runs for this commit, or for ROTATION=N
@@ -109,6 +111,12 @@ bench-large: .venv/ready ## Benchmark a store of GB=N gigabytes and a slow disk,
 
 image: .venv/ready ## Build the member and operator images as OCI archives, without a registry (requires root)
 	@for target in node operator; do $(BIN)/python tools/images/build.py $$target; done
+
+dist: .venv/member ## Build the wheel, the charts and install.yaml in dist/, for images in REGISTRY=HOST/OWNER
+	@$(BIN)/python -m tools.release "$$REGISTRY"
+
+release: .venv/member ## Build dist/, and push the images and charts of TAG=vVERSION to REGISTRY=HOST/OWNER (requires Docker)
+	@$(BIN)/python -m tools.release "$$REGISTRY" --publish="$$TAG"
 
 clean: ## Delete .venv, the build output and the caches in this directory
 	rm -rf build dist .cache .venv .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis

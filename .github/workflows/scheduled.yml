@@ -1,0 +1,35 @@
+# Runs every tier that a hosted runner permits. See docs/development/releasing.md.
+name: Scheduled tests
+
+on:
+  schedule:
+    - cron: "17 3 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  tiers:
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    # The tiers need Debian's packages, Go, namespaces and loop devices.
+    container:
+      image: golang:1.26-bookworm
+      options: --privileged --init
+      volumes: ["/dev:/dev"]
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0 # The tests run earlier releases, and the number of commits selects the rotating tests.
+          persist-credentials: false
+      - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run
+        env:
+          # The local Kubernetes cluster and one chaos test need cgroup v1, and hosted runners have cgroup v2.
+          OPTIONAL_TIERS: chaos e2e e2e-long
+      - uses: actions/upload-artifact@v7
+        if: failure()
+        with:
+          name: test-logs
+          path: build/test-logs
