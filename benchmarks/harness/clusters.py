@@ -11,17 +11,22 @@ import contextlib
 import functools
 import pathlib
 import shutil
+import ssl
 import subprocess
 import tempfile
 from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass
 from typing import Protocol
 
 import httpx
+from benchmarks.harness.processes import EXIT_WITH_PARENT
 from benchmarks.harness.request_formats import EtcdDialect, OarlockDialect
 from benchmarks.programs import Program
 from tests.support.process_cluster import ProcessCluster, free_ports
 from tests.support.waiting import async_wait_until
 from tools.ci import tiers
+
+from oarlock.tls import TlsFiles
 
 NAMES = ("a", "b", "c", "d", "e")
 DATA = tiers.ROOT / "build/bench"  # All systems share this disk, and the members' Python can access the path.
@@ -29,11 +34,26 @@ FAILED_LOGS = DATA / "failed"
 HEARTBEAT_MS, ELECTION_MS = 100, 1000
 
 
+@dataclass(frozen=True)
+class Network:
+    """The address of all members and the certificates for mutual TLS. Members and clients have separate CAs."""
+
+    host: str
+    member: TlsFiles
+    client: TlsFiles
+
+    @property
+    def client_flags(self) -> tuple[str, ...]:
+        return f"--cacert={self.member.authority}", f"--cert={self.client.certificate}", f"--key={self.client.key}"
+
+
 class System(Protocol):
     names: tuple[str, ...]
+    client_flags: tuple[str, ...]  # the TLS flags for etcdctl and the load generators
 
     @property
     def dialect(self) -> OarlockDialect | EtcdDialect: ...
+    def use_network(self, network: Network) -> None: ...  # Must be called before `begin`.
     async def begin(self) -> None: ...  # Bootstraps a new cluster.
     def start(self, name: str) -> None: ...
     def kill(self, name: str) -> None: ...  # Sends SIGKILL, and waits until the process has exited.
@@ -56,11 +76,19 @@ def python() -> tuple[str, ...]:
 class Oarlock:
     dialect = OarlockDialect()
     options: tuple[str, ...] = ()  # further options of `oarlock serve`
+    client_flags: tuple[str, ...] = ()
 
     def __init__(self, root: pathlib.Path, members: int) -> None:
         self.names = NAMES[:members]
         options = ("--heartbeat-ms", str(HEARTBEAT_MS), "--election-timeout-ms", str(ELECTION_MS), *self.options)
         self.cluster = ProcessCluster(root, options, python())
+
+    def use_network(self, network: Network) -> None:
+        plaintext, (certificate, key, ca) = self.cluster, network.member
+        options = [*plaintext.options, f"--tls-cert={certificate}", f"--tls-key={key}", f"--tls-ca={ca}"]
+        options.append(f"--tls-client-ca={network.client.authority}")
+        self.cluster = ProcessCluster(plaintext.root, options, (*EXIT_WITH_PARENT, *plaintext.python), ca)
+        self.cluster.host, self.client_flags = network.host, network.client_flags
 
     async def begin(self) -> None:
         await self.cluster.begin(*self.names)
@@ -97,6 +125,7 @@ class Oarlock:
 class Etcd:
     dialect = EtcdDialect()
     options: tuple[str, ...] = ("--quota-backend-bytes", str(8 << 30))
+    client_flags: tuple[str, ...] = ()
 
     def __init__(self, program: Program, root: pathlib.Path, members: int) -> None:
         self.names = NAMES[:members]
@@ -105,6 +134,20 @@ class Etcd:
         self._clients = dict(zip(self.names, ports, strict=False))
         self._peers = dict(zip(self.names, ports[members:], strict=True))
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
+        self._origin, self._tls = "http://127.0.0.1", ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._wrapper: tuple[str, ...] = ()
+
+    def use_network(self, network: Network) -> None:
+        certificate, key, ca = network.member
+        both_cas = self._root / "cas.pem"  # etcd's JSON gateway presents the member's certificate to the client port.
+        both_cas.write_bytes(ca.read_bytes() + network.client.authority.read_bytes())
+        for prefix, trusted in (("--", both_cas), ("--peer-", ca)):
+            flags = (f"cert-file={certificate}", f"key-file={key}", f"trusted-ca-file={trusted}", "client-cert-auth")
+            self.options += tuple(prefix + flag for flag in flags)
+        self._tls.load_verify_locations(ca)
+        self._tls.load_cert_chain(network.client.certificate, network.client.key)
+        self._origin, self.client_flags = f"https://{network.host}", network.client_flags
+        self._wrapper = EXIT_WITH_PARENT
 
     async def begin(self) -> None:
         for name in self.names:
@@ -112,9 +155,9 @@ class Etcd:
         await self.leader()
 
     def start(self, name: str) -> None:
-        peer, client = f"http://127.0.0.1:{self._peers[name]}", self.url(name)
-        initial = ",".join(f"{other}=http://127.0.0.1:{port}" for other, port in self._peers.items())
-        command = [str(self._program.path), "--name", name, "--data-dir", str(self.directory(name))]
+        peer, client = f"{self._origin}:{self._peers[name]}", self.url(name)
+        initial = ",".join(f"{other}={self._origin}:{port}" for other, port in self._peers.items())
+        command = [*self._wrapper, str(self._program.path), "--name", name, "--data-dir", str(self.directory(name))]
         command += ["--initial-cluster", initial, *self.options]
         command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
         command += ["--listen-client-urls", client, "--advertise-client-urls", client]
@@ -127,7 +170,7 @@ class Etcd:
         self._processes[name].wait()
 
     async def leader(self) -> str:
-        async with httpx.AsyncClient(trust_env=False) as http, asyncio.timeout(60):
+        async with httpx.AsyncClient(trust_env=False, verify=self._tls) as http, asyncio.timeout(60):
             while True:
                 for name in self.names:
                     with contextlib.suppress(httpx.TransportError):
@@ -137,7 +180,7 @@ class Etcd:
                 await asyncio.sleep(0.1)
 
     def url(self, name: str) -> str:
-        return f"http://127.0.0.1:{self._clients[name]}"
+        return f"{self._origin}:{self._clients[name]}"
 
     def pid(self, name: str) -> int:
         return self._processes[name].pid

@@ -1,4 +1,4 @@
-"""Provides an ext4 file system with the speed of a basic cloud volume. It requires root, FUSE and loop devices.
+"""Provides an ext4 file system on a disk of limited speed. It requires root, FUSE and loop devices.
 
 The limit is below the file system, in the file that backs a loop device. It therefore applies to every program, and
 also to page faults, the journal and the kernel's write-back, which the limits of a cgroup v1 exempt.
@@ -7,6 +7,7 @@ also to page faults, the journal and the kernel's write-back, which the limits o
 from __future__ import annotations
 
 import contextlib
+import math
 import mmap
 import os
 import pathlib
@@ -18,12 +19,13 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 
 from benchmarks.harness import limited_file
 from benchmarks.harness.clusters import DATA
+from benchmarks.harness.processes import prioritize
 from tests.chaos.commands import run
 
-IOPS, BYTES_PER_SECOND = 3000, 125_000_000
 QUEUE = {
     "scheduler": "none",
     "nr_requests": 32,
@@ -32,19 +34,45 @@ QUEUE = {
 }
 PAGE, MIB = 4096, 1 << 20
 CALIBRATION_MIB, CALIBRATION_REQUESTS, CALIBRATION_THREADS = 128, 2000, 4
+# This script waits until its input is closed. It finds the directory only if the benchmark could not remove it.
+CLEAN_UP = 'read _; cd "$0" || exit; umount --lazy disk; umount --lazy image; rm image; rmdir disk "$0"'
+
+
+@dataclass(frozen=True)
+class Model:
+    iops: float = math.inf
+    bytes_per_second: float = math.inf
+    flush_seconds: float = 0
+    journal: bool = True  # With a journal, a sync takes one flush or two, depending on how its file was allocated.
+
+
+CLOUD_VOLUME = Model(iops=3000, bytes_per_second=125_000_000)  # It has no volatile cache, so a flush costs nothing.
+
+
+@dataclass(frozen=True)
+class Disk:
+    root: pathlib.Path
+    server_pid: int
 
 
 @contextlib.contextmanager
 def mounted() -> Iterator[pathlib.Path]:
-    """Yields the root of an empty file system, which is almost as large as the free space of the host's disk."""
-    DATA.mkdir(parents=True, exist_ok=True)
-    with contextlib.ExitStack() as stack:
-        directory = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="limited-", dir=DATA)))
+    """Yields the root of an empty file system with the speed of a basic cloud volume."""
+    with attached(CLOUD_VOLUME) as disk:
+        yield disk.root
+
+
+@contextlib.contextmanager
+def attached(model: Model) -> Iterator[Disk]:
+    """Yields a disk with an empty file system, which is almost as large as the free space of the host's disk."""
+    with _temporary_directory() as directory, contextlib.ExitStack() as stack:
         image, root = directory / "image", directory / "disk"
         root.mkdir()
-        stack.enter_context(_limited_image(image, shutil.disk_usage(DATA).free * 9 // 10 // MIB * MIB))
+        size_bytes = shutil.disk_usage(DATA).free * 9 // 10 // MIB * MIB
+        server_pid = stack.enter_context(_limited_image(image, size_bytes, model))
         device = pathlib.Path(run("losetup", "--find", "--show", "--direct-io=on", image).strip())
-        stack.callback(run, "losetup", "--detach", device)
+        stack.enter_context(device.open("rb"))
+        run("losetup", "--detach", device)  # The kernel defers this until the device is closed and unmounted.
         for name, value in QUEUE.items():
             setting = pathlib.Path("/sys/block", device.name, "queue", name)
             previous = setting.read_text().rpartition("[")[2].partition("]")[0]  # The scheduler is in brackets.
@@ -53,31 +81,54 @@ def mounted() -> Iterator[pathlib.Path]:
         run("mount", "-o", "noinit_itable", device, root)
         # The child of a killed member may still have a file open. Otherwise, even a lazy unmount waits for the disk.
         stack.callback(run, "umount", "--lazy", root, seconds=300)
-        yield root
+        yield Disk(root, server_pid)
 
 
 @contextlib.contextmanager
-def _limited_image(image: pathlib.Path, size_bytes: int) -> Iterator[None]:
-    """Formats `image` at full speed, and then mounts a limited view of the file over it."""
+def _temporary_directory() -> Iterator[pathlib.Path]:
+    """Yields a directory for one disk. The directory and its mounts are removed even if this process is killed."""
+    DATA.mkdir(parents=True, exist_ok=True)
+    directory = tempfile.TemporaryDirectory(prefix="limited-", dir=DATA)
+    command = ["sh", "-c", CLEAN_UP, directory.name]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, start_new_session=True), directory:
+        yield pathlib.Path(directory.name)
+
+
+@contextlib.contextmanager
+def _limited_image(image: pathlib.Path, size_bytes: int, model: Model) -> Iterator[int]:
+    """Formats `image` at full speed, mounts a limited view of the file over it, and yields the server's process ID."""
     with image.open("w+b") as backing, open("/dev/fuse", "r+b", buffering=0) as fuse:
         backing.truncate(size_bytes)
-        run("mkfs.ext4", "-q", "-F", "-m", "0", "-E", "lazy_journal_init=1", image, seconds=120)
+        journal = "has_journal" if model.journal else "^has_journal"
+        run("mkfs.ext4", "-q", "-F", "-m", "0", "-O", journal, "-E", "lazy_journal_init=1", image, seconds=120)
         descriptors = fuse.fileno(), backing.fileno()
         options = f"fd={fuse.fileno()},rootmode=100000,user_id=0,group_id=0"
         mount = ["mount", "--internal-only", "--no-mtab", "-t", "fuse", "-o", options, "limited", image]
         subprocess.run(mount, pass_fds=descriptors, check=True, timeout=20)
-        arguments = map(str, (*descriptors, IOPS, BYTES_PER_SECOND))
+        arguments = map(str, (*descriptors, model.iops, model.bytes_per_second, model.flush_seconds))
         server = subprocess.Popen([sys.executable, limited_file.__file__, *arguments], pass_fds=descriptors)
     try:
-        with contextlib.suppress(PermissionError):  # A real disk does not wait for a free core.
-            os.setpriority(os.PRIO_PROCESS, server.pid, -15)
-        yield
+        prioritize(server.pid)
+        yield server.pid
     finally:
         try:
             run("umount", "--lazy", image)
         finally:
             server.kill()
             server.wait()
+
+
+def sync_seconds(directory: pathlib.Path, count: int, size_bytes: int) -> tuple[list[float], list[float]]:
+    """Measures `count` sequential writes with fdatasync in preallocated space, and then the same number over them."""
+    durations = []
+    with tempfile.NamedTemporaryFile(dir=directory) as file:
+        os.posix_fallocate(file.fileno(), 0, count * size_bytes)
+        for number in range(2 * count):
+            data, began = os.urandom(size_bytes), time.perf_counter()
+            os.pwrite(file.fileno(), data, number % count * size_bytes)
+            os.fdatasync(file.fileno())
+            durations.append(time.perf_counter() - began)
+    return durations[:count], durations[count:]
 
 
 def calibrate(directory: pathlib.Path) -> dict[str, float]:

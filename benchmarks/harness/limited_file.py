@@ -1,9 +1,9 @@
 """Serves one file through the kernel's FUSE protocol, at a limited speed. It backs the disk of limited_disk.py.
 
-    python limited_file.py FUSE_DESCRIPTOR BACKING_DESCRIPTOR IOPS BYTES_PER_SECOND
+    python limited_file.py FUSE_DESCRIPTOR BACKING_DESCRIPTOR IOPS BYTES_PER_SECOND FLUSH_SECONDS
 
-Reads and writes share one queue, and are served in order. A sync costs nothing, as on a network volume without a
-volatile cache. The process exits when the file is unmounted. The structures are those of <linux/fuse.h>, version 7.31.
+Reads, writes and flushes share one queue, and are served in order. A flush takes a fixed time, and does not sync the
+backing file. The process exits when the file is unmounted. The structures are those of <linux/fuse.h>, version 7.31.
 """
 
 from __future__ import annotations
@@ -29,8 +29,9 @@ TRANSFER = struct.Struct("=8xQI20x")  # offset, size
 
 
 class LimitedFile:
-    def __init__(self, backing: int, iops: int, bytes_per_second: int) -> None:
+    def __init__(self, backing: int, iops: float, bytes_per_second: float, flush_seconds: float) -> None:
         self._backing, self._iops, self._bytes_per_second = backing, iops, bytes_per_second
+        self._flush_seconds = flush_seconds
         self._busy_until = 0.0
 
     def respond(self, operation: int, body: memoryview) -> bytes:
@@ -41,6 +42,8 @@ class LimitedFile:
             if operation == READ:
                 return os.pread(self._backing, size, offset)
             return struct.pack("=I4x", os.pwrite(self._backing, body[TRANSFER.size :], offset))
+        if operation == FSYNC and self._flush_seconds:
+            time.sleep(self._flush_seconds)
         if operation in (FSYNC, FLUSH, RELEASE):
             return b""
         if operation == INIT:
@@ -88,5 +91,4 @@ def serve(fuse: int, file: LimitedFile) -> None:
 if __name__ == "__main__":
     for number in (signal.SIGINT, signal.SIGTERM):  # An interrupted benchmark needs this process to unmount the disk.
         signal.signal(number, signal.SIG_IGN)
-    descriptor, *parameters = map(int, sys.argv[1:])
-    serve(descriptor, LimitedFile(*parameters))
+    serve(int(sys.argv[1]), LimitedFile(int(sys.argv[2]), *map(float, sys.argv[3:])))

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import functools
 import pathlib
-import subprocess
 
 from benchmarks import programs
-from benchmarks.harness.clusters import DATA, ClusterFactory, Etcd, Oarlock, compile_sources, python
+from benchmarks.harness.clusters import ClusterFactory, Etcd, Oarlock, compile_sources, python
+from benchmarks.harness.commits import python_at
 from tests.support import releases
-from tools.cache import made_once
 
 CHECKOUT, ETCD, RELEASE = "oarlock", "etcd", "0.3.0"
 TITLES = {CHECKOUT: "Oarlock", ETCD: "etcd 3.6", RELEASE: "Oarlock 0.3.0"}
@@ -50,9 +49,4 @@ def _python(name: str, *variables: str) -> list[str]:
     if name == CHECKOUT:
         compile_sources()
         return [*environment, *variables, interpreter]
-    sources = DATA / f"release-{releases.V0_3_0}"
-    with made_once(sources) as partial:
-        if partial:
-            releases.extract(releases.V0_3_0, partial, "node")
-            subprocess.run([*python(), "-m", "compileall", "-q", partial], check=True)
-    return [*environment, f"PYTHONPATH={sources}/node", interpreter]
+    return list(python_at(releases.V0_3_0))

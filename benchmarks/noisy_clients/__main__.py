@@ -18,7 +18,6 @@ import os
 import pathlib
 import shutil
 import signal
-import subprocess
 import sys
 import time
 import traceback
@@ -26,6 +25,7 @@ import traceback
 import msgspec
 from benchmarks.etcd_api.clients import load_program
 from benchmarks.harness.clusters import DATA
+from benchmarks.harness.commits import commit_of
 from benchmarks.large_store.systems import CHECKOUT, ETCD, RELEASE, TITLES
 from benchmarks.noisy_clients.measurement import Plan, measure
 from benchmarks.noisy_clients.results import Results, Run, cells, missed_targets, section
@@ -94,14 +94,6 @@ def describe(scenario: str, run: Run) -> str:
         if client:
             lines += [f"{name} client, {count} times: {error}" for error, count in client.errors.items()]
     return "\n   ".join(lines)
-
-
-def commit_of(name: str) -> str:
-    command = ["git", "rev-parse", "--short=8", "--verify", f"{name}^{{commit}}"]
-    found = subprocess.run(command, cwd=releases.ROOT, capture_output=True, text=True)
-    if found.returncode:
-        raise argparse.ArgumentTypeError(f"this checkout has no commit {name}; fetch it, or name a different commit")
-    return found.stdout.strip()
 
 
 def parse_arguments() -> argparse.Namespace:

@@ -10,16 +10,14 @@ import functools
 import os
 import pathlib
 import shutil
-import subprocess
 from collections.abc import AsyncIterator, Mapping
 
 from benchmarks import programs
-from benchmarks.harness.clusters import DATA, NAMES, Etcd, Oarlock, System, compile_sources, python, running
+from benchmarks.harness.clusters import NAMES, Etcd, Oarlock, System, compile_sources, python, running
+from benchmarks.harness.commits import python_at
 from benchmarks.large_store.systems import CHECKOUT, ETCD, LOOP_TIMER, TITLES
 from tests.chaos.memory_limits import MemoryLimit, memory_limit
-from tests.support import releases
 from tests.support.process_cluster import MemberProcess, ProcessCluster
-from tools.cache import made_once
 
 MEMBERS = NAMES[:3]
 MEMBER_BYTES = 1 << 30
@@ -84,10 +82,4 @@ def _python(name: str) -> tuple[str, ...]:
     if name == CHECKOUT:
         compile_sources()
         return python()
-    sources = DATA / f"release-{name}"
-    with made_once(sources) as partial:
-        if partial:
-            releases.extract(name, partial, "node")
-            subprocess.run([*python(), "-m", "compileall", "-q", partial], check=True)
-    *environment, interpreter = python()  # The command ends with `env VARIABLE... INTERPRETER`.
-    return (*environment, f"PYTHONPATH={sources}/node", interpreter)
+    return python_at(name)

@@ -1,0 +1,32 @@
+"""Runs Oarlock from another commit of this repository, with the interpreter and the dependencies of this checkout."""
+
+from __future__ import annotations
+
+import argparse
+import functools
+import subprocess
+
+from benchmarks.harness.clusters import DATA, python
+from tests.support import releases
+from tools.cache import made_once
+
+
+def commit_of(name: str) -> str:
+    """Resolves a command-line argument to a short commit hash."""
+    command = ["git", "rev-parse", "--short=8", "--verify", f"{name}^{{commit}}"]
+    found = subprocess.run(command, cwd=releases.ROOT, capture_output=True, text=True)
+    if found.returncode:
+        raise argparse.ArgumentTypeError(f"this checkout has no commit {name}; fetch it, or name a different commit")
+    return found.stdout.strip()
+
+
+@functools.cache
+def python_at(commit: str) -> tuple[str, ...]:
+    """Returns the command that runs the members' Python on the compiled sources of `commit`."""
+    sources = DATA / f"release-{commit}"
+    with made_once(sources) as partial:
+        if partial:
+            releases.extract(commit, partial, "node")
+            subprocess.run([*python(), "-m", "compileall", "-q", partial], check=True)
+    *environment, interpreter = python()  # The command ends with `env VARIABLE... INTERPRETER`.
+    return (*environment, f"PYTHONPATH={sources}/node", interpreter)
