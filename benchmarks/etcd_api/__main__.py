@@ -1,56 +1,64 @@
-"""Compares Oarlock with etcd 3.4 and 3.6 through etcd's gRPC API, with the same clients, in at most 12 minutes.
+"""Compares Oarlock with etcd 3.4 and 3.6 through etcd's gRPC API, with the same clients, in at most 18 minutes.
 
     python -m benchmarks.etcd_api --write docs/concepts/performance.md   measures all rows
     python -m benchmarks.etcd_api put range --servers Oarlock 3.6        measures two rows, without etcd 3.4
+    python -m benchmarks.etcd_api put --commits HEAD~5                   also measures Oarlock of another commit
     python -m benchmarks.etcd_api --quick                                tests the benchmark code
 
 Missing client programs are built first, which does not count toward the time limit. If a row fails, the other rows
 still run. The page is updated after each row. If --write is combined with selected rows, the other rows keep the
-results of the last run with --write. The exit status is 1 if a row fails or a target is missed.
+results of the last run with --write. The exit status is 1 if a row fails, but not if it misses a target.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
 import dataclasses
 import pathlib
 import signal
 import sys
 import time
 import traceback
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 from benchmarks import programs
 from benchmarks.etcd_api import clients, schedule
-from benchmarks.etcd_api.results import OARLOCK, Result, section, table, verdict
-from benchmarks.etcd_api.schedule import OarlockWithHistory, Plan
+from benchmarks.etcd_api.results import OARLOCK, Result, section, tables, targets
+from benchmarks.etcd_api.schedule import OarlockWithHistory, Plan, oarlock_at
 from benchmarks.etcd_api.workloads import WORKLOADS, Kind
+from benchmarks.harness import production
 from benchmarks.harness.clusters import DATA, ClusterFactory, cluster_factories, compile_sources
+from benchmarks.harness.commits import commit_of
 from benchmarks.report import page
 from tests.etcd import real_etcd
 from tests.etcd.suites.programs import etcdctl
 
-LIMIT_SECONDS = 715
+LIMIT_SECONDS = 1050  # The rest of the 18 minutes is for calibration and cleanup.
+USUAL_SERVERS = 3  # With more servers, the time limits grow in proportion.
 EXTRA_SECONDS = 90  # A row is considered stuck if it exceeds its share of the time by this much.
 QUICK = Plan(fewest_rounds=1, most_rounds=1, size=0.05)
 MARKER = "etcd-api"
 STORED = DATA / "etcd_api.json"
 
 
-async def measure(
-    names: Sequence[str], servers: Mapping[str, ClusterFactory], plan: Plan
-) -> AsyncIterator[tuple[str, Result]]:
+def measure(names: Sequence[str], servers: Mapping[str, ClusterFactory], plan: Plan) -> Iterator[tuple[str, Result]]:
     """Yields the result of each row. If a row exceeds its share of the time, the following rows run fewer rounds."""
     start = end = time.monotonic()
+    scale = max(1, len(servers) / USUAL_SERVERS)
     for name in names:
         workload, result, began = WORKLOADS[name], Result(separate=len(names) < len(WORKLOADS)), time.monotonic()
-        end += workload.seconds
+        end += scale * workload.seconds
+        limit_seconds = min(
+            max(end - began, scale * workload.seconds) + EXTRA_SECONDS, start + scale * LIMIT_SECONDS - began
+        )
         print(f"\n-- {name}: {workload.title}", flush=True)
         try:
-            async with asyncio.timeout(min(workload.seconds + EXTRA_SECONDS, start + LIMIT_SECONDS - began)):
-                await schedule.measure(workload, servers, plan, end, result)
+            with production.profile() if workload.production else contextlib.nullcontext() as profile:
+                row = schedule.measure(workload, servers, dataclasses.replace(plan, profile=profile), end, result)
+                asyncio.run(asyncio.wait_for(row, limit_seconds))
         except Exception:
             traceback.print_exc()
             result.failed = True
@@ -59,19 +67,20 @@ async def measure(
         yield name, result
 
 
-async def run(
-    names: Sequence[str], servers: Mapping[str, ClusterFactory], plan: Plan, file: pathlib.Path | None
-) -> bool:
-    """Returns True if no row has failed or missed its target."""
+def run(names: Sequence[str], servers: Mapping[str, ClusterFactory], plan: Plan, file: pathlib.Path | None) -> bool:
+    """Returns True if no row has failed."""
     about = page.describe_environment(name for name in servers if name != OARLOCK) if file else ""
+    if file or any(WORKLOADS[name].production for name in names):
+        with production.profile() as profile:
+            about += f"\n{profile.calibrate()}"
     published, results = _stored() if len(names) < len(WORKLOADS) else {}, {}
-    async for name, result in measure(names, servers, plan):
+    for name, result in measure(names, servers, plan):
         results[name] = published[name] = result
         if file:
             STORED.write_bytes(msgspec.json.encode(published))
             page.replace_table(file, MARKER, section(about, published, list(servers)))
-    print(f"\n{table(results, list(servers), targets=True)}")
-    return all(verdict(WORKLOADS[name], result)[1] is not False for name, result in results.items())
+    print(about, tables(results, list(servers)), targets(results, list(servers)), sep="\n\n")
+    return not any(result.failed for result in results.values())
 
 
 def _stored() -> dict[str, Result]:
@@ -85,7 +94,7 @@ def build(names: Sequence[str]) -> None:
     clients.load_program()
     if "check" in names:
         etcdctl()
-    if {"configmaps", "failover"} & set(names):
+    if "configmaps" in names:
         real_etcd.command()  # The same program contains kube-apiserver.
     compile_sources()
 
@@ -106,6 +115,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("names", nargs="*", metavar="ROW", help=f"measure only these rows: {', '.join(WORKLOADS)}")
     parser.add_argument("--servers", nargs="+", metavar="NAME", help="measure only these servers: Oarlock, 3.4, 3.6")
+    parser.add_argument("--commits", nargs="+", type=commit_of, default=[], help="add Oarlock of these commits")
     parser.add_argument("--rounds", type=int, choices=range(1, 10), metavar="N", help="run exactly N rounds (1 to 9)")
     parser.add_argument("--quick", action="store_true", help="run one tiny round, and omit `check` unless it is named")
     parser.add_argument("--write", type=pathlib.Path, help="replace the table of results in this Markdown file")
@@ -113,10 +123,13 @@ def parse_arguments() -> argparse.Namespace:
     if unknown := set(arguments.names) - WORKLOADS.keys():
         parser.error(f"no such row: {', '.join(sorted(unknown))}; the rows are {', '.join(WORKLOADS)}")
     if file := arguments.write:
-        if arguments.quick or arguments.servers:
-            parser.error("--write publishes a complete comparison, so it cannot be combined with --quick or --servers")
+        if arguments.quick or arguments.servers or arguments.commits:
+            parser.error("--write publishes the standard comparison; omit --quick, --servers and --commits")
         if not file.is_file() or f"<!-- {MARKER}:begin -->" not in file.read_text():
             parser.error(f"{file} is not a file with the marker <!-- {MARKER}:begin -->")
+    needs_profile = file or any(WORKLOADS[name].production for name in arguments.names or WORKLOADS)
+    if needs_profile and (missing := production.missing_requirements()):
+        parser.error(f"the production profile requires {', '.join(missing)}; select other rows, without --write")
     return arguments
 
 
@@ -128,7 +141,8 @@ def main() -> int:
         plan = dataclasses.replace(plan, fewest_rounds=arguments.rounds, most_rounds=arguments.rounds)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # A normal exit also stops the members.
     build(names)
-    return 0 if asyncio.run(run(names, find_servers(arguments.servers), plan, arguments.write)) else 1
+    commits = {f"{OARLOCK} {commit}": oarlock_at(commit) for commit in arguments.commits}
+    return 0 if run(names, commits | find_servers(arguments.servers), plan, arguments.write) else 1
 
 
 if __name__ == "__main__":

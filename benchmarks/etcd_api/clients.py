@@ -15,6 +15,16 @@ from benchmarks.harness.load_generators import LoadFailed
 from tools import go_build
 
 MODULE = pathlib.Path(__file__).parent / "go"
+CHECK_SECONDS = 60  # the duration of `etcdctl check perf`
+
+
+@dataclass(frozen=True)
+class CpuTime:
+    """CPU time in seconds."""
+
+    members: float = 0
+    leader_thread: float = 0  # the leader's main thread
+    emulation: float = 0  # the processes of the production profile
 
 
 @dataclass(frozen=True)
@@ -24,6 +34,8 @@ class Sample:
     value: float  # a rate per second, or a duration in seconds
     latency_ms: float = 0  # 0 if it was not measured
     passed: bool = True  # the verdict of `etcdctl check perf`
+    operations: float = 0  # requests, events, values or idle seconds; 0 if they were not counted
+    cpu: CpuTime = CpuTime()  # per operation
 
 
 @functools.cache
@@ -66,9 +78,9 @@ def parse_benchmark(output: str) -> Sample:
 
 def parse_load(output: str) -> Sample:
     """Parses the output of go/main.go. Any other text, such as the client's warning about a retry, is a failure."""
-    if (found := re.fullmatch(r"([\d.]+) ([\d.]+)\n", output)) is None:
+    if (found := re.fullmatch(r"([\d.]+) ([\d.]+) (\d+)\n", output)) is None:
         raise LoadFailed(output)
-    return Sample(float(found[1]), float(found[2]))
+    return Sample(float(found[1]), float(found[2]), operations=int(found[3]))
 
 
 def parse_check(output: str) -> Sample:
@@ -76,4 +88,4 @@ def parse_check(output: str) -> Sample:
     rate, slowest = re.search(r"(\d+) writes/s", output), re.search(r"Slowest request took\D+([\d.]+)s", output)
     if rate is None or slowest is None or "ERROR(" in output:
         raise LoadFailed(output)
-    return Sample(float(rate[1]), float(slowest[1]) * 1000, passed="PASS" in output.splitlines())
+    return Sample(float(rate[1]), float(slowest[1]) * 1000, "PASS" in output.splitlines(), int(rate[1]) * CHECK_SECONDS)

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
+import os
+import signal
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
@@ -20,7 +23,6 @@ from benchmarks.etcd_api.clients import (
 )
 from benchmarks.harness.clusters import System
 from benchmarks.harness.load_generators import LoadFailed
-from benchmarks.harness.probes import all_accept
 from tests.etcd.kubernetes.control_plane import api_server
 from tests.etcd.suites.programs import etcdctl
 
@@ -31,19 +33,25 @@ Prepare = Callable[[System], AbstractAsyncContextManager[Load]]
 
 VALUE_BYTES = 256
 READ_KEY = "00000000"  # `load put` writes this key if its key space has the size 1.
-SETTLE_SECONDS = 1.5  # the time that kube-apiserver gets to reconnect to a restarted member
+SETTLE_SECONDS = 1  # After a failover, every member receives heartbeats for this long.
+IDLE_SECONDS = 3
 
 
-async def leader_endpoint(system: System) -> str:
-    return f"--endpoints={system.url(await system.leader())}"
+async def connection_flags(system: System, *, all_members: bool = False) -> tuple[str, ...]:
+    urls = all_urls(system) if all_members else system.url(await system.leader())
+    return f"--endpoints={urls}", *system.client_flags
 
 
 def all_urls(system: System) -> str:
     return ",".join(map(system.url, system.names))
 
 
+def scaled(count: int, size: float) -> int:
+    return max(round(count * size), 100)  # etcd's tool reports no p99 latency for fewer requests.
+
+
 def total(count: int, size: float) -> str:
-    return f"--total={max(round(count * size), 100)}"  # etcd's tool reports no p99 latency for fewer requests.
+    return f"--total={scaled(count, size)}"
 
 
 def benchmark(arguments: str, count: int, *, all_members: bool = False) -> Prepare:
@@ -52,9 +60,9 @@ def benchmark(arguments: str, count: int, *, all_members: bool = False) -> Prepa
     @contextlib.asynccontextmanager
     async def prepare(system: System) -> AsyncIterator[Load]:
         async def load(size: float) -> Sample:
-            endpoints = f"--endpoints={all_urls(system)}" if all_members else await leader_endpoint(system)
-            command = (*arguments.split(), endpoints, total(count, size), "--precise")
-            return parse_benchmark(await output_of(benchmark_tool(), *command))
+            flags = await connection_flags(system, all_members=all_members)
+            output = await output_of(benchmark_tool(), *arguments.split(), *flags, total(count, size), "--precise")
+            return dataclasses.replace(parse_benchmark(output), operations=scaled(count, size))
 
         await _own(system, f"put --val-size={VALUE_BYTES} --total=1")  # `benchmark range` needs a key to read.
         yield load
@@ -63,7 +71,7 @@ def benchmark(arguments: str, count: int, *, all_members: bool = False) -> Prepa
 
 
 def own(arguments: str, count: int) -> Prepare:
-    """Sends `count` requests with the program in go/."""
+    """Sends `count` requests with the program in go/, to the leader or, with `--rotate`, to all members."""
     return lambda system: contextlib.nullcontext(lambda size: _own(system, f"{arguments} {total(count, size)}"))
 
 
@@ -72,17 +80,28 @@ def sustained(arguments: str, seconds: int) -> Prepare:
 
 
 async def _own(system: System, arguments: str) -> Sample:
-    return parse_load(await output_of(load_program(), *arguments.split(), await leader_endpoint(system)))
+    flags = await connection_flags(system, all_members="--rotate" in arguments)
+    return parse_load(await output_of(load_program(), *arguments.split(), *flags))
 
 
 def listing(count: int, value_bytes: int, page: int) -> Prepare:
     @contextlib.asynccontextmanager
     async def prepare(system: System) -> AsyncIterator[Load]:
         values = f"--total={count} --val-size={value_bytes}"
-        await output_of(load_program(), "fill", *values.split(), "--clients=4", await leader_endpoint(system))
+        await output_of(load_program(), "fill", *values.split(), "--clients=4", *await connection_flags(system))
         yield lambda _: _own(system, f"list {values} --page-size={page}")
 
     return prepare
+
+
+def idle(_: System) -> AbstractAsyncContextManager[Load]:
+    async def load(size: float) -> Sample:
+        began = time.monotonic()
+        await asyncio.sleep(IDLE_SECONDS * size)
+        elapsed = time.monotonic() - began
+        return Sample(elapsed, operations=elapsed)
+
+    return contextlib.nullcontext(load)
 
 
 def check_perf(system: System) -> AbstractAsyncContextManager[Load]:
@@ -118,27 +137,45 @@ def config_maps(arguments: str, count: int) -> Prepare:
     return prepare
 
 
-@contextlib.asynccontextmanager
-async def leader_failure(system: System) -> AsyncIterator[Load]:
-    """Measures the time from killing the leader until a ConfigMap that was sent after the kill has been created."""
+def leader_failure(failure: signal.Signals) -> Prepare:
+    """Measures the time from SIGKILL or SIGSTOP to the leader until another member has acknowledged a later put."""
 
-    async def load(_: float) -> Sample:
-        async with started(load_program(), "first-write", *flags) as probe:
-            assert probe.stdin is not None
-            await _expect(probe, b"ready\n")
-            leader = await system.leader()
-            killed = time.monotonic()
+    async def load(system: System) -> Sample:
+        leader = await system.leader()
+        async with _write_probe(system, [name for name in system.names if name != leader]) as first_write:
+            failed = time.monotonic()
+            os.kill(system.pid(leader), failure)
+            # The signal must take effect first, or the old leader could still commit the put.
+            os.waitid(os.P_PID, system.pid(leader), os.WEXITED | os.WSTOPPED | os.WNOWAIT)  # noqa: ASYNC222
+            await first_write()
+            elapsed = time.monotonic() - failed
+        if failure is signal.SIGSTOP:
+            os.kill(system.pid(leader), signal.SIGCONT)
+        else:
             system.kill(leader)
-            probe.stdin.write(b"\n")
-            await _expect(probe, b"written\n")
-            elapsed = time.monotonic() - killed
-        system.start(leader)
-        await all_accept(system)
+            system.start(leader)
+        async with _write_probe(system, [leader]) as first_write:
+            await first_write()
         await asyncio.sleep(SETTLE_SECONDS)
         return Sample(elapsed)
 
-    async with _kubernetes(system) as flags:
-        yield load
+    return lambda system: contextlib.nullcontext(lambda _: load(system))
+
+
+@contextlib.asynccontextmanager
+async def _write_probe(system: System, names: list[str]) -> AsyncIterator[Callable[[], Awaitable[None]]]:
+    """Connects to these members, and yields a function that sends puts to them until one succeeds."""
+
+    async def first_write() -> None:
+        assert probe.stdin is not None
+        probe.stdin.write(b"\n")
+        await _expect(probe, b"written\n")
+        await probe.wait()
+
+    flags = (f"--endpoints={','.join(map(system.url, names))}", f"--conns={len(names)}", *system.client_flags)
+    async with started(load_program(), "first-write", *flags) as probe:
+        await _expect(probe, b"ready\n")
+        yield first_write
 
 
 async def _expect(process: asyncio.subprocess.Process, expected: bytes) -> None:

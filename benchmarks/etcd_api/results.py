@@ -1,16 +1,17 @@
-"""Compares the samples of a workload with its target, and formats the table."""
+"""Formats the tables of results. The page compares with the better etcd, and the targets with the newest etcd."""
 
 from __future__ import annotations
 
 import statistics
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from benchmarks.etcd_api.clients import Sample
 from benchmarks.etcd_api.workloads import WORKLOADS, Kind, Workload
-from benchmarks.report.table import format_rate, markdown, milliseconds, paired, seconds
+from benchmarks.report.table import Row, Target, format_rate, markdown, milliseconds, paired, seconds
 
-OARLOCK = "Oarlock"
+OARLOCK, ETCD = "Oarlock", "etcd"  # The name of each server starts with one of these words.
+PROFILES = {True: "Production profile", False: "Plaintext, no added delay"}
 
 
 @dataclass
@@ -20,19 +21,37 @@ class Result:
     separate: bool = False  # True if the row was measured in a run of selected rows
 
 
-def verdict(workload: Workload, result: Result) -> tuple[str, bool | None]:
-    """Returns the ratio to the faster etcd, and whether the target is met. Both are empty if they are unknown."""
-    if result.failed:
-        return "The run failed", False
-    values = {server: [sample.value for sample in samples] for server, samples in result.samples.items()}
-    ours = values.pop(OARLOCK, None)
-    if ours and workload.kind is Kind.CHECK:
-        return "", result.samples[OARLOCK][0].passed
-    if not ours or not values:
-        return "", None
-    faster = min if workload.kind is Kind.DURATION else max
-    row = paired("", ours, faster(values.values(), key=statistics.median), str, workload.target, baseline="")
-    return row.found, row.holds if workload.target else None
+def _value(sample: Sample) -> float:
+    return sample.value
+
+
+def _cpu(sample: Sample) -> float:
+    return sample.cpu.members
+
+
+def _compare(
+    result: Result, baseline: str, metric: Callable[[Sample], float], target: Target | None = None
+) -> Row | None:
+    """Compares Oarlock with the server `baseline`. Returns None unless both were measured."""
+    ours, theirs = (list(map(metric, result.samples.get(server, ()))) for server in (OARLOCK, baseline))
+    if result.failed or not (ours and theirs and all(theirs)):
+        return None
+    return paired("", ours, theirs, str, target, baseline=baseline)
+
+
+def _ratio_to_best_etcd(result: Result, metric: Callable[[Sample], float], *, lowest: bool) -> str:
+    etcds = [server for server in result.samples if server.startswith(ETCD)]
+    etcds.sort(key=lambda server: statistics.median(map(metric, result.samples[server])), reverse=not lowest)
+    return row.found if etcds and (row := _compare(result, etcds[0], metric)) else ""
+
+
+def _format_cpu(kind: Kind, cpu_seconds: Sequence[float]) -> str:
+    if not any(cpu_seconds):
+        return ""
+    microseconds = statistics.median(cpu_seconds) * 1e6
+    if kind is Kind.IDLE:
+        return f"{microseconds / 1000:.1f} ms/s"
+    return f"{microseconds:,.{2 if microseconds < 10 else 0}f} µs"
 
 
 def figure(kind: Kind, samples: Sequence[Sample]) -> str:
@@ -40,28 +59,64 @@ def figure(kind: Kind, samples: Sequence[Sample]) -> str:
         return ""
     value = statistics.median(sample.value for sample in samples)
     latency = statistics.median(sample.latency_ms for sample in samples)
+    cpu = f"CPU {_format_cpu(kind, list(map(_cpu, samples)))}"
     if kind is Kind.DURATION:
         return seconds(value)
+    if kind is Kind.IDLE:
+        return cpu
     if kind is Kind.CHECK:
         passes = sum(sample.passed for sample in samples)
-        return f"Passed {passes} of {len(samples)}: {format_rate(value)} (slowest {milliseconds(latency)})"
-    return f"{format_rate(value)} (p99 {milliseconds(latency)})" if latency else format_rate(value)
+        return f"Passed {passes} of {len(samples)}: {format_rate(value)} (slowest {milliseconds(latency)}, {cpu})"
+    return f"{format_rate(value)} (p99 {milliseconds(latency)}, {cpu})" if latency else f"{format_rate(value)} ({cpu})"
 
 
-def table(results: Mapping[str, Result], servers: Sequence[str], *, targets: bool = False) -> str:
-    """Formats the results. The terminal output has columns for the `targets`, but the page does not."""
-    rows = []
-    for name, workload in WORKLOADS.items():
-        if (result := results.get(name)) is None:
-            continue
-        ratio, met = verdict(workload, result)
-        figures = [figure(workload.kind, result.samples.get(server, ())) for server in servers]
-        rounds = min(map(len, result.samples.values()), default=0)
-        target = "Passes" if workload.kind is Kind.CHECK else str(workload.target or "")
-        cells = [workload.title, *figures, str(rounds), ratio]
-        rows.append([*cells, target, {True: "Yes", False: "**No**", None: ""}[met]] if targets else cells)
-    header = ["Workload", *servers, "Rounds", "Ratio"]
-    return markdown([*header, "Target", "Met"] if targets else header, rows)
+def _cells(workload: Workload, result: Result, servers: Sequence[str]) -> list[str]:
+    kind, ratio = workload.kind, ""
+    if result.failed:
+        ratio = "The run failed"
+    elif kind not in (Kind.CHECK, Kind.IDLE):
+        ratio = _ratio_to_best_etcd(result, _value, lowest=kind is Kind.DURATION)
+    return [
+        workload.title,
+        *(figure(kind, result.samples.get(server, ())) for server in servers),
+        str(min(map(len, result.samples.values()), default=0)),
+        ratio,
+        _ratio_to_best_etcd(result, _cpu, lowest=True),
+        _format_cpu(kind, [sample.cpu.leader_thread for sample in result.samples.get(OARLOCK, ())]),
+    ]
+
+
+def tables(results: Mapping[str, Result], servers: Sequence[str]) -> str:
+    """Returns a table for each profile, and a table of the emulation's CPU time. Empty tables are omitted."""
+    measured = [(workload, results[name]) for name, workload in WORKLOADS.items() if name in results]
+    parts, emulation = [], []
+    for production, title in PROFILES.items():
+        if rows := [
+            _cells(workload, result, servers) for workload, result in measured if workload.production == production
+        ]:
+            parts.append(markdown([title, *servers, "Rounds", "Ratio", "CPU ratio", "Leader's loop"], rows))
+    for workload, result in measured:
+        costs = [[sample.cpu.emulation for sample in result.samples.get(server, ())] for server in servers]
+        if any(map(any, costs)):
+            emulation.append([workload.title, *(_format_cpu(workload.kind, cost) for cost in costs)])
+    if emulation:
+        parts.append(markdown(["CPU time of the emulation per operation", *servers], emulation))
+    return "\n\n".join(parts)
+
+
+def targets(results: Mapping[str, Result], servers: Sequence[str]) -> str:
+    """Returns the terminal's table of the ratios to each server. The targets apply to the last etcd in `servers`."""
+    baselines, rows = [server for server in servers if server != OARLOCK], []
+    newest = next((server for server in reversed(servers) if server.startswith(ETCD)), ETCD)
+    for name, result in results.items():
+        workload = WORKLOADS[name]
+        metrics = [] if workload.kind in (Kind.CHECK, Kind.IDLE) else [(name, _value, workload.target)]
+        for title, metric, target in (*metrics, (f"{name}: CPU time", _cpu, workload.cpu_target)):
+            compared = {server: _compare(result, server, metric, target) for server in baselines}
+            met = ("Yes" if row.holds else "**No**") if target and (row := compared.get(newest)) else ""
+            if any(compared.values()):
+                rows.append([title, *(row.found if row else "" for row in compared.values()), str(target or ""), met])
+    return markdown(["Oarlock's ratio to", *baselines, f"Target for {newest}", "Met"], rows) if rows else ""
 
 
 def section(about: str, results: Mapping[str, Result], servers: Sequence[str]) -> str:
@@ -72,4 +127,4 @@ def section(about: str, results: Mapping[str, Result], servers: Sequence[str]) -
             remarks.append(f'* The row "{workload.title}" was not measured.')
         elif results[name].separate:
             remarks.append(f'* The row "{workload.title}" was measured in a separate run.')
-    return "\n\n".join(filter(None, (about, table(results, servers), "\n".join(remarks))))
+    return "\n\n".join(filter(None, (about, tables(results, servers), "\n".join(remarks))))

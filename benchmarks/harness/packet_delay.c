@@ -2,12 +2,17 @@
 //
 //     packet_delay TUN_DESCRIPTOR MICROSECONDS
 //
+// Waking twice for each packet would take CPU time from the members, and would penalize the system that sends more
+// packets. While many packets are in flight, the program therefore handles them in batches. A packet's delay then varies
+// by about a fifth in either direction, with the same mean.
+//
 // The descriptor must be nonblocking. The program runs until it is killed.
 
 #define _GNU_SOURCE
 #include <err.h>
 #include <errno.h>
 #include <poll.h>
+#include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
@@ -16,6 +21,7 @@
 #include <unistd.h>
 
 #define SECOND_NS INT64_C(1000000000)
+#define BATCH_FROM_PACKETS 5
 
 struct packet {
     STAILQ_ENTRY(packet) link;
@@ -26,6 +32,7 @@ struct packet {
 
 // The queue needs no limit, because it holds only the packets that were read within one delay.
 static STAILQ_HEAD(, packet) queue = STAILQ_HEAD_INITIALIZER(queue);
+static int queued;
 
 static int64_t now_ns(void) {
     struct timespec now;
@@ -33,37 +40,58 @@ static int64_t now_ns(void) {
     return now.tv_sec * SECOND_NS + now.tv_nsec;
 }
 
-static void receive(int tun, int64_t delay_ns) {
+// Returns false if the device has no packet.
+static bool receive(int tun, int64_t due_ns) {
     static char buffer[1 << 17];
     ssize_t size = read(tun, buffer, sizeof buffer);
-    if (size < 0 && errno == EAGAIN) return;
+    if (size < 0 && errno == EAGAIN) return false;
     if (size < 0) err(1, "cannot read a packet");
     struct packet *packet = malloc(sizeof *packet + size);
     if (!packet) err(1, "cannot queue a packet");
-    packet->due_ns = now_ns() + delay_ns;
+    packet->due_ns = due_ns;
     packet->size = size;
     memcpy(packet->bytes, buffer, size);
     STAILQ_INSERT_TAIL(&queue, packet, link);
+    queued++;
+    return true;
 }
 
-// Returns the nanoseconds until the next packet is due, or 0 if the queue is empty.
-static int64_t deliver_due(int tun) {
-    for (struct packet *packet; (packet = STAILQ_FIRST(&queue)); free(packet)) {
-        int64_t remaining_ns = packet->due_ns - now_ns();
-        if (remaining_ns > 0) return remaining_ns;
+static void deliver_until(int tun, int64_t until_ns) {
+    for (struct packet *packet; (packet = STAILQ_FIRST(&queue)) && packet->due_ns <= until_ns; free(packet)) {
         if (write(tun, packet->bytes, packet->size) != packet->size) err(1, "cannot deliver a packet");
         STAILQ_REMOVE_HEAD(&queue, link);
+        queued--;
     }
-    return 0;
+}
+
+static struct timespec timespec_of(int64_t ns) {
+    return ns > 0 ? (struct timespec){ns / SECOND_NS, ns % SECOND_NS} : (struct timespec){0};
+}
+
+static void relay_precisely(int tun, int64_t delay_ns) {
+    struct timespec wait = timespec_of(queued ? STAILQ_FIRST(&queue)->due_ns - now_ns() : 0);
+    struct pollfd readable = {.fd = tun, .events = POLLIN};
+    if (ppoll(&readable, 1, queued ? &wait : NULL, NULL) > 0) receive(tun, now_ns() + delay_ns);
+    deliver_until(tun, now_ns());
+}
+
+// On average, a packet waits half a tick until it is read, and then two ticks in the queue.
+static void relay_in_batches(int tun, int64_t delay_ns) {
+    int64_t tick_ns = delay_ns * 2 / 5;
+    for (int64_t at_ns = now_ns() + tick_ns; queued >= BATCH_FROM_PACKETS; at_ns += tick_ns) {
+        struct timespec at = timespec_of(at_ns);
+        clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &at, NULL);
+        while (receive(tun, now_ns() + 2 * tick_ns)) continue;
+        deliver_until(tun, now_ns() + tick_ns / 2);
+    }
 }
 
 int main(int count, char **arguments) {
     if (count != 3) errx(2, "usage: packet_delay TUN_DESCRIPTOR MICROSECONDS");
-    struct pollfd tun = {.fd = atoi(arguments[1]), .events = POLLIN};
+    int tun = atoi(arguments[1]);
     int64_t delay_ns = atoll(arguments[2]) * 1000;
     for (;;) {
-        int64_t wait_ns = deliver_due(tun.fd);
-        struct timespec wait = {wait_ns / SECOND_NS, wait_ns % SECOND_NS};
-        if (ppoll(&tun, 1, wait_ns ? &wait : NULL, NULL) > 0) receive(tun.fd, delay_ns);
+        relay_precisely(tun, delay_ns);
+        relay_in_batches(tun, delay_ns);
     }
 }

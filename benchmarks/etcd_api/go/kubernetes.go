@@ -1,35 +1,20 @@
-// This file has the workloads that write through kube-apiserver.
+// This file has the workload that writes through kube-apiserver.
 
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"crypto/rand"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/base64"
 	"fmt"
 	"io"
-	"log"
 	"net/http"
-	"os"
 	"strings"
-	"time"
-)
-
-const (
-	probeInterval = 20 * time.Millisecond
-	probeLimit    = 30 * time.Second
 )
 
 // connectToKubernetes returns a client that shares one HTTP/2 connection among its requests, as client-go does.
 func connectToKubernetes() *http.Client {
-	certificate, err := os.ReadFile(*caFile)
-	check(err)
-	trusted := x509.NewCertPool()
-	trusted.AppendCertsFromPEM(certificate)
-	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: trusted}, ForceAttemptHTTP2: true}
+	transport := &http.Transport{TLSClientConfig: tlsConfig(), ForceAttemptHTTP2: true}
 	client := &http.Client{Transport: transport}
 	check(createConfigMap(client))
 	return client
@@ -57,29 +42,4 @@ func createConfigMap(client *http.Client) error {
 func createConfigMaps() {
 	client := connectToKubernetes()
 	measure(func(_, _ int) { check(createConfigMap(client)) })
-}
-
-// firstWrite prints "ready", waits for a line of input, and prints "written" as soon as it has created a ConfigMap.
-// Failed requests are expected. It does not wait for earlier requests, because a store may hold them for seconds.
-func firstWrite() {
-	client := connectToKubernetes()
-	fmt.Println("ready")
-	_, err := bufio.NewReader(os.Stdin).ReadString('\n')
-	check(err)
-	written, ticks, limit := make(chan struct{}), time.Tick(probeInterval), time.After(probeLimit)
-	for {
-		go func() {
-			if createConfigMap(client) == nil {
-				written <- struct{}{}
-			}
-		}()
-		select {
-		case <-written:
-			fmt.Println("written")
-			return
-		case <-limit:
-			log.Fatalf("no write succeeded within %s", probeLimit)
-		case <-ticks:
-		}
-	}
 }

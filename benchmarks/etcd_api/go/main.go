@@ -2,17 +2,20 @@
 //
 //	load WORKLOAD [FLAG...]
 //
-// A measurement prints its rate per second and its p99 latency in milliseconds, which is 0 if it was not measured. If a
-// request fails or returns a wrong result, the program exits with status 1. The quiet and noisy clients instead
-// report their errors as JSON.
+// A measurement prints its rate per second, its p99 latency in milliseconds (0 if it was not measured) and its number
+// of operations. If a request fails or returns a wrong result, the program exits with status 1. The quiet and noisy
+// clients instead report their errors as JSON.
 package main
 
 import (
 	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
 	"flag"
 	"fmt"
 	"log"
 	"maps"
+	mathrand "math/rand/v2"
 	"os"
 	"slices"
 	"sync"
@@ -27,11 +30,15 @@ var (
 	total       = flag.Int("total", 0, "the number of requests, or of values for fill and list")
 	duration    = flag.Duration("duration", 0, "send requests for this long, instead of a total number")
 	valueBytes  = flag.Int("val-size", 256, "the size of each value")
+	maxBytes    = flag.Int("max-val-size", 0, "choose each size at random, between --val-size and this size")
+	rotate      = flag.Bool("rotate", false, "send each compare-and-put on the next connection")
 	keys        = flag.Int("key-space-size", 1, "the number of keys that put writes to, or the number of objects")
 	seed        = flag.Uint64("seed", 0, "selects the objects that are overwritten")
 	watchers    = flag.Int("watchers", 1, "the number of watchers")
 	pageSize    = flag.Int64("page-size", 500, "the number of values in a page of list")
-	caFile      = flag.String("cacert", "", "the CA certificate of kube-apiserver")
+	caFile      = flag.String("cacert", "", "the CA certificate of the servers")
+	certFile    = flag.String("cert", "", "the client certificate")
+	keyFile     = flag.String("key", "", "the private key of the client certificate")
 	token       = flag.String("authorization", "", "the Authorization header for kube-apiserver")
 	source      = flag.String("source", "127.0.0.1", "the local IP address of a quiet or noisy client")
 	readRate    = flag.Int("read-rate", 0, "the bytes per second that a noisy client reads from a connection, or 0 for no limit")
@@ -81,9 +88,26 @@ func check(err error) {
 	}
 }
 
+// tlsConfig returns nil for plaintext.
+func tlsConfig() *tls.Config {
+	if *caFile == "" {
+		return nil
+	}
+	ca, err := os.ReadFile(*caFile)
+	check(err)
+	config := &tls.Config{RootCAs: x509.NewCertPool()}
+	config.RootCAs.AppendCertsFromPEM(ca)
+	if *certFile != "" {
+		pair, err := tls.LoadX509KeyPair(*certFile, *keyFile)
+		check(err)
+		config.Certificates = []tls.Certificate{pair}
+	}
+	return config
+}
+
 // randomValue returns different bytes on each call, so that neither one value nor a sequence of values compresses.
 func randomValue() []byte {
-	value := make([]byte, *valueBytes)
+	value := make([]byte, *valueBytes+mathrand.IntN(max(*maxBytes-*valueBytes, 0)+1))
 	rand.Read(value)
 	return value
 }
@@ -124,5 +148,5 @@ func measure(request func(client, number int)) {
 }
 
 func report(count int, elapsed, p99 time.Duration) {
-	fmt.Printf("%.1f %.3f\n", float64(count)/elapsed.Seconds(), p99.Seconds()*1000)
+	fmt.Printf("%.1f %.3f %d\n", float64(count)/elapsed.Seconds(), p99.Seconds()*1000, count)
 }

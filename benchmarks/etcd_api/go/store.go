@@ -3,21 +3,27 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"crypto/rand"
 	"fmt"
 	"log"
 	mathrand "math/rand/v2"
+	"os"
 	"strings"
 	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 )
 
 const (
 	listPrefix  = "/list/"
 	putsPerFill = 100
+
+	probeInterval = 20 * time.Millisecond
+	probeLimit    = 30 * time.Second
 )
 
 var background = context.Background()
@@ -27,10 +33,13 @@ type pool []*clientv3.Client
 
 func (p pool) of(client int) *clientv3.Client { return p[client%len(p)] }
 
-func connect() pool {
+// connect uses the default logger, whose warnings reveal retries.
+func connect() pool { return connectWithLogger(nil) }
+
+func connectWithLogger(logger *zap.Logger) pool {
 	urls, connected := strings.Split(*endpoints, ","), make(pool, *connections)
 	for i := range connected {
-		connection, err := clientv3.New(clientv3.Config{Endpoints: []string{urls[i%len(urls)]}})
+		connection, err := clientv3.New(clientv3.Config{Endpoints: []string{urls[i%len(urls)]}, TLS: tlsConfig(), Logger: logger})
 		check(err)
 		_, err = connection.Get(background, "connect") // The client connects on its first request.
 		check(err)
@@ -51,9 +60,12 @@ func put() {
 // every comparison must succeed.
 func compareAndPut() {
 	connected, prefix, revisions := connect(), "/registry/"+rand.Text(), make([]int64, *clients)
-	measure(func(client, _ int) {
-		key := fmt.Sprintf("%s/%d", prefix, client)
-		response, err := connected.of(client).Txn(background).
+	measure(func(client, number int) {
+		key, connection := fmt.Sprintf("%s/%d", prefix, client), connected.of(client)
+		if *rotate {
+			connection = connected.of(number)
+		}
+		response, err := connection.Txn(background).
 			If(clientv3.Compare(clientv3.ModRevision(key), "=", revisions[client])).
 			Then(clientv3.OpPut(key, string(randomValue()))).
 			Else(clientv3.OpGet(key)).
@@ -64,6 +76,30 @@ func compareAndPut() {
 		}
 		revisions[client] = response.Header.Revision
 	})
+}
+
+// firstWrite prints "ready", waits for a line or the end of its input, and prints "written" as soon as a put succeeds.
+// Failed requests are expected. It does not wait for earlier requests, because a member may hold them for seconds.
+func firstWrite() {
+	connected := connectWithLogger(zap.NewNop())
+	fmt.Println("ready")
+	bufio.NewScanner(os.Stdin).Scan()
+	written, ticks, limit := make(chan struct{}), time.Tick(probeInterval), time.After(probeLimit)
+	for number := 0; ; number++ {
+		go func() {
+			if _, err := connected.of(number).Put(background, "first-write", string(randomValue())); err == nil {
+				written <- struct{}{}
+			}
+		}()
+		select {
+		case <-written:
+			fmt.Println("written")
+			return
+		case <-limit:
+			log.Fatalf("no write succeeded within %s", probeLimit)
+		case <-ticks:
+		}
+	}
 }
 
 // watch measures the time from the first put to one key until every watcher has received every version in order. The
