@@ -112,6 +112,16 @@ def test_every_context_accepts_a_plain_openssl_ca(first: TlsFiles, monkeypatch: 
         handshake(ssl.create_default_context(), member.client_port)
 
 
+def test_system_cas_are_loaded_for_the_first_connection(first: TlsFiles, monkeypatch: pytest.MonkeyPatch) -> None:
+    server = read_credentials(first).client_port
+    with pytest.raises(ssl.SSLCertVerificationError):
+        handshake(client_context_from_file(None), server)
+    monkeypatch.setenv("SSL_CERT_FILE", str(first.authority))
+    client = client_context_from_file(None)
+    assert (client.cert_store_stats()["x509"], client.check_hostname) == (0, True)
+    handshake(client, server)
+
+
 def test_a_certificate_without_extensions_serves_clients_and_names_what_members_need(ca: Path) -> None:
     certificates = CertificateReloader(signed(ca, "m1.example"), "m1.example", "m1.example")
     handshake(client_context_from_file(ca), certificates.now.client_port)

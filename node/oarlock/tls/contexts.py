@@ -17,6 +17,7 @@ import ipaddress
 import os
 import re
 import ssl
+import threading
 from collections.abc import Iterator, Mapping
 from enum import StrEnum
 from functools import lru_cache
@@ -236,7 +237,35 @@ def load_pair(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
         context.load_cert_chain(certificate_path, key_path, password=b"")
 
 
-class ReloadingTrust(ssl.SSLContext):
+class _OnDemandTrust(ssl.SSLContext):
+    """A client context that can add CAs before each connection."""
+
+    def wrap_bio(self, *arguments: Any, **keywords: Any) -> ssl.SSLObject:
+        self._load_authorities()
+        return super().wrap_bio(*arguments, **keywords)
+
+    def wrap_socket(self, *arguments: Any, **keywords: Any) -> ssl.SSLSocket:
+        self._load_authorities()
+        return super().wrap_socket(*arguments, **keywords)
+
+    def _load_authorities(self) -> None:
+        raise NotImplementedError
+
+
+class _SystemTrust(_OnDemandTrust):
+    """Loads the system's CAs for the first connection. That takes up to 50 ms, which plain HTTP should not cost."""
+
+    _lock = threading.Lock()
+    _loaded = False
+
+    def _load_authorities(self) -> None:
+        with self._lock:
+            if not self._loaded:
+                self.load_default_certs()
+                self._loaded = True
+
+
+class ReloadingTrust(_OnDemandTrust):
     """A client context that checks its CA file for changes before each connection.
 
     A long-running program therefore picks up a new CA without a restart. CAs are only ever added: the context keeps
@@ -246,15 +275,7 @@ class ReloadingTrust(ssl.SSLContext):
     file: Path
     loaded_version: object = None
 
-    def wrap_bio(self, *arguments: Any, **keywords: Any) -> ssl.SSLObject:
-        self._reload_if_changed()
-        return super().wrap_bio(*arguments, **keywords)
-
-    def wrap_socket(self, *arguments: Any, **keywords: Any) -> ssl.SSLSocket:
-        self._reload_if_changed()
-        return super().wrap_socket(*arguments, **keywords)
-
-    def _reload_if_changed(self) -> None:
+    def _load_authorities(self) -> None:
         with contextlib.suppress(OSError, TlsError):  # The file may be half written; the next connection tries again.
             version = _file_version(self.file)
             if version != self.loaded_version:
@@ -268,7 +289,10 @@ def client_context_from_file(authority: Path | None) -> ssl.SSLContext:
     If `authority` is None, the context trusts the system's CAs.
     """
     if authority is None:
-        return _configure_context(ssl.create_default_context())
+        system = _SystemTrust(ssl.PROTOCOL_TLS_CLIENT)
+        if key_log := os.environ.get("SSLKEYLOGFILE"):  # as in `ssl.create_default_context`
+            system.keylog_filename = key_log
+        return _configure_context(system)
     context = ReloadingTrust(ssl.PROTOCOL_TLS_CLIENT)
     with _explain_load_errors(authority):
         context.file, context.loaded_version = authority.absolute(), _file_version(authority)
