@@ -8,6 +8,7 @@ Every check runs, even if an earlier one has failed. No check changes a source f
 
 from __future__ import annotations
 
+import os
 import pathlib
 import subprocess
 import sys
@@ -16,12 +17,13 @@ import xml.etree.ElementTree as ElementTree
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 BIN = pathlib.Path(sys.executable).parent
+MYPY_CACHE = os.environ.get("MYPY_CACHE_DIR", ".mypy_cache")
 
 CHECKS: dict[str, list[object]] = {
     "lint": [BIN / "ruff", "check", "."],
     "format": [BIN / "ruff", "format", "--check", "--quiet", "."],
     "types": [BIN / "mypy", "--no-error-summary"],
-    "types on macOS": [BIN / "mypy", "--no-error-summary", "--platform=darwin", "--cache-dir=.mypy_cache/darwin"],
+    "types on macOS": [BIN / "mypy", "--no-error-summary", "--platform=darwin", f"--cache-dir={MYPY_CACHE}/darwin"],
     "types for users": [BIN / "mypy", "--no-error-summary", "examples", "tests/typing"],
     "import contracts": [BIN / "lint-imports"],
     "rendered manifests": [sys.executable, "tools/render.py", "--check"],

@@ -6,7 +6,6 @@ No server and no socket: requests go to the applications through httpx's ASGI tr
 from __future__ import annotations
 
 import asyncio
-import gc
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
@@ -58,6 +57,11 @@ def settings(directory: Path, name: str = "m1") -> NodeSettings:
     )
 
 
+def without_gc_tuning(host: Host | None = None) -> Host:
+    """Keeps a member from collecting and freezing all objects of the test process, which takes longer than a test."""
+    return replace(host or Host(), after_startup=lambda: None)
+
+
 @asynccontextmanager
 async def running_member(
     directory: Path,
@@ -72,7 +76,7 @@ async def running_member(
     # A leader steps down if a sync outlasts the election timeout, which would change the term in the middle of a test.
     patient = replace(settings(directory), election_timeout_seconds=1.0)
     host = host or Host(major_faults=lambda: 0)  # Otherwise, the page cache would affect the timing of responses.
-    node = await Node.start(patient, machine or KvMachine(), failures.append, host=host)
+    node = await Node.start(patient, machine or KvMachine(), failures.append, without_gc_tuning(host))
     limits = limits or Limits()
     counts = HttpCounts()
 
@@ -98,7 +102,6 @@ async def running_member(
             yield RunningMember(node, counts, limits, for_clients, peer, stranger, ops)
         finally:
             await node.stop()
-            gc.unfreeze()  # the member froze this process's objects; the next test wants them collected
     assert failures == []
 
 

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import gc
 from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
 
 import httpx
-from tests.support.in_process_member import TOKEN, settings
+from tests.support.in_process_member import TOKEN, settings, without_gc_tuning
 from tests.support.process_cluster import free_ports
 from tests.support.waiting import async_wait_until
 
@@ -41,7 +40,7 @@ class ServedMember:
 
     async def start(self) -> None:
         listeners = Listeners(*(bind("127.0.0.1", port) for port in self.ports))
-        self.node = await Node.start(self.settings, KvMachine(), self.failures.append)
+        self.node = await Node.start(self.settings, KvMachine(), self.failures.append, without_gc_tuning())
         self.servers = await Servers.start(self.node, listeners, self.limits)
 
     async def stop(self) -> None:
@@ -74,7 +73,6 @@ async def served_pair(root: Path, **limits: float) -> AsyncIterator[tuple[Served
     """Yields the leader and the follower of a cluster of two, which loses its quorum if either of them stops."""
     leader, follower = pair = [ServedMember(root, name, Limits(**limits)) for name in "ab"]
     async with contextlib.AsyncExitStack() as stack:
-        stack.callback(gc.unfreeze)  # A member freezes the objects of its process.
         for member in pair:
             await member.start()
             stack.push_async_callback(member.stop)
