@@ -5,13 +5,15 @@
     ci      also `slow`, and one long chaos test   `pytest DIRECTORY` and `pytest FILE`
     long    all                                    `pytest FILE::TEST`
 
-The long tests in subdirectories of tests/chaos are not part of the rotation.
+The long tests in subdirectories of tests/chaos are not part of the rotation. With OARLOCK_SAMPLE=1, which `.ci/run`
+sets, the level `ci` runs only this rotation's share of the tests that are marked `sampled`.
 
 Collecting tests must not install, build or start anything. Such work belongs in a fixture or in `tools/ci/tiers.py`.
 """
 
 import fcntl
 import gc
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -72,9 +74,19 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     omitted = {item for item in items if any(map(item.get_closest_marker, markers))}
     if level(config) == "ci" and (rotating := [item for item in long if item.path.parent == CHAOS]):
         omitted.remove(rotating[rotation.number() % len(rotating)])
+    if level(config) == "ci" and os.environ.get("OARLOCK_SAMPLE") == "1":
+        omitted |= outside_the_sample(items, rotation.number())
     config.hook.pytest_deselected(items=[item for item in items if item in omitted])
     items[:] = [item for item in items if item not in omitted]
     items.sort(key=is_alone, reverse=True)  # The other workers begin with short tests, so these wait little.
+
+
+def outside_the_sample(items: list[pytest.Item], number: int) -> set[pytest.Item]:
+    tests: dict[str, list[pytest.Item]] = {}
+    for item in items:
+        if item.get_closest_marker("sampled"):
+            tests.setdefault(item.name.partition("[")[0], []).append(item)
+    return {item for name, cases in tests.items() for item in set(cases) - set(rotation.sample(name, cases, number))}
 
 
 def is_alone(item: pytest.Item) -> bool:

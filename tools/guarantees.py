@@ -3,7 +3,7 @@
 
 A long test never counts, whatever docs/development/long-test-results.md says, because its last run may predate the
 code. A row may name one as additional evidence. Rows that have only long tests belong in the section `LONG_ONLY`, and
-are not guarantees.
+are not guarantees. A `sampled` test does not count either.
 
 Everything that the page names in backticks must exist: a token with `::` is a test, one that ends in `.py` is a file.
 """
@@ -23,6 +23,7 @@ sys.path[:0] = [str(ROOT)]
 
 PAGE = ROOT / "docs/concepts/guarantees.md"
 ROTATING = "tests/e2e/scenarios"  # CI runs only one of these for each commit
+OCCASIONAL = re.compile(r"pytest\.mark\.(long|sampled)")
 LONG_ONLY = "## Checked only by long tests"
 
 
@@ -49,13 +50,13 @@ def check_page(page: str, tiers: Collection[str]) -> tuple[list[str], int]:
 
 @functools.cache
 def functions(path: str) -> dict[str, bool]:
-    """Returns the functions of a Python file, each with whether it, one of its cases or its module is marked `long`."""
+    """Returns the functions of a Python file, each with whether it, a case or its module is `long` or `sampled`."""
     if not path.endswith(".py") or not (ROOT / path).is_file():
         return {}
     module = ast.parse((ROOT / path).read_text())
     marks = [one for one in module.body if isinstance(one, ast.Assign) and ast.unparse(one.targets[0]) == "pytestmark"]
     return {
-        node.name: any("pytest.mark.long" in ast.unparse(one) for one in (*marks, *node.decorator_list))
+        node.name: any(OCCASIONAL.search(ast.unparse(one)) for one in (*marks, *node.decorator_list))
         for node in ast.walk(module)
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
     }

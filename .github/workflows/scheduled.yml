@@ -24,7 +24,7 @@ jobs:
           fetch-depth: 0 # The tests run earlier releases, and the number of commits selects the rotating tests.
           persist-credentials: false
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+      - run: OARLOCK_SAMPLE=0 .ci/run
         env:
           # The local Kubernetes cluster and one chaos test need cgroup v1, and hosted runners have cgroup v2.
           OPTIONAL_TIERS: chaos e2e e2e-long

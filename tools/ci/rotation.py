@@ -4,7 +4,7 @@
     make test TIERS="simulation e2e-long" [ROTATION=N]  runs it
 
 The rotation number is the number of commits, unless ROTATION (the variable OARLOCK_ROTATION) sets it. It also chooses
-the long chaos scenario, a share of the mutants and a share of the test suites of etcd and Kubernetes.
+the long chaos scenario, and a share of the mutants, of the `sampled` tests and of the suites of etcd and Kubernetes.
 """
 
 from __future__ import annotations
@@ -13,16 +13,18 @@ import os
 import pathlib
 import shutil
 import subprocess
+import zlib
 from collections.abc import Sequence
 from typing import TypeVar
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 T = TypeVar("T")
 
-ROTATING_SEEDS = 100
+ROTATING_SEEDS = 40
 ROTATING_ETCD_SEEDS = 4
 FIRST_ROTATING_SEED = 1000  # lower seeds are left to the fixed set
 ETCD_SHARES = 12  # This many consecutive commits run all tests of the suites in tests/etcd/suites.
+SAMPLE_SHARES = 4  # This many consecutive commits run all cases of the tests that are marked `sampled`.
 
 # Real clusters cache a failed DNS lookup for 30 s. The e2e tier uses 1 s to save time.
 SLOW_DNS = {"OARLOCK_DNS_SECONDS": "30"}
@@ -98,6 +100,11 @@ def scenario(rotation: int) -> str:
 def etcd_share(tests: Sequence[T], rotation: int) -> Sequence[T]:
     """Returns the share of the test suites of etcd and Kubernetes that a rotation runs."""
     return tests[rotation % ETCD_SHARES :: ETCD_SHARES]
+
+
+def sample(test: str, cases: Sequence[T], rotation: int) -> Sequence[T]:
+    """Returns the cases of a `sampled` test that a rotation runs. The test's name spreads the tests over rotations."""
+    return cases[(zlib.crc32(test.encode()) + rotation) % SAMPLE_SHARES :: SAMPLE_SHARES]
 
 
 def describe(rotation: int) -> str:

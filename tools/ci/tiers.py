@@ -219,7 +219,7 @@ def benchmarks() -> None:
 def python_313() -> list[str]:
     """The command that runs Python 3.13 on this checkout's sources. It sees the project and the cache, not /tmp."""
     sources = f"PYTHONPATH={ROOT}/node:{ROOT}/operator"  # the environment serves every checkout: it holds none
-    return in_313("env", sources, venv313() / "bin/python")
+    return in_313("env", "-u", "PYTHONDONTWRITEBYTECODE", sources, venv313() / "bin/python")
 
 
 # -- the tiers ---------------------------------------------------------------------------------------------------------

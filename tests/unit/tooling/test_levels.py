@@ -48,6 +48,14 @@ def test_the_level_selects_tests_by_their_markers(project: Path, arguments: str,
     assert [line.partition("::test_")[2] for line in lines if "::" in line] == selected.split()
 
 
+@pytest.mark.parametrize(("sample", "count"), [("0", 8), ("1", 2)])
+def test_sampled_cases_are_omitted_only_on_request(project: Path, sample: str, count: int) -> None:
+    source = "import pytest\n@pytest.mark.sampled\n@pytest.mark.parametrize('n', range(8))\ndef test_costly(n): pass"
+    (project / "tests/unit/test_sample.py").write_text(source)
+    output = collect(project, "tests/unit", OARLOCK_SAMPLE=sample).stdout
+    assert (output.count("::test_costly["), output.count("::test_unit")) == (count, 2)
+
+
 def test_a_long_test_that_nothing_would_run_is_rejected(project: Path) -> None:
     shutil.move(project / "tests/etcd/test_etcd.py", project / "tests/unit")
     done = collect(project)

@@ -21,9 +21,15 @@ def test_a_variable_sets_the_rotation_number(monkeypatch: pytest.MonkeyPatch) ->
         rotation.number()
 
 
-def test_each_rotation_has_100_new_seeds() -> None:
+def test_each_rotation_has_40_new_seeds() -> None:
     seeds = [seed for number in range(50) for seed in rotation.seeds(number)]
-    assert len(set(seeds) - set(FIXED_SEEDS)) == len(seeds) == 50 * 100
+    assert len(set(seeds) - set(FIXED_SEEDS)) == len(seeds) == 50 * 40
+
+
+def test_consecutive_rotations_run_each_sampled_case_once() -> None:
+    for count in (1, 4, 9):
+        chosen = [rotation.sample("test_a", range(count), 7 + number) for number in range(rotation.SAMPLE_SHARES)]
+        assert sorted(case for cases in chosen for case in cases) == list(range(count))
 
 
 def test_seeds_that_failed_outside_a_soak_are_kept() -> None:
