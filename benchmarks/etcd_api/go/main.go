@@ -68,6 +68,8 @@ var workloads = map[string]func(){
 	"noisy-bulk":     noisyBulk,
 	"noisy-nested":   noisyNested,
 	"noisy-watchers": noisyWatchers,
+
+	"kubernetes": kubernetesLoad,
 }
 
 func main() {
