@@ -1,4 +1,4 @@
-"""Fills a store with keys and warms up a cluster before a measurement."""
+"""Fills a store with keys and warms up an Oarlock cluster before a measurement."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import asyncio
 from benchmarks.harness import load_generators
 from benchmarks.harness.clusters import System
 from benchmarks.harness.probes import client
-from benchmarks.harness.request_formats import Case, key
+from benchmarks.harness.request_formats import Case, OarlockDialect, key
 
 AT_ONCE = 128  # puts per transaction
 FILLERS = 8
@@ -18,14 +18,8 @@ async def warm(system: System) -> str:
     """Writes the default keys, runs a short load and returns the leader's URL."""
     await fill(system, WARM.keys)
     url = system.url(await system.leader())
-    await load_generators.http(url, system.dialect.script(WARM), WARM, 1)
+    await load_generators.http(url, OarlockDialect().script(WARM), WARM, 1)
     return url
-
-
-async def fill_singly(system: System, keys: int) -> None:
-    """Writes each key with its own put, in scattered order. This is slow, but produces a log like a real workload's."""
-    case, url = Case("fill", 256, keys=keys), system.url(await system.leader())
-    await asyncio.to_thread(load_generators.wrk_until, url, system.dialect.script(case), case.connections, keys + 1)
 
 
 async def fill(system: System, keys: int) -> None:
@@ -36,7 +30,7 @@ async def fill(system: System, keys: int) -> None:
 
         async def fill_share(first: int) -> None:
             for at in range(first, keys, AT_ONCE * FILLERS):
-                put = system.dialect.put_all(key(n) for n in range(at, min(at + AT_ONCE, keys)))
+                put = OarlockDialect().put_all(key(n) for n in range(at, min(at + AT_ONCE, keys)))
                 (await http.request(put.method, f"{url}{put.path}", content=put.body)).raise_for_status()
 
         await asyncio.gather(*[fill_share(first) for first in range(0, AT_ONCE * FILLERS, AT_ONCE)])

@@ -1,4 +1,4 @@
-"""Builds equivalent wrk scripts and single requests for Oarlock and etcd.
+"""Builds wrk scripts for Oarlock, and single requests for Oarlock and etcd.
 
 A load steps through its keys with a prime stride, so that consecutive requests do not use adjacent keys. Each load
 starts at a different key, because short loads would otherwise all write the same few keys.
@@ -14,7 +14,6 @@ from dataclasses import dataclass
 VALUE = "x" * 256
 STEP = 7919
 FIRST = "os.time() * 104729"  # a Lua expression that chooses the first key
-MAX_KEYS = 1_000_000  # Key numbers have six digits.
 
 
 @dataclass(frozen=True)
@@ -58,31 +57,10 @@ end
 
 
 class EtcdDialect:
-    """Requests for etcd's JSON gateway, which uses base64. A nine-character key encodes as three separate groups."""
-
-    def script(self, case: Case) -> str:
-        groups = ",".join(f'[{n}]="{_encoded(f"{n:03}")}"' for n in range(1000))
-        path, rest = ("/v3/kv/put", f',"value":"{_encoded(VALUE)}"') if case.writes else ("/v3/kv/range", "")
-        return f"""
-local groups, n = {{{groups}}}, {FIRST} % {case.keys}
-request = function()
-  n = (n + {STEP}) % {case.keys}
-  local low = n % 1000
-  local name = "{_encoded("key")}" .. groups[(n - low) / 1000] .. groups[low]
-  return wrk.format("POST", "{path}", nil, '{{"key":"' .. name .. '"{rest}}}')
-end
-"""
+    """Builds the put that probes whether etcd accepts writes. No load goes through etcd's JSON gateway."""
 
     def put(self, name: str) -> Request:
-        return Request("POST", "/v3/kv/put", json.dumps(_put(name)))
-
-    def put_all(self, names: Iterable[str]) -> Request:
-        """Returns one transaction that writes all the keys."""
-        return Request("POST", "/v3/kv/txn", json.dumps({"success": [{"requestPut": _put(name)} for name in names]}))
-
-
-def _put(name: str) -> dict[str, str]:
-    return {"key": _encoded(name), "value": _encoded(VALUE)}
+        return Request("POST", "/v3/kv/put", json.dumps({"key": _encoded(name), "value": _encoded(VALUE)}))
 
 
 def _encoded(text: str) -> str:

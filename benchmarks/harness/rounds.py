@@ -16,7 +16,7 @@ from typing import TypeVar
 from benchmarks.harness import load_generators
 from benchmarks.harness.clusters import System
 from benchmarks.harness.load_generators import Figure, Load
-from benchmarks.harness.request_formats import Case
+from benchmarks.harness.request_formats import Case, OarlockDialect
 from benchmarks.harness.scale import Scale
 
 K = TypeVar("K", bound=Hashable)
@@ -27,10 +27,11 @@ LONGEST_SECONDS = 15
 
 
 def on_leader(system: System, case: Case) -> Load:
-    """Returns a load that runs wrk against the current leader."""
+    """Returns a load that runs wrk against the current leader of an Oarlock cluster."""
 
     async def load(seconds: int) -> Figure:
-        return await load_generators.http(system.url(await system.leader()), system.dialect.script(case), case, seconds)
+        url = system.url(await system.leader())
+        return await load_generators.http(url, OarlockDialect().script(case), case, seconds)
 
     return load
 
