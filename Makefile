@@ -96,7 +96,7 @@ kube-plan:
 kube-clean: ## Remove everything that `make kube` left on this host
 	@$(PYTHON) -m tools.kube.footprint clean
 
-BENCHMARKS := etcd_api coordination machines noisy_clients archive
+BENCHMARKS := etcd_api kubernetes_load coordination machines noisy_clients archive
 bench: .venv/ready ## Benchmark Oarlock and etcd, and update docs/concepts/performance.md (under an hour; requires root, Go and an idle host)
 	@$(BIN)/python -m tools.ci.run --prepare bench
 	@status=0; for module in benchmarks $(BENCHMARKS:%=benchmarks.%); do \

@@ -6,7 +6,6 @@ import asyncio
 import os
 import pathlib
 import time
-from collections.abc import Iterable
 from contextlib import closing, suppress
 from urllib.parse import urlsplit
 
@@ -57,19 +56,6 @@ async def all_accept(system: System, seconds: float = 300) -> float:
     """Returns the monotonic time at which every member has acknowledged a put."""
     async with asyncio.timeout(seconds):
         return max(await asyncio.gather(*[accepts(system, name) for name in system.names]))
-
-
-async def one_accepts(system: System, names: Iterable[str], seconds: float = 60) -> float:
-    """Returns the monotonic time at which any of the named members first acknowledges a put."""
-    async with asyncio.timeout(seconds):
-        tasks = [asyncio.create_task(accepts(system, name)) for name in names]
-        try:
-            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            return min(one.result() for one in done)
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
 
 
 def own_memory(pid: int) -> int:

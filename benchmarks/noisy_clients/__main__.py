@@ -6,7 +6,7 @@
 
 The part "shared" runs both clients against this checkout and etcd. `--parts alone` instead runs only the noisy client,
 against this checkout and the baseline, and is not published. Each run replaces its own saved result. The exit status is
-1 if a run could not be measured, but not if it misses a target.
+1 if a run could not be measured or this checkout loses a member or a lease, but not if it misses a target.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from benchmarks.harness.clusters import DATA
 from benchmarks.harness.commits import commit_of
 from benchmarks.large_store.systems import CHECKOUT, ETCD, RELEASE, TITLES
 from benchmarks.noisy_clients.measurement import Plan, measure
-from benchmarks.noisy_clients.results import Results, Run, cells, missed_targets, section
+from benchmarks.noisy_clients.results import Results, Run, breaks_guarantee, cells, missed_targets, section
 from benchmarks.noisy_clients.scenarios import SCENARIOS
 from benchmarks.noisy_clients.systems import limited_cluster
 from benchmarks.report import page
@@ -62,7 +62,7 @@ async def run_once(system: str, plan: Plan, logs: pathlib.Path) -> Run:
 
 
 def run_all(arguments: argparse.Namespace, results: Results) -> bool:
-    """Returns True if every run was measured. A failed run does not stop the others, and leaves no saved result."""
+    """Returns True if no run has failed. An error does not stop the other runs, and leaves no saved result."""
     load_program()
     succeeded = True
     for name, part, system in selected_runs(arguments):
@@ -76,6 +76,9 @@ def run_all(arguments: argparse.Namespace, results: Results) -> bool:
         try:
             runs[title] = asyncio.run(run_once(system, plan, logs))
             print(f"-- {logs.name} ({time.monotonic() - began:.0f} s): {describe(name, runs[title])}", flush=True)
+            if system == CHECKOUT and breaks_guarantee(runs[title]):
+                print(f"-- {logs.name}: FAILED, because a member was killed or a lease was lost", flush=True)
+                succeeded = False
         except Exception:
             print(f"-- {logs.name}: FAILED\n{traceback.format_exc()}", flush=True)
             runs.pop(title, None)

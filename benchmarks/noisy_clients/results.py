@@ -96,6 +96,11 @@ def missed_targets(runs: Runs) -> list[str]:
     return [target for target, is_missed in missed.items() if is_missed]
 
 
+def breaks_guarantee(run: Run) -> bool:
+    """Returns True if the noisy client has killed a member, or has cost the quiet client a lease."""
+    return bool(run.killed_members or (run.quiet and run.quiet.lost_leases))
+
+
 def cells(scenario: str, run: Run) -> dict[str, str]:
     """Returns the figures of a run by column."""
     row = {}

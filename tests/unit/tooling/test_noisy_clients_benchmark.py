@@ -8,6 +8,7 @@ from benchmarks.noisy_clients.results import (
     Observation,
     QuietOutput,
     Run,
+    breaks_guarantee,
     missed_targets,
     section,
     summarize,
@@ -49,3 +50,9 @@ def test_only_completed_work_counts_as_throughput() -> None:
     text = section({"Alone": {"lists": runs}})
     assert "| 30.0 lists/s (50% completed) | 900 |" in text
     assert "| 60.0 lists/s | 0 | 0.50x |" in text
+
+
+def test_lost_lease_or_member_breaks_a_guarantee_but_a_slow_request_does_not() -> None:
+    assert breaks_guarantee(shared(1, 1, lost_leases=1))
+    assert breaks_guarantee(replace(HEALTHY, killed_members=1))
+    assert not breaks_guarantee(shared(4000, 4000))
