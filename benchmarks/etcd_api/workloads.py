@@ -45,7 +45,7 @@ WORKLOADS = {
     ),
     "production": Workload(
         "Compare-and-put, 64 clients",
-        loads.own(f"{UPDATES} --clients=64 --conns=9", 4_000),
+        loads.own(f"{UPDATES} --clients=64 --conns=9", 3_000),
         seconds=80,
         target=at_least(1.5),
         production=True,

@@ -27,11 +27,12 @@ CLONE_NEWNET = 0x40000000
 TUNSETIFF, TUNSETOFFLOAD = 0x400454CA, 0x400454D0
 IFF_TUN, IFF_NO_PI, IFF_VNET_HDR, TUN_F_CSUM = 0x1, 0x1000, 0x4000, 0x1
 SETTINGS = {f"{DEVICE}/route_localnet": 1, f"{DEVICE}/accept_local": 1, f"{DEVICE}/rp_filter": 0, "all/rp_filter": 0}
-# "iif lo" matches a packet when a process sends it, but not when it returns from the device.
+# "iif lo" matches a packet when a process sends it, but not when it returns from the device. The route names
+# Linux's default congestion control, because some hosts use BBR, which paces packets.
 ROUTES = f"""\
 link set lo up
 link set {DEVICE} mtu 65520 txqueuelen 10000 up
-route add default dev {DEVICE} src {HOST} table 100
+route add default dev {DEVICE} src {HOST} congctl cubic table 100
 rule add pref 1 iif lo to {HOST} lookup 100
 rule add pref 2 iif lo from {HOST} lookup 100
 rule add pref 3 lookup local
