@@ -16,6 +16,8 @@ from oarlock.kv.query import KeyValue
 Field: TypeAlias = int | bytes
 AnyCompare = TypeVar("AnyCompare", bound=Compare | RangeCompare)
 
+_EQUAL: Final = int(Operator.EQ)
+
 
 class Column(NamedTuple):
     """The distinct values of one field in a chunk of keys. There is at least one value, and all have the same type."""
@@ -54,6 +56,13 @@ def holds_for_all(compare: Compare | RangeCompare, fields: Column) -> bool:
         case Operator.LT:
             return bool(fields.greatest < operand)
     return False
+
+
+def holds_for_number(compare: Compare | RangeCompare, number: int) -> bool:
+    """Evaluates a comparison for a numeric field of one key."""
+    if compare.operator == _EQUAL:
+        return compare.operand == number
+    return holds_for_all(compare, column([number]))
 
 
 def holds_for_absent(compare: Compare | RangeCompare) -> bool:

@@ -60,6 +60,7 @@ _LEASE = slice(META.size, META.size + 8)
 _MORE = b"\x08"
 _COUNTS = tuple(bytes((n,)) for n in range(_GROUP))
 _TWO_GROUPS = struct.Struct("8sB8sB")  # "8s" truncates longer input and pads shorter input with zeros.
+_GROUPS = tuple(struct.Struct("8s" * count) for count in range(32))  # Each splits a padded key into its groups.
 _REVISION = struct.Struct(">QI")
 _ALL_ONES = (1 << 64) - 1
 _SUB_ONES = (1 << 32) - 1
@@ -81,10 +82,9 @@ def escape(key: bytes) -> bytes:
         return key.ljust(_GROUP, _ZERO) + _COUNTS[size]
     if size < 2 * _GROUP:
         return _TWO_GROUPS.pack(key, _GROUP, key[_GROUP:], size - _GROUP)
-    full = size & -_GROUP
-    groups = [key[at : at + _GROUP] for at in range(0, full, _GROUP)]
-    groups.append(key[full:].ljust(_GROUP, _ZERO))
-    return _MORE.join(groups) + _COUNTS[size - full]
+    count = size // _GROUP + 1
+    groups = _GROUPS[count] if count < len(_GROUPS) else struct.Struct("8s" * count)
+    return _MORE.join(groups.unpack(key.ljust(count * _GROUP, _ZERO))) + _COUNTS[size % _GROUP]
 
 
 def unescape(escaped: bytes) -> bytes:
@@ -92,9 +92,10 @@ def unescape(escaped: bytes) -> bytes:
     step = _GROUP + 1
     if len(escaped) == 2 * step:  # This is a fast path for the common keys of 8 to 15 bytes.
         return escaped[:_GROUP] + escaped[step : step + escaped[-1]]
-    groups = [escaped[at : at + _GROUP] for at in range(0, len(escaped), step)]
-    groups[-1] = groups[-1][: escaped[-1]]
-    return b"".join(groups)
+    key = bytearray(escaped)
+    del key[_GROUP::step]
+    del key[(len(escaped) - 1) // step * _GROUP + escaped[-1] :]
+    return bytes(key)
 
 
 def prefix_end(prefix: bytes) -> bytes | None:

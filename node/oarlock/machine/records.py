@@ -242,17 +242,18 @@ def checked_record(trees: Trees, key: bytes, content: bytes) -> bytes:
     kept = len(content) % PAGE_CONTENT_BYTES
     if kept + _PAGE_KEY.size > PAGE_CONTENT_BYTES:
         kept = 0
-    offsets = range(kept, len(content), PAGE_CONTENT_BYTES)
     cursor = trees.txn.cursor(trees.named[PAGES])
     cursor.last()
-    checked_content(PAGES, *cursor.item())
-    reference = _PAGE_KEY.pack(_PAGE_KEY.unpack(cursor.key())[0] + 1, crc32c(content), len(offsets))
-    pages = [
-        (page_key, add_checksum(page_key, content[offset : offset + PAGE_CONTENT_BYTES]))
-        for page_key, offset in zip(_page_keys(reference), offsets, strict=True)
-    ]
-    cursor.putmulti(pages, append=True)
-    return add_checksum(key, reference + content[:kept], SPLIT)
+    last_key, last_page = cursor.item()
+    checked_content(PAGES, last_key, last_page)
+    sequence, checksum, count = _PAGE_KEY.unpack(last_key)[0] + 1, crc32c(content), 0
+    pages = []
+    for offset in range(kept, len(content), PAGE_CONTENT_BYTES):
+        page_key = _PAGE_KEY.pack(sequence, checksum, count)
+        pages.append((page_key, add_checksum(page_key, content[offset : offset + PAGE_CONTENT_BYTES])))
+        count += 1
+    cursor.putmulti(pages, True, True, True)  # dupdata, overwrite and append; the binding parses keywords slowly
+    return add_checksum(key, _PAGE_KEY.pack(sequence, checksum, count) + content[:kept], SPLIT)
 
 
 def _page_keys(reference: bytes) -> Iterator[bytes]:

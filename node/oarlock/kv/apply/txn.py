@@ -27,8 +27,8 @@ from oarlock.kv.commands import (
     Txn,
     pack_numbers,
 )
-from oarlock.kv.comparisons import Column, holds_for_all
-from oarlock.kv.encoding import MAX_KEY_BYTES, end_of, escape
+from oarlock.kv.comparisons import holds_for_number
+from oarlock.kv.encoding import MAX_KEY_BYTES, end_of, escape, pack_version
 from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.kv.lease_ids import signed
 from oarlock.machine import ApplyContext, Result, Status
@@ -82,17 +82,25 @@ def _put_if(store: WritableStore, txn: RangeTxn, context: ApplyContext) -> Resul
 
     The effect is the same as with `_run_range_txn`, but this function finishes in one step, without yielding.
     """
-    for compare in txn.compares:
-        mod_revision, create_revision, version, _, lease = store.current_version(escape(compare.key))
-        fields = (version, create_revision, mod_revision, 0, lease and signed(lease))  # indexed by Target
-        number = fields[compare.target]
-        if not holds_for_all(compare, Column(frozenset((number,)), number, number)):
-            return Result(_OK, store.revision, _FAILED)
     put = txn.then[0]
     assert type(put) is RangePut
+    key, value = put.key, put.value
+    for compare in txn.compares:
+        escaped = escape(compare.key)
+        mod_revision, create_revision, version, digest, lease = store.current_version(escaped)
+        fields = (version, create_revision, mod_revision, 0, lease and signed(lease))  # indexed by Target
+        if not holds_for_number(compare, fields[compare.target]):
+            return Result(_OK, store.revision, _FAILED)
+        if key and key == compare.key and not lease and not put.lease and len(value) <= store.max_value_bytes:
+            # The comparison has already read everything that the put needs.
+            revision, version = store.advance_revision(context.time_ms), version + 1
+            created = create_revision if mod_revision else revision
+            position, meta, record, new = pack_version(revision, created, version, key, value)
+            store.write_version(escaped, position, meta, record, new, digest)
+            return Result(_OK, revision, pack_numbers((1, version)))
     if (rejection := _check_step(store, put, context, {0})) is not None:
         return rejection
-    version = _put_step(store, put, RevisionWriter(store, context.time_ms), store.revision)
+    version = RevisionWriter(store, context.time_ms).put(key, value, put.lease)
     store.leases.delete_emptied()
     return Result(_OK, store.revision, pack_numbers((1, version)))
 
