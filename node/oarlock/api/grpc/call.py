@@ -34,6 +34,7 @@ from oarlock.event_logging import log
 from oarlock.runtime.sharing.memory import EVICTION_SECONDS, Account
 
 MAX_BACKLOG_BYTES: Final = 256 << 10  # A call with this much queued output has no room.
+MAX_COPIED_BYTES: Final = 32 << 10  # Copying a larger message costs more than queuing its prefix separately.
 PROGRESS_BYTES: Final = 16 << 10  # A stream counts as stalled until its client has accepted this much more output.
 
 _FAILURES = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED, Code.INTERNAL)
@@ -124,7 +125,7 @@ class GrpcCall:
 
     def send(self, message: bytes) -> None:
         if self._may_queue(len(message), fits=not self._part_bytes):
-            if len(message) > SMALL_BYTES:  # Two parts avoid a copy of the message.
+            if len(message) > MAX_COPIED_BYTES:
                 self._queue(PREFIX.pack(0, len(message)))
                 self._queue(message)
             else:

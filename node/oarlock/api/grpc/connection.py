@@ -3,7 +3,7 @@
 * A stream is either a gRPC call or an ordinary HTTP request. Both kinds share the connection and its limits.
 * Output is written once per event loop iteration, and not at all while the socket's buffer is full.
 * A connection is idle only while it has no stream, so the idle timeout never closes a connection with an open watch.
-  Pings are always answered, however often the client sends them.
+  Pings are always answered, however often the client sends them. See `bandwidth_pings.py` for the only delay.
 * A graceful shutdown sends two GOAWAY frames. The client can finish its current calls, and sends new calls to another
   member.
 """
@@ -18,6 +18,7 @@ from itertools import chain
 from operator import methodcaller
 from typing import Any, Final, cast
 
+from oarlock.api.grpc.bandwidth_pings import BandwidthPings
 from oarlock.api.grpc.call import PROGRESS_BYTES, GrpcCall
 from oarlock.api.grpc.encoding import CONTENT_TYPE, TIMEOUT, Rejected, is_grpc, malformed, overloaded
 from oarlock.api.grpc.frames import FrameTracker
@@ -38,6 +39,7 @@ MAX_PARSED_BYTES: Final = 32 << 10  # Further input of an iteration is left to t
 SMALL_INPUT_BYTES: Final = 1024  # While the scheduler is busy, it also gets all larger input.
 READ_BYTES: Final = 256  # the overhead of one read, as an amount of input
 FEW_CALLS: Final = 16  # A connection with fewer calls may exceed the member's limit on calls, by a sixteenth in total.
+MAX_KEPT_FIELDS: Final = 16  # A connection keeps the headers of its last call, unless they have more fields.
 LINGER_SECONDS: Final = 1.0  # After the last frame, the client has this long to close the connection.
 ACKNOWLEDGMENT_SECONDS: Final = 1.0  # The final GOAWAY frame waits this long for the client to acknowledge the first.
 SHUTDOWN_SECONDS: Final = 1.5  # At shutdown, calls have this long to finish. It is less than the server's grace period.
@@ -72,7 +74,8 @@ class GrpcConnection(asyncio.Protocol):
         self.idle_since: float | None = None
         self.stalled_since: float | None = None  # When the socket's buffer became full.
         self._calls: dict[int, GrpcCall | HttpRequest] = {}
-        self._frames = FrameTracker()
+        self._frames, self._pings = FrameTracker(), BandwidthPings()
+        self._last_call: tuple[Fields | None, Method, dict[bytes, bytes]] = None, _NO_METHOD, {}
         self._had_request = False
         self._incomplete: tuple[int, float] | None = None  # The number of an incomplete unit, and when it was seen.
         self._reading, self._has_unsent_rejections = True, False
@@ -138,9 +141,11 @@ class GrpcConnection(asyncio.Protocol):
             return
         try:
             data = self.session.take_output(MAX_WRITE_BYTES)
+            starts_with_frame, self.drained = self.drained, len(data) < MAX_WRITE_BYTES
+            if starts_with_frame:
+                data = self._pings.edit(data, self.port.loop.time(), has_backlog=self.session.backlog() > 0)
             if data:
                 self._transport.write(data)
-            self.drained = len(data) < MAX_WRITE_BYTES
             # The callbacks of `dispatch` may queue more output, which this write has not covered.
             callbacks, self.after_flush = self.after_flush, {}
             self.session.dispatch(self)
@@ -156,7 +161,7 @@ class GrpcConnection(asyncio.Protocol):
             self._idle_connections[self] = None
 
     def on_headers(self, stream: int, fields: Fields) -> None:
-        port, metadata = self.port, dict(reversed(fields))
+        port = self.port
         self._had_request = True
         if self.idle_since is not None:
             self.idle_since = None
@@ -164,6 +169,11 @@ class GrpcConnection(asyncio.Protocol):
         port.counts.streams += 1
         excess = port.counts.streams - port.limits.max_streams
         over_limit = excess > 0 and (len(self._calls) >= FEW_CALLS or excess > port.limits.max_streams // FEW_CALLS)
+        last_fields, method, metadata = self._last_call
+        if fields == last_fields and not over_limit:  # These headers have already passed the following checks.
+            self._calls[stream] = GrpcCall(self, stream, method, metadata)
+            return
+        metadata = dict(reversed(fields))
         content_type, verb = metadata.get(b"content-type", b""), metadata.get(b":method")
         if verb != b"POST" or (content_type != CONTENT_TYPE and not is_grpc(content_type)):
             request = self._calls[stream] = HttpRequest(self, stream, self._endpoint, is_head=verb == b"HEAD")
@@ -188,6 +198,8 @@ class GrpcConnection(asyncio.Protocol):
         else:
             if method.client_streams:
                 call.start(b"")
+            elif size <= SMALL_BYTES and len(fields) <= MAX_KEPT_FIELDS:
+                self._last_call = fields, method, metadata
             return
         call.reject(rejected)
         metadata.clear()
@@ -282,7 +294,8 @@ class GrpcConnection(asyncio.Protocol):
         else:
             accepted_before, self._accepted_bytes = self._accepted_bytes, self.session.accepted_bytes
             self.is_reading = self._accepted_bytes - accepted_before >= PROGRESS_BYTES
-            if self.after_flush:  # Other connections may have released the memory for which these calls are waiting.
+            # Other connections may have released the memory for which the calls in `after_flush` are waiting.
+            if self.after_flush or self._pings.due_at is not None:
                 self.port.call_soon(self.flush)
             streams = [stream for stream, call in self._calls.items() if call.needs_sweep]
             self.port.scheduler.for_each(CHECKING, streams, partial(self._sweep_call, now))

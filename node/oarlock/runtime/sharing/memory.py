@@ -138,6 +138,8 @@ class Account:
 
     def allows(self, size_bytes: int, multiple: int = NEEDED) -> bool:
         """Returns whether `reserve` would succeed."""
+        if 4 * (self.budget.used_bytes + size_bytes) <= self.budget.limit_bytes:  # No weight exceeds the free memory.
+            return True
         if is_allowed := self.reserve(size_bytes, multiple):
             self.add(-size_bytes)
         return is_allowed
