@@ -32,6 +32,8 @@ watchers are a few revisions apart, both therefore stop at revision 128, and are
 """
 MERGED_BYTES: Final = 256 << 10
 LAGGING_MATCHES: Final = 256  # The revisions of any watcher are combined once this many of them are waiting.
+LAGGING_BYTES: Final = 16 << 10  # They are also combined once they have about this size.
+COUNTED_BYTES: Final = 4 << 10  # A revision counts as at most this large, so that a few large values remain separate.
 
 
 class Sender:
@@ -81,7 +83,7 @@ class Sender:
         if self._fail_if_compacted(watcher):
             return
         if match.changes is not None:
-            if waiting > 1 and _merges(watcher, waiting, ready_watchers):
+            if waiting > 1 and _merges(watcher, waiting, match.changes[0], ready_watchers):
                 last = min(end, topic.latest, revision + -revision % MERGED_REVISIONS)
                 if self._send_batch(watcher, topic, index, last):
                     return
@@ -158,13 +160,18 @@ class Sender:
             row.keys += events
 
 
-def _merges(watcher: Watcher, waiting_matches: int, ready_watchers: int) -> bool:
+def _merges(watcher: Watcher, waiting_matches: int, first: KeyChange, ready_watchers: int) -> bool:
     is_worthwhile = (
         watcher.topic.size >= MIN_WATCHERS_TO_MERGE
         or ready_watchers >= MIN_WATCHERS_TO_MERGE
-        or (waiting_matches >= LAGGING_MATCHES and not watcher.is_catching_up)
+        or (_is_lagging(waiting_matches, first) and not watcher.is_catching_up)
     )
     return is_worthwhile and watcher.subscriber.merges_revisions and not watcher.starts_at_floor
+
+
+def _is_lagging(waiting_matches: int, first: KeyChange) -> bool:
+    estimated_bytes = waiting_matches * min(len(first.record), COUNTED_BYTES)
+    return waiting_matches >= LAGGING_MATCHES or estimated_bytes >= LAGGING_BYTES
 
 
 def _merged_changes(matches: Sequence[Match], last: int) -> list[KeyChange]:

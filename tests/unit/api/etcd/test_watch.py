@@ -146,6 +146,15 @@ async def test_old_revisions_come_in_batches_of_1000_and_live_revisions_come_sep
     assert [(len(one.events), one.header.revision) for one in await call.take()] == [(1, 1003), (1, 1004)]
 
 
+@pytest.mark.parametrize(("value_bytes", "sizes"), [(10, [1] * 8), (2048, [8]), (30_000, [1] * 3), (30_000, [4])])
+async def test_one_watcher_gets_a_backlog_of_large_values_in_one_response(member, call, value_bytes, sizes):
+    await call.exchange(create_request={"key": b"a", "prev_kv": True})
+    await write(member, *[encode_put(b"a", bytes(value_bytes))] * sum(sizes))
+    responses = await call.take()
+    assert [len(response.events) for response in responses] == sizes
+    assert [event.prev_kv.version for response in responses for event in response.events] == list(range(sum(sizes)))
+
+
 @pytest.mark.parametrize("value_bytes", [10, 30_000])
 async def test_many_watchers_get_several_revisions_in_one_response_if_they_fit(member, call, value_bytes):
     selections = [ALL_KEYS, {"key": b"k1"}, {"key": b"k1", "range_end": b"k3"}]
