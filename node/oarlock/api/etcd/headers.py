@@ -31,6 +31,9 @@ class Headers:
         self._node_id = ""
         self._cluster: str | None = None
         self._cluster_id = self._member_id = self._highest = 0
+        self._response = pb.PutResponse(header=pb.ResponseHeader())  # Building a message costs more than encoding it.
+        self._header, self._encoded = self._response.header, b""
+        self._encoded_for: tuple[int, int] | None = None  # the revision and the term in `_encoded`
 
     @property
     def highest_revision(self) -> int:
@@ -45,6 +48,17 @@ class Headers:
         return pb.ResponseHeader(
             cluster_id=self._cluster_id, member_id=self._member_id, revision=revision, raft_term=self._node.term
         )
+
+    def encoded(self, revision: int) -> bytes:
+        """Returns the result of `of` as the encoded field `header`, which has the same number in every response."""
+        if self._node.directory.identity is not self._identity:
+            self._follow_identity()
+        if revision > self._highest:
+            self._highest = revision
+        if (fields := (revision, self._node.term)) != self._encoded_for:
+            self._header.revision, self._header.raft_term = self._encoded_for = fields
+            self._encoded = self._response.SerializeToString()
+        return self._encoded
 
     def current(self) -> pb.ResponseHeader:
         """Returns a header with the highest revision that this member has applied or reported.
@@ -62,6 +76,7 @@ class Headers:
         if identity.node_id != self._node_id or identity.cluster_id != self._cluster:
             self._node_id, self._cluster, self._highest = identity.node_id, identity.cluster_id, 0
             self._cluster_id, self._member_id = _hash_to_id(identity.cluster_id or ""), member_id(identity.node_id)
+            self._header.cluster_id, self._header.member_id, self._encoded_for = self._cluster_id, self._member_id, None
 
 
 @lru_cache(maxsize=256)

@@ -16,11 +16,10 @@ from typing import Final
 
 from oarlock.api.etcd.headers import Headers
 from oarlock.api.etcd.kv_output import Output, send_message
-from oarlock.api.etcd.kv_requests import deletion_of, put_of, query_of, transaction_of
+from oarlock.api.etcd.kv_requests import deletion_of, put_of, query_of, transaction_of, update_of
 from oarlock.api.etcd.kv_responses import (
     encode_deleted_items,
     encode_items,
-    header_field,
     one_key_response,
     puts_response,
     range_response,
@@ -61,7 +60,7 @@ class KvService:
     def __init__(self, store: Store, headers: Headers, max_operations: int) -> None:
         self._max_operations = max_operations
         self._store, self._headers, self._node = store, headers, store.consensus.node
-        self._txns = store.transactions
+        self._txns, self._header = store.transactions, headers.encoded
         self._was_large = False  # whether the last serializable read without a task returned a large value
 
     def procedures(self) -> list[Procedure]:
@@ -76,9 +75,6 @@ class KvService:
             ),
             Procedure(f"{service}/Compact", pb.CompactionRequest, self.compact, writes=True),
         ]
-
-    def _header(self, revision: int) -> bytes:
-        return header_field(self._headers.of(revision))
 
     # -- without a task ---------------------------------------------------------------------------------------------
 
@@ -110,7 +106,7 @@ class KvService:
 
     def _one_key(self, read: Callable[[int], KeyValue | None], index: int) -> bytes:
         item = read(index)
-        return one_key_response(header_field(self._headers.of(self._node.revision)), item)
+        return one_key_response(self._header(self._node.revision), item)
 
     def prepare_put(self, rpc: Rpc, request: pb.PutRequest) -> PreparedWrite[bytes] | None:
         key, lease = request.key, request.lease
@@ -119,12 +115,24 @@ class KvService:
         return self._txns.prepare_put(rpc.context, key, request.value, lease and unsigned(lease), self._header)
 
     def prepare_txn(self, rpc: Rpc, request: pb.TxnRequest) -> PreparedWrite[bytes | Remainder] | None:
+        if (update := update_of(request)) is not None:
+            write = self._txns.prepare_update(rpc.context, *update, partial(self._finish_update, request, rpc.context))
+            if request.failure:
+                rpc.pin = self._txns.pin_history()
+            return write
         if (rpc.usage.request_bytes > SHORT_BYTES and _is_long(request)) or not _is_conditional_put(request):
             return None
         plan = complete(_plan(request, rpc.context, self._max_operations))
         if plan.queries:
-            rpc.pin = self._txns.pin_history(plan)
+            rpc.pin = self._txns.pin_history(plan.queries)
         return self._txns.prepare(rpc.context, plan, partial(self._finish_txn, plan))
+
+    def _finish_update(
+        self, request: pb.TxnRequest, context: RequestContext, numbers: Sequence[int], revision: int
+    ) -> bytes | Remainder:
+        if numbers[0]:  # Only a failed comparison needs the transaction's plan.
+            return puts_response(self._header(revision), revision, 1)
+        return self._finish_txn(complete(_plan(request, context, self._max_operations)), numbers, revision)
 
     def _finish_txn(self, plan: TxnPlan, numbers: Sequence[int], revision: int) -> bytes | Remainder:
         if numbers[0]:  # The comparisons succeeded.

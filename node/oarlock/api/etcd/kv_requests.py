@@ -109,6 +109,24 @@ def deletion_of(request: pb.DeleteRangeRequest) -> DeleteRange | WithPrevious:
     return WithPrevious(deletion) if request.prev_kv else deletion
 
 
+def update_of(request: pb.TxnRequest) -> tuple[RangeCompare, RangePut] | None:
+    """Recognizes the transaction with which Kubernetes writes an object, and returns None for any other transaction.
+
+    That transaction compares one key and puts the same key. If the comparison fails, it may read that key.
+    """
+    compares, success, failure = request.compare, request.success, request.failure
+    if len(compares) != 1 or len(success) != 1 or len(failure) > 1:
+        return None
+    compare, put = _compare(compares[0]), success[0].request_put
+    if compare.end or put.key != compare.key or put.prev_kv or put.ignore_value or put.ignore_lease:
+        return None
+    if failure:
+        read = failure[0].request_range
+        if read.key != compare.key or read.range_end or read.revision or read.sort_order or read.sort_target:
+            return None
+    return compare, RangePut(compare.key, put.value, unsigned(put.lease))
+
+
 def transaction_of(request: pb.TxnRequest, allowed: int) -> Steps[TxnRequest]:
     """`allowed` is the maximum length of each of a transaction's lists: `compare`, `success` and `failure`.
 

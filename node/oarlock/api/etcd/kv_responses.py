@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import cache
 from typing import Final, TypeAlias
 
 from oarlock.etcd_messages import etcdserverpb as pb
@@ -31,7 +32,7 @@ _SUCCEEDED: Final = b"\x10\x01"  # in TxnResponse, with the value true
 _RESPONSES: Final = b"\x1a"  # in TxnResponse
 _OPERATIONS: Final = {QueryDone: b"\x0a", PutDone: b"\x12", DeleteDone: b"\x1a", BranchDone: b"\x22"}  # in ResponseOp
 
-_ONE_BYTE: Final = tuple(bytes((number,)) for number in range(0x80))
+_ONE_BYTE: Final = tuple(bytes((number,)) for number in range(0x100))
 _JOINED_BYTES: Final = 16 << 10  # The pieces of a smaller operation are joined, so that outer levels handle only one.
 
 
@@ -89,20 +90,23 @@ def _add_items(add: Callable[..., object], items: Sequence[KeyValue]) -> None:
         )
 
 
-def header_field(header: pb.ResponseHeader) -> bytes:
-    encoded = header.SerializeToString()
-    return _HEADER + _ONE_BYTE[len(encoded)] + encoded
-
-
 def one_key_response(header: bytes, item: KeyValue | None) -> bytes:
     return header if item is None else header + encode_items((item,)) + _COUNT + b"\x01"
 
 
 def puts_response(header: bytes, revision: int, puts: int) -> bytes:
     """Encodes the response to a successful transaction that contains only puts. No put may ask for `prev_kv`."""
-    response = pb.TxnResponse()
-    response.responses.add().response_put.header.revision = revision
-    return header + _SUCCEEDED + response.SerializeToString() * puts
+    number = _encode_varint(revision)
+    return header + _SUCCEEDED + (_before_put_revision(len(number)) + number) * puts
+
+
+@cache
+def _before_put_revision(revision_bytes: int) -> bytes:
+    """Returns the entry of `responses` for a put, up to the revision with which it ends."""
+    start = _REVISION
+    for tag in (_HEADER, _OPERATIONS[PutDone], _RESPONSES):
+        start = tag + _ONE_BYTE[len(start) + revision_bytes] + start
+    return start
 
 
 def range_response(header: bytes, read: EncodedRead) -> list[Piece]:
@@ -169,6 +173,6 @@ def _number_field(tag: bytes, number: int) -> bytes:
 def _encode_varint(number: int) -> bytes:
     encoded = b""
     while number >= 0x80:
-        encoded += bytes((number & 0x7F | 0x80,))
+        encoded += _ONE_BYTE[number & 0x7F | 0x80]
         number >>= 7
     return encoded + _ONE_BYTE[number]

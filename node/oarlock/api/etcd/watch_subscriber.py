@@ -1,7 +1,8 @@
 """Turns the events that the watch hub delivers to one watcher into the responses of etcd's Watch service.
 
 * A watcher that is up to date gets one response for each revision, with that revision in the header. If many watchers
-  receive the same events, one response can combine several revisions. The header then has the last included revision.
+  receive the same events, or if the watcher lags, one response can combine several revisions. The header then has the
+  last included revision.
 * While the watcher catches up, one response can contain the events of many complete revisions. Its header then has the
   member's current revision.
 * If a revision contains a lot of event data, the hub delivers its events in several pieces. The watcher sends them as
@@ -98,7 +99,7 @@ class EtcdSubscriber:
         else:
             header = batch.encoded.get("header")
             if header is None:
-                header = batch.encoded["header"] = self._header(batch.revision)
+                header = batch.encoded["header"] = self._stream.headers.encoded(batch.revision)
             self._output.call.send(b"".join((header, self._id_field, events)))
         return len(events)
 
@@ -106,10 +107,8 @@ class EtcdSubscriber:
         if self._held:
             held, self._held = self._held, []
             self._output.forget_held(self._flush)
-            self._output.call.send(b"".join((self._header(self._stream.node.revision), self._id_field, *held)))
-
-    def _header(self, revision: int) -> bytes:
-        return pb.WatchResponse(header=self._stream.headers.of(revision)).SerializeToString()
+            header = self._stream.headers.encoded(self._stream.node.revision)
+            self._output.call.send(b"".join((header, self._id_field, *held)))
 
     def send_piece(self, revision: int, events: Iterator[Event], *, last: bool) -> int:
         response = self._large or self._open_large(revision)
@@ -141,9 +140,9 @@ class EtcdSubscriber:
     def _open_large(self, revision: int) -> FragmentedResponse | SingleResponse:
         self._flush()
         self._output.owner = self
-        opening = self._header(self._stream.node.revision if self._catching_up else revision) + self._id_field
+        header = self._stream.headers.encoded(self._stream.node.revision if self._catching_up else revision)
         kind = FragmentedResponse if self._fragment else SingleResponse
-        self._large = kind(self._output.call, opening)
+        self._large = kind(self._output.call, header + self._id_field)
         return self._large
 
     def _abort_response(self) -> None:

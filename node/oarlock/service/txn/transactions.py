@@ -27,12 +27,12 @@ from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.consensus import Consensus, check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError, error_for, revision_error
-from oarlock.service.long_operations import STEP_ITEMS, WaitForDisconnect, run_steps
+from oarlock.service.long_operations import STEP_ITEMS, WaitForDisconnect, complete, run_steps
 from oarlock.service.reads.ranges import Ranges, required_freshness
-from oarlock.service.reads.selections import Selection
+from oarlock.service.reads.selections import RangeQuery, Selection
 from oarlock.service.reads.views import PinnedReader, View
 from oarlock.service.txn.formats import LogFormat
-from oarlock.service.txn.plans import TxnPlan, TxnRequest, check_key_length
+from oarlock.service.txn.plans import TxnPlan, TxnRequest, check_key_length, check_permissions
 from oarlock.service.txn.results import TxnResult, decode_result
 from oarlock.service.types import PreparedWrite
 
@@ -75,6 +75,18 @@ class Transactions:
         payload = encode(RangeTxn((), (RangePut(key, value, lease),))) if lease else kv.encode_put(key, value)
         return PreparedWrite(payload, "", b"", caller.number, partial(_finish_put, respond))
 
+    def prepare_update(
+        self, context: RequestContext, compare: RangeCompare, put: RangePut, respond: Callable[[Sequence[int], int], T]
+    ) -> PreparedWrite[T]:
+        """Works like `prepare` for a put that depends on one comparison of its own key, but needs no plan."""
+        usage, caller = context.usage, context.caller
+        check_key_length(put.key)
+        usage.key, usage.keys, usage.write_steps = put.key, 1, 2
+        if caller.permissions is not None:
+            complete(check_permissions(TxnRequest((compare,), (put,)), caller))
+        payload = encode(RangeTxn((compare,), (put,)))
+        return PreparedWrite(payload, "", b"", caller.number, partial(_finish_txn, respond))
+
     def prepare(
         self, context: RequestContext, plan: TxnPlan, respond: Callable[[Sequence[int], int], T]
     ) -> PreparedWrite[T]:
@@ -88,9 +100,9 @@ class Transactions:
         assert plan.puts
         return PreparedWrite(plan.payload, "", b"", context.caller.number, partial(_finish_txn, respond))
 
-    def pin_history(self, plan: TxnPlan) -> Pin:
-        """Prevents compaction from deleting the revisions that the transaction may read."""
-        return self._node.pins.hold(self._oldest_needed_revision(plan))
+    def pin_history(self, queries: Sequence[RangeQuery] = ()) -> Pin:
+        """Prevents compaction from deleting the current revision, and the older revisions that `queries` read."""
+        return self._node.pins.hold(self._oldest_needed_revision(queries))
 
     async def resume(
         self, context: RequestContext, result: TxnResult, pin: Pin, disconnect: WaitForDisconnect
@@ -124,7 +136,8 @@ class Transactions:
             await self._consensus.wait_until_fresh(context, required_freshness(stale, reported_revision))
         elif not plan.reads:
             return FinishedTxn(await self._propose(context, plan), None)
-        reader = self._reads.reader(context, self._oldest_needed_revision(plan), disconnect, outlasts_pin=outlasts_pin)
+        oldest = self._oldest_needed_revision(plan.queries)
+        reader = self._reads.reader(context, oldest, disconnect, outlasts_pin=outlasts_pin)
         try:
             result = await (self._propose(context, plan) if plan.payload else self._evaluate(plan, reader))
             if result.reads:
@@ -143,12 +156,12 @@ class Transactions:
         query, revision, changes, _ = finished.result.reads[read]
         return self._reads.select(View(finished.reader, revision, changes), query)
 
-    def _oldest_needed_revision(self, plan: TxnPlan) -> int:
+    def _oldest_needed_revision(self, queries: Sequence[RangeQuery]) -> int:
         """Returns the oldest revision that compaction must not delete while the transaction runs.
 
         Revisions that are already compacted are ignored, because a read of such a revision fails anyway.
         """
-        revisions = [query.revision for query in plan.queries if query.revision is not None]
+        revisions = [query.revision for query in queries if query.revision is not None]
         return (
             min(max(min(revisions), self._compact_revision()), self._node.revision)
             if revisions
