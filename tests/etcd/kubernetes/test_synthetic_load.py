@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import threading
 from pathlib import Path
 
 import msgspec
@@ -51,3 +52,22 @@ async def test_generator_reports_every_lost_event(tmp_path: Path) -> None:
         async with filled(MODEL, f"--endpoints={url}") as generator:
             await generator.send(Plan(1, 1))
             assert (await generator.outcome()).errors == {"an event is missing": len(lost)}
+
+
+async def test_stalled_step_is_abandoned_and_does_not_fail_the_next_step(tmp_path: Path) -> None:
+    responding = threading.Event()
+    responding.set()
+    with (
+        real_etcd.running(tmp_path) as etcd,
+        recording_proxy(etcd.endpoint, lambda method, _: method != "Txn" or responding.wait(120)) as (url, _),
+    ):
+        async with filled(MODEL, f"--endpoints={url}") as generator:
+            responding.clear()
+            await generator.send(Plan(1, 900, may_abandon=True))
+            stalled = await generator.outcome()
+            responding.set()
+            assert stalled.errors["the step was abandoned, because the cluster fell behind"] == 1
+            assert sum(stalled.errors.values()) > stalled.samples["writes"] > 0
+
+            await generator.send(Plan(1, 1))
+            assert (await generator.outcome()).errors == {}
