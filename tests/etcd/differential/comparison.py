@@ -9,7 +9,13 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import grpc
-from tests.etcd.differential.normalization import Failure, has_two_valid_errors, normalized, split_by_revision
+from tests.etcd.differential.normalization import (
+    Failure,
+    has_two_valid_errors,
+    normalized,
+    split_by_revision,
+    split_large_backlogs,
+)
 from tests.etcd.differential.random_requests import LEASES, TICK_KEY, RandomRequests
 from tests.etcd.differential.watch_log import WatchLog
 from tests.support.etcd_client import EtcdClient
@@ -148,6 +154,8 @@ class Comparison:
             expected, actual = (log.responses.pop(watch_id, []) for log in self._logs)
             if watch_id in self._historical:
                 expected, actual = split_by_revision(expected), split_by_revision(actual)
+            else:
+                actual = split_large_backlogs(actual)
             for pair in zip([*expected, "no more responses"], [*actual, "no more responses"], strict=False):
                 _check_equal(f"a response to watcher {watch_id}", *pair)
             self.outcomes["events", ""] += sum(len(response.events) for response in expected)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from oarlock.etcd_messages import etcdserverpb as pb
+from oarlock.service.watch.sender import COUNTED_BYTES
 
 
 class Failure(NamedTuple):
@@ -87,4 +88,15 @@ def split_by_revision(responses: list[pb.WatchResponse]) -> list[pb.WatchRespons
             del part.events[:]
             part.events.extend(event for event in response.events if event.kv.mod_revision == revision)
             result.append(part)
+    return result
+
+
+def split_large_backlogs(responses: list[pb.WatchResponse]) -> list[pb.WatchResponse]:
+    """Splits the responses in which Oarlock may combine revisions, because a live watcher was behind a large value."""
+    result = []
+    for response in responses:
+        events = response.events
+        starts_large = bool(events) and len(events[0].kv.value) >= COUNTED_BYTES
+        may_combine = starts_large and response.header.revision == events[-1].kv.mod_revision
+        result += split_by_revision([response]) if may_combine else [response]
     return result

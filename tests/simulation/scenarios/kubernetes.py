@@ -213,7 +213,9 @@ class KubernetesScenario(CoordinationScenario):
 
     def __init__(self, seed: int, root: Path, without: Collection[str] = ()) -> None:
         super().__init__(seed, root, without)
-        self._small_responses = patch.multiple(kv_output, KEPT_BYTES=RESPONSE_BYTES, PART_BYTES=RESPONSE_BYTES)
+        self._small_responses = patch.multiple(
+            kv_output, KEPT_BYTES=RESPONSE_BYTES, KEPT_PAGE_BYTES=RESPONSE_BYTES, PART_BYTES=RESPONSE_BYTES
+        )
         self._small_responses.start()
 
     def _clients(self, count: int, keys: int) -> Any:

@@ -156,7 +156,7 @@ class KvService:
                 await self._store.consensus.read_barrier()
             raise
         with reader:
-            output = Output(rpc, self._node.scheduler)
+            output = Output(rpc, self._node.scheduler, is_page=query.limit > 0)
             read = await output.measure(selection, encode_items)
             return await output.send(range_response(self._header(revision), read))
 

@@ -23,24 +23,26 @@ from oarlock.service.long_operations import share_loop
 from oarlock.service.reads.selections import Selection
 
 KEPT_BYTES: Final = 8 << 20  # the encoded keys that one response keeps, if the memory budget allows it
+KEPT_PAGE_BYTES: Final = 64 << 20  # the same for a page of a list, if memory is plentiful; Kubernetes reads 10,000 keys
 PART_BYTES: Final = 64 << 10  # A larger response is sent in parts, and smaller pieces are joined up to this size.
 STALLED_SECONDS: Final = 60.0  # A streamed read releases its working memory if its client stops reading for this long.
 MAX_RESPONSE_BYTES: Final = (1 << 31) - 1  # protobuf's limit on the size of a message
 
 
 class Output:
-    """Measures and sends the response of one KV call."""
+    """Measures and sends the response of one KV call. `is_page` is True for a range read with a limit."""
 
-    __slots__ = ("_kept_bytes", "_measured_bytes", "_rpc", "_scheduler")
+    __slots__ = ("_is_page", "_kept_bytes", "_measured_bytes", "_rpc", "_scheduler")
 
-    def __init__(self, rpc: Rpc, scheduler: Scheduler) -> None:
-        self._rpc, self._scheduler = rpc, scheduler
+    def __init__(self, rpc: Rpc, scheduler: Scheduler, *, is_page: bool = False) -> None:
+        self._rpc, self._scheduler, self._is_page = rpc, scheduler, is_page
         self._kept_bytes = self._measured_bytes = 0
 
     def _keep(self, size_bytes: int) -> bool:
         """Reserves memory for encoded keys until the call ends, or releases it if `size_bytes` is negative."""
         usage, total = self._rpc.usage, self._kept_bytes + size_bytes
-        if size_bytes > 0 and (total > KEPT_BYTES or not usage.account.allows(size_bytes, OPTIONAL)):
+        max_bytes = KEPT_PAGE_BYTES if self._is_page and usage.account.budget.has_plenty(size_bytes) else KEPT_BYTES
+        if size_bytes > 0 and (total > max_bytes or not usage.account.allows(size_bytes, OPTIONAL)):
             return False
         usage.hold(size_bytes)
         self._kept_bytes = total

@@ -67,6 +67,10 @@ class MemoryBudget:
         """Returns the account for a new connection. `name` is its certificate's name, or else its IP address."""
         return Account(self, name, next(self._numbers))
 
+    def has_plenty(self, size_bytes: int) -> bool:
+        """Returns True if three quarters of the budget would remain free. No weight then exceeds the free memory."""
+        return 4 * (self.used_bytes + size_bytes) <= self.limit_bytes
+
     def enqueue(self, grant: Grant) -> None:
         if not self.waiting:
             asyncio.get_running_loop().call_later(POLL_SECONDS, self._serve_waiting)
@@ -138,7 +142,7 @@ class Account:
 
     def allows(self, size_bytes: int, multiple: int = NEEDED) -> bool:
         """Returns whether `reserve` would succeed."""
-        if 4 * (self.budget.used_bytes + size_bytes) <= self.budget.limit_bytes:  # No weight exceeds the free memory.
+        if self.budget.has_plenty(size_bytes):
             return True
         if is_allowed := self.reserve(size_bytes, multiple):
             self.add(-size_bytes)

@@ -13,7 +13,9 @@ from tests.support.in_process_member import running_member, until
 from oarlock.api.etcd import kv_output
 from oarlock.api.http.limits import Limits
 from oarlock.runtime import pins
+from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.service.reads import sorting
+from oarlock.service.reads.views import WORKING_BYTES
 
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 LARGE_VALUES = [bytes([number]) * (600 << 10) for number in range(8)]
@@ -137,6 +139,27 @@ async def test_a_sort_beyond_the_memory_limit_fails_unless_it_has_a_limit(kv: Kv
         assert values((await kv.call("Range", **by_value, limit=2)).kvs) == [stored[-1], stored[-2]]
     by_revision = await kv.call("Range", **EVERYTHING, sort_target="MOD", sort_order="DESCEND")
     assert values(by_revision.kvs) == stored[::-1]
+
+
+async def test_a_large_page_is_kept_only_within_its_limit_and_while_memory_is_plentiful(
+    kv: KvCaller, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def is_kept(limit: int, budget_bytes: int) -> bool:
+        account = MemoryBudget(budget_bytes).account("lister")
+        call = kv.start("Range", slow=True, account=account, limit=limit, **EVERYTHING)
+        await call.stalled.wait()
+        held_bytes = account.used_bytes - WORKING_BYTES
+        call.resume()
+        assert values((await call.response()).kvs) == LARGE_VALUES
+        assert account.used_bytes == 0
+        return held_bytes > kv_output.KEPT_BYTES
+
+    await put_large_values(kv)
+    assert await is_kept(100, 512 << 20)
+    assert not await is_kept(0, 512 << 20)
+    assert not await is_kept(100, 32 << 20)
+    monkeypatch.setattr(kv_output, "KEPT_PAGE_BYTES", kv_output.KEPT_BYTES)
+    assert not await is_kept(100, 512 << 20)
 
 
 async def test_responses_are_complete_without_memory_to_keep_them(
