@@ -40,6 +40,12 @@ RAISED_FORMAT_VERSION = 2
 Only the number in the segment header differs from format 1. It stops releases that would delete the state file.
 """
 READ_BYTES = 64 << 10  # Each read releases the GIL, so small reads keep a thread that decodes frames from holding it.
+SYNC_BYTES = 1 << 20
+"""A new segment is synced whenever this many bytes of it are unsynced.
+
+Each sync delays the next append by one or two device flushes. Without these syncs, an append could instead have to wait
+until the device has written the whole segment.
+"""
 _MAGIC = b"OarS"
 _HEADER = Layout(f"<4sHH{NONCE_BYTES}sQ")
 _CRC = Layout("<I")
@@ -168,12 +174,12 @@ class Preparation:
         self._temporary = self._segment.path.with_suffix(".tmp")
         self._head = encode_segment_header(sequence, nonce, version) + frames
         self._handle: int | None = None
-        self._written = 0
+        self._written = self._synced = 0
 
     def advance(self, max_bytes: int | None = None) -> Segment | None:
-        """Writes and syncs about `max_bytes` of zeros, or the rest of the segment if `max_bytes` is None.
+        """Writes about `max_bytes` of zeros, or the rest of the segment if `max_bytes` is None.
 
-        Returns the segment once it is complete.
+        Returns the segment once it is complete and durable.
         """
         size = self._segment.size_bytes
         stop = size if max_bytes is None else min(size, self._written + max_bytes)
@@ -194,7 +200,11 @@ class Preparation:
                 f"cannot create {self._temporary}: {error}"
             ) from error
         try:
+            if self._written < min(size, self._synced + SYNC_BYTES):
+                self._files.write_back(self._handle, self._written - self._synced, self._synced)
+                return None
             self._files.sync(self._handle)
+            self._synced = self._written
             if self._written < size:
                 return None
             self._files.rename(self._temporary, self._segment.path)

@@ -16,7 +16,7 @@ from oarlock.storage import log_dump
 from oarlock.storage.errors import Corrupt, NewerFormat, OutOfSpace, WalFailed
 from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.frame import Frame, headers_after
-from oarlock.storage.segment import RAISED_FORMAT_VERSION, SEGMENT_HEADER_BYTES, decode_segment_header
+from oarlock.storage.segment import RAISED_FORMAT_VERSION, SEGMENT_HEADER_BYTES, SYNC_BYTES, decode_segment_header
 from oarlock.storage.wal import Wal
 
 
@@ -433,6 +433,15 @@ def test_a_recovery_without_space_loses_nothing(disk: SimulatedFiles) -> None:
     assert disk.open_handles() == 0
     disk.capacity_bytes = None
     assert len(open_wal(disk)[1].entries) == 50
+
+
+def test_steps_of_preparing_a_segment_share_their_syncs(disk: SimulatedFiles) -> None:
+    wal, _ = open_wal(disk, SYNC_BYTES * 5 // 2)
+    syncs, is_complete = [], False
+    while not is_complete:
+        is_complete = wal.prepare(SYNC_BYTES // 2)
+        syncs.append(disk.operations.count(("sync", "0000000000000001.tmp")))
+    assert syncs == [0, 1, 1, 2, 3]
 
 
 def test_the_next_segment_is_made_in_slices(disk: SimulatedFiles) -> None:
