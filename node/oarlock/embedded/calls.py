@@ -208,22 +208,13 @@ class Calls:
         except RequestError as error:
             raise public_error(error) from None
         future = node.propose(write.payload, key, write.fingerprint)
-        term = node.term
+        watchdog = _Watchdog(node, future, timer, has_key=bool(key))
         try:
-            while not (await asyncio.wait([future], timeout=min(CHECK_SECONDS, timer.remaining_seconds())))[0]:
-                if timer.remaining_seconds() <= 0:
-                    reason = (
-                        f"the cluster did not respond within {timer.seconds:g} s; the command may have been applied"
-                    )
-                    raise unknown_outcome("timeout", reason)
-                if key and node.term != term and node.leader != NOBODY:
-                    reason = "the leader changed before the outcome was known; the command may have been applied"
-                    raise unknown_outcome("leadership_lost", reason)
-            result = future.result()
+            result = await future
         except RequestError as error:
             raise public_error(error) from None
         finally:
-            future.cancel()
+            watchdog.handle.cancel()
         if result.status == Status.NO_VERSION:
             reason = "the state machine is still starting; retry shortly"
             raise Error(reason, code="not_ready", retryable=True, status=503)
@@ -329,6 +320,31 @@ class Calls:
 async def _sleep(woken: asyncio.Future[None], deadline: float) -> bool:
     await asyncio.wait([woken], timeout=max(0.0, deadline - asyncio.get_running_loop().time()))
     return woken.done()
+
+
+class _Watchdog:
+    """Fails the future of a proposal at its deadline, or after a leader change if an idempotency key allows a retry."""
+
+    def __init__(self, node: Node, future: asyncio.Future[Result], timer: _Timer, *, has_key: bool) -> None:
+        self._node, self._future, self._timer, self._has_key = node, future, timer, has_key
+        self._term = node.term
+        self._schedule()
+
+    def _schedule(self) -> None:
+        self.handle = self._node.loop.call_later(min(CHECK_SECONDS, self._timer.remaining_seconds()), self._check)
+
+    def _check(self) -> None:
+        node, timer = self._node, self._timer
+        if self._future.done():
+            return
+        if timer.remaining_seconds() <= 0:
+            reason = f"the cluster did not respond within {timer.seconds:g} s; the command may have been applied"
+            self._future.set_exception(unknown_outcome("timeout", reason))
+        elif self._has_key and node.term != self._term and node.leader != NOBODY:
+            reason = "the leader changed before the outcome was known; the command may have been applied"
+            self._future.set_exception(unknown_outcome("leadership_lost", reason))
+        else:
+            self._schedule()
 
 
 class _Timer:
