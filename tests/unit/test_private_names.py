@@ -33,7 +33,7 @@ OVERRIDDEN = {
     BoundedProtocol: "_start_asgi_task connection_lost connection_made data_received eof_received on_body "
     "on_header on_headers_complete on_message_begin on_message_complete on_response_complete pause_writing "
     "resume_writing send_400_response shutdown",
-    _Server: "capture_signals shutdown startup",
+    _Server: "capture_signals main_loop shutdown startup",
     _EmbeddedConfig: "configure_logging",
 }
 ATTRIBUTES = {

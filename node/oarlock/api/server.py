@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, cast
+from wsgiref.handlers import format_date_time
 
 import uvicorn
 
@@ -36,7 +37,7 @@ from oarlock.runtime.node import Node
 from oarlock.tls import ClientCa, Credentials, Mode
 
 BACKLOG = 2048
-LAG_INTERVAL_SECONDS = 0.1
+DATE_SECONDS = 1.0  # the resolution of the Date header
 GRACE_SECONDS = 2  # At shutdown, a response in progress has this long to finish.
 # Accepted connections inherit TCP keepalive from their listener. A vanished client is detected after two minutes.
 KEEPALIVE = {"idle_seconds": 60, "interval_seconds": 15, "probes": 4}
@@ -125,6 +126,7 @@ class _Server(uvicorn.Server):
     ) -> None:
         super().__init__(config)
         self._gate = gate
+        self._stopping = asyncio.Event()
         self._tls_policy, self._limits, self._rejected, self._grpc = tls_policy, limits, rejected, grpc
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
@@ -144,6 +146,21 @@ class _Server(uvicorn.Server):
         )
         self.servers = [self.acceptor]  # type: ignore[list-item]  # it is only closed
         self.started = True
+
+    async def main_loop(self) -> None:
+        """Serves until `stop` is called. The inherited method would poll for that ten times a second."""
+        self._update_date()
+        try:
+            await self._stopping.wait()
+        finally:
+            self._date_timer.cancel()
+
+    def _update_date(self) -> None:
+        self.server_state.default_headers = [(b"date", format_date_time(None).encode())]
+        self._date_timer = asyncio.get_running_loop().call_later(DATE_SECONDS, self._update_date)
+
+    def stop(self) -> None:
+        self._stopping.set()
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
         """Shuts the server down.
@@ -211,9 +228,7 @@ class Servers:
             (server("ops", OpsApp(node, counts), ops, tls_policies.ops), listeners.ops),
         ]
         connections = cast(set[Drainable], servers[0][0].server_state.connections)
-        started = await cls(servers, ClientConnections(node, connections, limits.drain_seconds))._serve()
-        started._tasks.append(asyncio.create_task(_measure_lag(node)))
-        return started
+        return await cls(servers, ClientConnections(node, connections, limits.drain_seconds))._serve()
 
     @classmethod
     async def start_embedded(cls, app: App, listener: socket.socket) -> Servers:
@@ -246,19 +261,12 @@ class Servers:
             self._clients.close()
             self._clients = None
         for server, _ in self._servers:
-            server.should_exit = True
-        serving = self._tasks[: 2 * len(self._servers) : 2]
+            server.stop()
+        serving = self._tasks[::2]
         await asyncio.gather(*serving, return_exceptions=True)
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-
-
-async def _measure_lag(node: Node) -> None:
-    while True:
-        due_at = node.host.monotonic() + LAG_INTERVAL_SECONDS
-        await asyncio.sleep(LAG_INTERVAL_SECONDS)
-        node.metrics.loop_lag.observe(max(0.0, node.host.monotonic() - due_at))
 
 
 def configuration(

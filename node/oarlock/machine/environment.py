@@ -119,6 +119,7 @@ class Environment:
         # This function receives the damage that a read finds, and returns the error that the read raises instead.
         self.on_damage: Callable[[BaseException], BaseException] = lambda error: error
         self._usage = PageUsage(0, 0, sweeping=False)
+        self._usage_at = (-1, -1)  # the last committed transaction and the applied index that `_usage` describes
         # A reference cycle would keep the memory map of an unclosed environment until the next garbage collection.
         self.pending = SharedTransaction(env, partial(Environment._replay, weakref.proxy(self)))
         self._before_pending = self._committed
@@ -424,7 +425,9 @@ class Environment:
         still manage its log and its disk.
         """
         try:
-            self._usage = self._measure_pages()
+            position = (self._env.info()["last_txnid"], self.applied.index)
+            if position != self._usage_at:  # Housekeeping asks several times a second, even in an idle cluster.
+                self._usage, self._usage_at = self._measure_pages(), position
         except DAMAGE_ERRORS as error:
             self.on_damage(error)
         return self._usage

@@ -18,7 +18,7 @@ class PeerOptions:
     rule 31 (peer handshake).
     """
 
-    heartbeat_seconds: float = 0.1  # an idle stream carries an empty frame this often
+    heartbeat_seconds: float = 0.1  # an idle stream carries an empty frame in every second interval
     silence_seconds: float = 1.0  # a stream is closed if the peer sends or reads nothing for this long
     dial_timeout_seconds: float = 1.0  # for connecting to one address and receiving the response headers
     backoff_min_seconds: float = 0.05

@@ -135,16 +135,20 @@ class Outbox:
         self._queued_bytes += HEADER_BYTES
 
     def tick(self) -> int:
-        """Queues an empty frame if the stream is idle.
+        """Sends an empty frame if nothing was written during or since the previous tick.
 
         Returns the number of ticks for which the current write has been blocked.
         """
+        wrote, self._wrote = self._wrote, False
         if self._sending:
             self._stalled_ticks += 1
-        elif not self._wrote and not self._frames and not self._closed:
-            self.queue_keepalive()
-            self._wake()
-        self._wrote = False
+        elif not wrote and not self._frames and not self._closed:
+            if self.direct(EMPTY_FRAME):
+                self._wrote = True
+                self._counters.bytes_sent += HEADER_BYTES
+            else:
+                self.queue_keepalive()
+                self._wake()
         return self._stalled_ticks
 
     async def pump(self, send: Send) -> None:

@@ -110,6 +110,7 @@ class Transport:
       39 (duplicate processes).
     * `snapshot_file(digest)` returns the path of a complete snapshot to serve, or None.
     * `on_snapshot_progress(id, digest)`: a part of that snapshot was sent to the peer.
+    * `on_tick()` is called one heartbeat interval after its previous call, or later if the event loop is busy.
     """
 
     def __init__(
@@ -131,6 +132,7 @@ class Transport:
         on_duplicate: Callable[[Handshake], None] = _noop,
         snapshot_file: Callable[[str], Path | None] = lambda _: None,
         on_snapshot_progress: Callable[[NodeId, str], None] = _noop,
+        on_tick: Callable[[], None] = _noop,
         extra_urls: Sequence[str] = (),
         options: PeerOptions | None = None,
         rng: Random | None = None,
@@ -148,6 +150,7 @@ class Transport:
         self.snapshot_progress = on_snapshot_progress
         self._on_handshake = on_handshake
         self._on_gone = on_gone
+        self._on_tick = on_tick
         self.reported_removed = on_removed
         self.reported_stale = on_stale
         self._on_message = on_message
@@ -528,6 +531,7 @@ class Transport:
         """
         loop = asyncio.get_running_loop()
         self._ticker = loop.call_later(self.options.heartbeat_seconds, self._tick)
+        self._on_tick()
         for peer in list(self._peers.values()):
             for link in peer.links.values():
                 link.tick(self._silence_ticks)

@@ -698,7 +698,7 @@ class Driver:
         base, entries = part_in_memory(base, entries)
         return Core(
             self.directory.identity.node_id,
-            rng=self.host.rng,
+            rng=self.host.election_rng,
             now=self.now(),
             options=Options(
                 election_timeout_seconds=self.settings.election_timeout_seconds,

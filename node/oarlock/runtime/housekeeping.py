@@ -55,12 +55,13 @@ async def run_housekeeping(node: NodeState) -> None:
                 log.warning("housekeeping_failed", what=task_name, why=repr(e), exc_info=trace)
 
     await attempt("measure free disk space", _measure_disk(node))
-    await attempt("delete expendable quarantines", discard_quarantines(node, _wanted_bytes(node)))
+    if checks_files := _start_file_check(node):
+        await attempt("delete expendable quarantines", discard_quarantines(node, _wanted_bytes(node)))
     await attempt("delete an unused backup", restore.discard_unused_backup(node))
     driver = node.driver
     if driver is not None and not driver.halted:
         await attempt("finish the bootstrap", finish_bootstrap(node))
-        await attempt("manage disk space", _manage_disk_space(node, driver))
+        await attempt("manage disk space", _manage_disk_space(node, driver, checks_files=checks_files))
         await attempt("limit the log", driver.log_tail.maintain(node.disk.free_bytes))
         await attempt("take snapshots and compact the log", _snapshot_and_compact(node.disk, driver))
         await attempt("maintain the state machine", _maintain_machine(node, driver))
@@ -69,6 +70,23 @@ async def run_housekeeping(node: NodeState) -> None:
         if not node.participation.removed:
             node.identity_writer.save_states_alike(driver.replica.reports.states_alike)
     node.reported.failures = failures
+
+
+def _start_file_check(node: NodeState) -> bool:
+    """Returns whether this round checks the ballast and the quarantines.
+
+    A healthy member that has applied nothing skips most of these checks, because they take a tenth of its CPU time.
+    """
+    disk, driver, now = node.disk, node.driver, node.host.monotonic()
+    if driver is None or driver.halted or disk.quarantines or node.reported.failures:
+        return True
+    if driver.replica.reports.low_on_space or disk.free_bytes < _wanted_bytes(node):
+        return True
+    position = (node.node_id, driver.replica.applied_index)  # A reset creates a quarantine, and changes the node ID.
+    if position == disk.files_checked_for and now < disk.files_checked_at + node.settings.idle_file_check_seconds:
+        return False
+    disk.files_checked_for, disk.files_checked_at = position, now
+    return True
 
 
 async def _save_auth_switch(node: NodeState) -> None:
@@ -135,13 +153,13 @@ async def discard_quarantines(node: NodeState, wanted_bytes: int) -> None:
         node.disk.free_bytes = await _free_bytes(node)
 
 
-async def _manage_disk_space(node: NodeState, driver: Driver) -> None:
+async def _manage_disk_space(node: NodeState, driver: Driver, *, checks_files: bool) -> None:
     _update_space_flags(driver, node.disk.free_bytes, driver.environment.free_bytes)
     _set_state_budget(node.disk, driver)
     # Even a delete needs some free space before it releases any. The same is true of removing compacted revisions.
     if driver.applying_blocked or driver.maintenance_blocked:
         await asyncio.to_thread(node.directory.ballast.release)
-    elif not driver.replica.reports.low_on_space or _can_spare_ballast(driver, node.disk.free_bytes):
+    elif checks_files and (not driver.replica.reports.low_on_space or _can_spare_ballast(driver, node.disk.free_bytes)):
         await asyncio.to_thread(
             reserve_space, node.directory.ballast, driver.environment.path, node.settings.ballast_bytes
         )

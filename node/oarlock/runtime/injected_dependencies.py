@@ -76,6 +76,8 @@ class Host:
     major_faults: Callable[[], int] = system.major_faults  # the page faults for which this thread has waited
     wall_ms: Callable[[], int] = read_wall_ms
     rng: random.Random = field(default_factory=random.SystemRandom)
+    # A follower picks a new election timeout for each message from the leader. `rng` would make a system call for that.
+    election_rng: random.Random = field(default_factory=random.Random)
     files: FileSystem = field(default_factory=RealFiles)
     log_thread: type[WalThread] = WalThread
     command_thread: Callable[[asyncio.AbstractEventLoop, Callable[[], None]], CommandThread] = CommandThread

@@ -81,7 +81,7 @@ class Counters:
         Section.HTTP,
         "oarlock_event_loop_lag_seconds",
         "histogram",
-        "Delay of a timer that is due ten times a second. It shows a blocked event loop, whatever the cause.",
+        "Delay of a timer that is due at each heartbeat interval. It shows a blocked event loop, whatever the cause.",
     )
     slow_requests: int = metric_field(
         int,

@@ -75,6 +75,7 @@ class Node(NodeState):
         super().__init__(settings, machine, directory, on_fatal, host)
         self.clients = ClientGate(self)
         self._process_id = host.process_id()
+        self._ticked_at = host.monotonic()
         self.transport = Transport(
             local=self._identity,
             local_id=lambda: self.directory.identity.node_id,
@@ -92,6 +93,7 @@ class Node(NodeState):
             on_duplicate=self._log_duplicate,
             snapshot_file=self._snapshot_file,
             on_snapshot_progress=self._snapshot_served,
+            on_tick=self._measure_lag,
             extra_urls=[url for url in settings.further_peers if url != settings.peer_url],
             options=PeerOptions(
                 heartbeat_seconds=settings.heartbeat_seconds,
@@ -499,6 +501,11 @@ class Node(NodeState):
             holds_version=settings.hold_cluster_version,
             holds_class_version=settings.hold_class_version,
         )
+
+    def _measure_lag(self) -> None:
+        """Records the delay of the transport's timer. A separate timer would wake an idle member more often."""
+        previous, self._ticked_at = self._ticked_at, self.host.monotonic()
+        self.metrics.loop_lag.observe(max(0.0, self._ticked_at - previous - self.settings.heartbeat_seconds))
 
     def _received(self, message: PeerMessage) -> None:
         if self.driver is not None:

@@ -61,6 +61,9 @@ class DiskUsage:
     wal_bytes: int = 0
     quarantines: tuple[Quarantine, ...] = ()
     quarantines_known: bool = False
+    # the node ID, the applied index and the time of the last routine check of the ballast and the quarantines
+    files_checked_for: tuple[NodeId, int] | None = None
+    files_checked_at: float = 0.0
 
 
 @dataclass(slots=True)

@@ -56,6 +56,7 @@ class NodeSettings:
     # The next two settings implement safety rule 5 (disk failures and full disks).
     low_space_bytes: int = 64 << 20  # the free space below which puts are rejected
     ballast_bytes: int = 8 << 20  # reserved space that is released on a full disk, so that deletes can still be written
+    idle_file_check_seconds: float = 5.0  # how often an idle member checks its ballast and looks for quarantines
     scrub_seconds: float = 86_400.0  # the interval between scrubs of the state; see rule 51 (damage never spreads)
     command_timeout_seconds: float = 30.0  # the time limit for one command of a custom state machine
     query_timeout_seconds: float = 5.0  # less than a client's default timeout, so that the client receives the error

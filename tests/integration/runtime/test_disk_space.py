@@ -69,6 +69,23 @@ async def test_ballast_exists_before_the_first_write(tmp_path: Path, monkeypatch
         assert node.directory.ballast.reserved_bytes() == 4096
 
 
+async def test_idle_member_checks_its_ballast_less_often(tmp_path: Path) -> None:
+    async with store(tmp_path) as m:
+        m.node.settings = dataclasses.replace(m.node.settings, idle_file_check_seconds=200)
+        await m.keep_house()  # This activates the cluster version.
+        ballast = m.node.directory.ballast
+        await m.put(b"a", b"1")
+        await m.keep_house()
+        assert ballast.release()
+        await m.keep_house()
+        assert not ballast.reserved_bytes()
+        await m.keep_house(201)
+        assert ballast.release()
+        await m.put(b"a", b"2")
+        await m.keep_house()
+        assert ballast.reserved_bytes()
+
+
 async def test_member_that_is_low_on_space_reserves_its_ballast_as_soon_as_it_fits(tmp_path: Path) -> None:
     disk = SmallDisk(tmp_path, 10 * MB)
     async with store(tmp_path, files=disk) as m:

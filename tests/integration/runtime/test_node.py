@@ -13,7 +13,18 @@ from time import monotonic, sleep
 
 import msgspec
 import pytest
-from tests.integration.runtime.support import PATIENCE, add, count, founded, handshake, never, running, settings, until
+from tests.integration.runtime.support import (
+    PATIENCE,
+    add,
+    count,
+    founded,
+    handshake,
+    never,
+    running,
+    settings,
+    store,
+    until,
+)
 from tests.support.clean_stops import has_stopped_cleanly
 from tests.support.counter_machine import CounterMachine
 from tests.support.node_control import crash, stop_housekeeping
@@ -663,3 +674,12 @@ async def test_log_and_snapshots_stay_bounded_however_much_is_written(tmp_path: 
             while node.metrics.snapshots_taken < 4 or not bounded():
                 await write(50)  # slowly: what a fast writer adds in the second between two snapshots is kept
                 await asyncio.sleep(0.5)
+
+
+async def test_member_measures_the_lag_of_its_event_loop(tmp_path: Path) -> None:
+    async with store(tmp_path) as m:
+        lag, interval = m.node.metrics.loop_lag, m.node.settings.heartbeat_seconds
+        before = lag.total
+        sleep(2 * interval)  # noqa: ASYNC251
+        await asyncio.sleep(interval)
+        assert lag.total - before >= interval

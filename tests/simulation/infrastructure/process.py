@@ -254,6 +254,7 @@ class Process:
             major_faults=lambda: 0,
             wall_ms=lambda: self.world.wall_ms() + self.wall_offset_ms,
             rng=self.world.rng,
+            election_rng=self.world.rng,
             files=self.disk,
             log_thread=log_thread_of(self.disk),
             command_thread=command_thread,  # type: ignore[arg-type]
@@ -282,6 +283,7 @@ class Process:
             log_tail_bytes=0,
             low_space_bytes=1 << 16,
             ballast_bytes=1 << 14,
+            idle_file_check_seconds=0.0,
             keep_revisions=KEEP_REVISIONS,
             command_timeout_seconds=COMMAND_TIMEOUT_SECONDS,
         )

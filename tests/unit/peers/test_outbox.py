@@ -135,6 +135,16 @@ async def test_idle_stream_sends_empty_frames_as_heartbeats() -> None:
     await pump
 
 
+def test_empty_frames_are_written_without_the_pump() -> None:
+    outbox, counters = make()
+    writes: list[bytes] = []
+    outbox.direct = lambda frame: writes.append(frame) is None
+    for _ in range(6):
+        outbox.tick()
+    assert writes == [EMPTY_FRAME] * 3
+    assert (outbox.queued_bytes, counters.bytes_sent) == (0, 3 * len(EMPTY_FRAME))
+
+
 async def test_a_hanging_write_is_counted_in_ticks() -> None:
     outbox, _ = make()
     connection = Connection()

@@ -87,3 +87,16 @@ async def test_a_connection_that_comes_just_before_a_stop_is_closed_too(turns):
                 await asyncio.sleep(0)
             await server.shutdown([listener])
             assert not server.server_state.connections
+
+
+async def test_server_updates_the_date_header_until_it_is_stopped(monkeypatch):
+    monkeypatch.setattr("oarlock.api.server.DATE_SECONDS", 0.001)
+    server = _Server(configuration(lambda scope, receive, send: None, Limits(), {}), None, Limits(), {})
+    serving = asyncio.create_task(server.main_loop())
+    await asyncio.sleep(0)
+    [(name, date)] = first = server.server_state.default_headers
+    assert (name, date[-4:]) == (b"date", b" GMT")
+    await asyncio.sleep(0.005)  # This timer is due after the server's timer.
+    assert server.server_state.default_headers is not first
+    server.stop()
+    await serving
