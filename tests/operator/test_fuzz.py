@@ -9,6 +9,7 @@ import asyncio
 from dataclasses import dataclass
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from tests.operator.fake.cluster import NAME, Crash, Sim
@@ -132,6 +133,7 @@ class Scenario:
     policy="Delete",
     seed=1,
 )
+@pytest.mark.sampled
 def test_cluster_converges_after_every_random_fault_sequence(
     replicas: int, deeds: list[Any], stale: float, policy: str, seed: int
 ) -> None:
