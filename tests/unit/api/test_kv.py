@@ -84,11 +84,12 @@ async def test_rejected_request_leaves_no_reference_cycles(
     replica = member.node.driver.replica
     monkeypatch.setattr(replica.writes, "in_flight_bytes", replica.limits.in_flight_bytes)
     gc.collect()
+    gc.freeze()  # `get_objects` then omits the objects of earlier tests.
     gc.disable()
     try:
         for size, status in ((100_000, 429), (2 << 20, 413)):  # refused by the driver, and while it is read
             assert (await member.client.put("/v1/kv/refused", content=b"x" * size)).status_code == status
-        kept = [error for error in gc.get_objects() if isinstance(error, (ApiError, RequestError))]
+        kept = [error for error in gc.get_objects() if issubclass(type(error), (ApiError, RequestError))]
     finally:
         gc.enable()
     assert not kept

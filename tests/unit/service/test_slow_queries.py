@@ -164,6 +164,16 @@ async def test_member_stops_without_waiting_for_queries(bench: Bench) -> None:
     await bench.ended()
 
 
+async def test_reading_query_is_interrupted_without_preemption(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("oarlock.runtime.queries.threads.QueryThread.preempt", lambda _: None)
+    slow = bench.send("endless", kind="reads")
+    await bench.started()
+    bench.expire()
+    assert (await slow).json()["code"] == "query_timeout"
+    await asyncio.to_thread(bench.control.started[0].join, 20)
+    assert not bench.control.started[0].is_alive()
+
+
 async def test_query_can_be_retried_if_no_thread_can_start(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(thread: threading.Thread) -> None:
         raise RuntimeError("can't start new thread")

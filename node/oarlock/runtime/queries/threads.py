@@ -62,7 +62,7 @@ class QueryThread(threading.Thread):
 
     def run(self) -> None:
         self._preemption = Preemption(self._on_preempted)
-        interruption.current.check = self._check_turn
+        interruption.current.check = self._on_read
         while (batch := self.batches.get()) is not None:
             self._reader_lock = batch.reader.lock
             self._start_turn(INLINE_SECONDS)
@@ -100,6 +100,12 @@ class QueryThread(threading.Thread):
         if self.is_aborted and is_repeating(frame):
             raise QueryInterrupted
         return self.is_aborted
+
+    def _on_read(self) -> None:
+        """A query that reads often pauses itself before the pacer can preempt it, so it must also abort itself."""
+        self._check_turn()
+        if self.is_aborted and not self._reader_lock.locked():
+            raise QueryInterrupted
 
     def _check_turn(self) -> None:
         """Waits for the next turn if the current turn is over."""
@@ -147,7 +153,7 @@ class QueryThreads:
         return False
 
     def abort(self, batch: Batch) -> str:
-        """Interrupts a slow batch in its next loop or recursion, and returns its innermost frames as in a traceback."""
+        """Interrupts a slow batch in its next read, loop or recursion, and returns its innermost frames as text."""
         with self._lock:
             if (thread := self._slow.get(batch)) is None:
                 return ""
