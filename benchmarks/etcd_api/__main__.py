@@ -125,8 +125,7 @@ def parse_arguments() -> argparse.Namespace:
     if file := arguments.write:
         if arguments.quick or arguments.servers or arguments.commits:
             parser.error("--write publishes the standard comparison; omit --quick, --servers and --commits")
-        if not file.is_file() or f"<!-- {MARKER}:begin -->" not in file.read_text():
-            parser.error(f"{file} is not a file with the marker <!-- {MARKER}:begin -->")
+        page.check_destination(parser, arguments.write, MARKER)
     needs_profile = file or any(WORKLOADS[name].production for name in arguments.names or WORKLOADS)
     if needs_profile and (missing := production.missing_requirements()):
         parser.error(f"the production profile requires {', '.join(missing)}; select other rows, without --write")

@@ -100,8 +100,7 @@ def parse_arguments() -> argparse.Namespace:
     missing += production.missing_requirements() if arguments.production else []
     if missing and not arguments.saved:
         parser.error(f"this benchmark requires {', '.join(missing)}")
-    if (file := arguments.write) and not (file.is_file() and f"<!-- {MARKER}:begin -->" in file.read_text()):
-        parser.error(f"{file} is not a file with the marker <!-- {MARKER}:begin -->")
+    page.check_destination(parser, arguments.write, MARKER)
     return arguments
 
 

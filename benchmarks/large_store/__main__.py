@@ -117,8 +117,7 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("--gb must be at least 0.01, and --overwrites, --kills, --rounds and --seconds at least 1")
     if not arguments.parts and not arguments.results.exists():
         parser.error(f"{arguments.results} does not exist yet; name a part to measure")
-    if (file := arguments.write) and not (file.is_file() and f"<!-- {MARKER}:begin -->" in file.read_text()):
-        parser.error(f"{file} is not a file with the marker <!-- {MARKER}:begin -->")
+    page.check_destination(parser, arguments.write, MARKER)
     return arguments
 
 

@@ -126,8 +126,7 @@ def parse_arguments() -> argparse.Namespace:
         parser.error(f"{arguments.results} does not exist yet; run the benchmark without --saved")
     if not arguments.saved and (os.geteuid() != 0 or not shutil.which("go")):
         parser.error("the memory limits require root, and the clients require Go; run as root with Go installed")
-    if (file := arguments.write) and not (file.is_file() and f"<!-- {MARKER}:begin -->" in file.read_text()):
-        parser.error(f"{file} is not a file with the marker <!-- {MARKER}:begin -->")
+    page.check_destination(parser, arguments.write, MARKER)
     return arguments
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import os
 import pathlib
 import platform
@@ -63,6 +64,13 @@ def text(about: str, scale: Scale, reports: Collection[Report]) -> str:
 def read_table(file: pathlib.Path, name: str) -> str:
     """Returns the text between the `name:begin` and `name:end` markers in `file`."""
     return file.read_text().partition(f"<!-- {name}:begin -->")[2].partition(f"<!-- {name}:end -->")[0].strip()
+
+
+def check_destination(parser: argparse.ArgumentParser, file: pathlib.Path | None, name: str) -> None:
+    """Rejects the argument of --write before a long run, if the file has no place for the table `name`."""
+    begin = f"<!-- {name}:begin -->"
+    if file and not (file.is_file() and begin in file.read_text()):
+        parser.error(f"{file} is not a file with the marker {begin}")
 
 
 def replace_table(file: pathlib.Path, name: str, text: str) -> None:
