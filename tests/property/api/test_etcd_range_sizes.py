@@ -115,6 +115,17 @@ async def test_a_paginated_list_counts_its_range_only_once(
     assert sum(page.count for page in pages if not page.items) <= 2 * len(items)
 
 
+async def test_a_member_that_serves_every_third_large_page_counts_the_range_only_once(
+    kv: KvCaller, pages: list[store.Page], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """kube-apiserver lists 10,000 keys at a time, and rotates over the members."""
+    monkeypatch.setattr(range_counts, "MAX_GAP_PAGES", 1)
+    await kv.node.propose(encode(RangeTxn((), tuple(RangePut(key(number), b"") for number in range(KEYS)))))
+    for start in range(0, KEYS, 3 * 320):
+        assert (await kv.call("Range", key=key(start), range_end=b"l", limit=320)).count == KEYS - start
+    assert sum(page.count for page in pages if not page.items) <= 2 * KEYS
+
+
 async def test_counts_are_exact_beyond_the_limits_of_their_cache(
     kv: KvCaller, items: list[Item], monkeypatch: pytest.MonkeyPatch
 ) -> None:

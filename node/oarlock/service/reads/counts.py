@@ -16,7 +16,12 @@ from oarlock.service.reads.views import View
 
 MAX_RANGES: Final = 64
 MAX_STARTS: Final = 16  # per range, so that several clients can page through the same range
-MAX_GAP_PAGES: Final = 32  # A known count is not used if its start is more than this many pages away.
+MAX_GAP_PAGES: Final = 32  # A known count is not used if its start is more than this many pages of the store away.
+KEYS_PER_GAP_PAGE: Final = 64
+"""The gap may be one page longer for this many keys in the response, which is about eight times the response's range.
+
+etcd's Go client sends each request to the next member, so the other members' responses lie in the gap.
+"""
 
 
 class RangeCounts:
@@ -43,7 +48,7 @@ class RangeCounts:
             return counted + await view.count_keys(key, end, after)
         starts = self._cached_counts.pop((view.revision, end), {})
         _cache_entry(self._cached_counts, (view.revision, end), starts, MAX_RANGES)
-        total = await _count_from_earlier_start(view, key, starts)
+        total = await _count_from_earlier_start(view, key, starts, MAX_GAP_PAGES + counted // KEYS_PER_GAP_PAGE)
         if total is None:
             total = counted + await view.count_keys(key, end, after)
         _cache_entry(starts, key, total, MAX_STARTS)
@@ -52,7 +57,7 @@ class RangeCounts:
         return total
 
 
-async def _count_from_earlier_start(view: View, key: bytes, starts: dict[bytes, int]) -> int | None:
+async def _count_from_earlier_start(view: View, key: bytes, starts: dict[bytes, int], max_pages: int) -> int | None:
     """Computes the number of keys from `key` to the end of the range without counting all of them.
 
     `starts` maps the start key of each earlier read to the cached number of keys from there to the end of the range.
@@ -66,7 +71,7 @@ async def _count_from_earlier_start(view: View, key: bytes, starts: dict[bytes, 
     if start is None or key == NO_END:  # As the end of a range, that key would have a different meaning.
         return None
     remaining, after = starts[start], b""
-    for _ in range(MAX_GAP_PAGES):
+    for _ in range(max_pages):
         page = await view.page(start, key, after, count_only=True)
         remaining, after = remaining - page.count, page.after
         if not page.more:
