@@ -1,4 +1,4 @@
-"""Measures three members under the synthetic store traffic of 5,000 nodes and 150,000 Pods. It requires Linux and Go.
+"""Measures three members under the synthetic store traffic of 5,000 nodes and 150,000 Pods. It requires root and Go.
 
     python -m benchmarks.kubernetes_load                 measures Oarlock and etcd 3.6, in about six minutes each
     python -m benchmarks.kubernetes_load --systems 3.4   adds or repeats one system

@@ -12,6 +12,7 @@ import msgspec
 from benchmarks.etcd_api.clients import load_program, started
 from benchmarks.harness.clusters import Oarlock, System
 from benchmarks.harness.load_generators import LoadFailed
+from benchmarks.harness.page_cache import databases_in_memory
 from benchmarks.harness.processes import cpu_seconds, main_thread_cpu_seconds
 from benchmarks.kubernetes_load.model import Model, Outcome, Plan, model_of, next_multiple
 from benchmarks.kubernetes_load.results import Run, Step, describe
@@ -71,12 +72,19 @@ async def measure(system: System, nodes: int, seconds: float, search_steps: int)
     began, endpoints = time.monotonic(), ",".join(map(system.url, system.names))
     async with filled(model_of(nodes), f"--endpoints={endpoints}", *system.client_flags) as generator:
         print(f"   The store was filled in {time.monotonic() - began:.0f} s.", flush=True)
-        await run_step(system, generator, Plan(1, seconds * 2 / 3, may_abandon=True), "warm-up")
-        steps = [await run_step(system, generator, Plan(1, seconds), "base load")]
-        restart = await run_step(system, generator, Plan(1, seconds / 6, restart=True), "restart")
-        for _ in range(search_steps):
-            multiple = next_multiple({step.plan.multiple: step.outcome.sustained for step in steps})
-            if multiple is None:
-                break
-            steps.append(await run_step(system, generator, Plan(multiple, seconds, may_abandon=True), "search"))
+        with contextlib.ExitStack() as locks:
+
+            async def run(plan: Plan, title: str) -> Step:
+                locks.close()  # The files grow, so each step locks them again.
+                locks.enter_context(databases_in_memory(system))
+                return await run_step(system, generator, plan, title)
+
+            await run(Plan(1, seconds * 2 / 3, may_abandon=True), "warm-up")
+            steps = [await run(Plan(1, seconds), "base load")]
+            restart = await run(Plan(1, seconds / 6, restart=True), "restart")
+            for _ in range(search_steps):
+                multiple = next_multiple({step.plan.multiple: step.outcome.sustained for step in steps})
+                if multiple is None:
+                    break
+                steps.append(await run(Plan(multiple, seconds, may_abandon=True), "search"))
     return Run(steps, restart)
