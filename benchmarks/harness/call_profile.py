@@ -2,7 +2,8 @@
 
     python -m benchmarks.harness.call_profile [WORKLOAD...] [--top 40] [--save DIRECTORY]
 
-The calls that an idle leader makes in the same time are subtracted from the total, but not from the profile.
+The total has only the calls that every request makes. The work of timers and batches depends on the host's speed, so it
+appears only in the profile. With one client, each request is a batch, so the total includes the cost of a batch.
 """
 
 from __future__ import annotations
@@ -47,16 +48,12 @@ WORKLOADS = {
 }
 
 
-async def profile_during(
-    member: MemberProcess, file: pathlib.Path, work: Awaitable[object]
-) -> tuple[pstats.Stats, float]:
-    """Returns the profile of the member's event loop during `work`, and the duration in seconds."""
-    began = time.monotonic()
+async def profile_during(member: MemberProcess, file: pathlib.Path, work: Awaitable[object]) -> pstats.Stats:
+    """Returns the profile of the member's event loop during `work`."""
     member.signal(signal.SIGUSR1)
     await work
     member.signal(signal.SIGUSR2)
-    seconds = time.monotonic() - began
-    return await asyncio.to_thread(wait_for_profile, file), seconds
+    return await asyncio.to_thread(wait_for_profile, file)
 
 
 def wait_for_profile(file: pathlib.Path) -> pstats.Stats:
@@ -67,7 +64,13 @@ def wait_for_profile(file: pathlib.Path) -> pstats.Stats:
     return result
 
 
-async def calls_per_request(root: pathlib.Path, names: Iterable[str]) -> dict[str, tuple[float, pstats.Stats]]:
+def regular_calls(stats: pstats.Stats, requests: int) -> int:
+    """Adds up the whole calls per request of each caller and callee. A call counts if 90% of the requests make it."""
+    functions = stats.stats.values()  # type: ignore[attr-defined]  # typeshed leaves it out
+    return sum(int(times / requests + 0.1) for *_, callers in functions for times, *_ in callers.values())
+
+
+async def calls_per_request(root: pathlib.Path, names: Iterable[str]) -> dict[str, tuple[int, pstats.Stats]]:
     """Returns the calls per request and the underlying profile for each of the named workloads."""
     result = {}
     program, file = pathlib.Path(__file__).with_name("call_counter.py"), root / "calls"
@@ -76,13 +79,11 @@ async def calls_per_request(root: pathlib.Path, names: Iterable[str]) -> dict[st
         leader = running.members[elected]
         port = leader.ports[0]
         await http_puts(port, 1, 1000)
-        idle, idle_seconds = await profile_during(leader, file, asyncio.sleep(2))
         for name in names:
             workload = WORKLOADS[name]
             await workload.send(port, 1, 3)  # The first requests fill caches.
-            stats, seconds = await profile_during(leader, file, workload.send(port, workload.clients, workload.each))
-            wait_for_idle_host = idle.total_calls * seconds / idle_seconds
-            result[name] = ((stats.total_calls - wait_for_idle_host) / workload.requests, stats)
+            stats = await profile_during(leader, file, workload.send(port, workload.clients, workload.each))
+            result[name] = (regular_calls(stats, workload.requests), stats)
         assert await running.leader() == elected, "the leader changed during the count, because the host is too busy"
     return result
 
@@ -113,7 +114,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as root:
         result = asyncio.run(calls_per_request(pathlib.Path(root), arguments.names or WORKLOADS))
     for name, (calls, stats) in result.items():
-        print(f"{name}: {calls:.0f} calls per request")
+        print(f"{name}: {calls} calls per request")
         if arguments.top:
             print(*profile_lines(stats, WORKLOADS[name].requests, arguments.top), "", sep="\n")
         if arguments.save:
