@@ -22,6 +22,7 @@ from tests.integration.runtime.support import (
     until,
 )
 from tests.support.node_control import stop_housekeeping
+from tests.support.waiting import async_wait_until
 
 from oarlock.kv import compaction, encode_put
 from oarlock.kv.retention import RETAIN_MS
@@ -72,9 +73,10 @@ async def test_ballast_exists_before_the_first_write(tmp_path: Path, monkeypatch
 async def test_idle_member_checks_its_ballast_less_often(tmp_path: Path) -> None:
     async with store(tmp_path) as m:
         m.node.settings = dataclasses.replace(m.node.settings, idle_file_check_seconds=200)
-        await m.keep_house()  # This activates the cluster version.
         ballast = m.node.directory.ballast
         await m.put(b"a", b"1")
+        # The entry that activates the cluster version must not arrive while the member is meant to be idle.
+        await async_wait_until(lambda: m.node.driver.replica.cluster_version == m.node.machine.version)
         await m.keep_house()
         assert ballast.release()
         await m.keep_house()

@@ -77,6 +77,7 @@ class Acceptor:
         self._loop = asyncio.get_running_loop()
         self._log_suppressed_until: dict[str, float] = {}
         self._pending: dict[asyncio.Task[None], socket.socket] = {}  # The pending connections, oldest first.
+        self._handing_over: set[socket.socket] = set()  # See `_serve_plaintext`.
         self._handshake_order = asyncio.Semaphore(HANDSHAKES_PER_ITERATION)
         self._retry_timer: asyncio.TimerHandle | None = None
         self._certified = (
@@ -111,7 +112,7 @@ class Acceptor:
             self._certified.close()
         if self._tls_policy is not None:
             for task in self._pending:
-                task.cancel()
+                self._cancel(task)
 
     async def wait_closed(self) -> None:
         if self._pending:
@@ -146,18 +147,22 @@ class Acceptor:
 
     def _drop_oldest(self) -> None:
         for task in self._pending:
-            if not task.cancelling() and task.cancel():
+            if not task.cancelling() and self._cancel(task):
                 return
+
+    def _cancel(self, task: asyncio.Task[None]) -> bool:
+        return self._pending[task] not in self._handing_over and task.cancel()
 
     def _on_setup_done(self, task: asyncio.Task[None]) -> None:
         connection = self._pending.pop(task)
+        self._handing_over.discard(connection)
         if task.cancelled():  # If the task was canceled before it started, it could not close the socket itself.
             connection.close()
 
     async def _set_up_connection(self, connection: socket.socket) -> None:
         try:
             if self._tls_policy is None:
-                await self._loop.connect_accepted_socket(self._make_protocol, connection)
+                await self._serve_plaintext(connection)
             else:
                 async with asyncio.timeout(self._handshake_seconds):
                     await self._negotiate_tls(self._tls_policy, connection)
@@ -169,6 +174,11 @@ class Acceptor:
                 self._log_handshake_failure(
                     e.verify_message if isinstance(e, ssl.SSLCertVerificationError) else e.reason or str(e)
                 )
+
+    async def _serve_plaintext(self, connection: socket.socket) -> None:
+        """This short step must not be canceled, because uvloop would close the socket without telling the protocol."""
+        self._handing_over.add(connection)
+        await self._loop.connect_accepted_socket(self._make_protocol, connection)
 
     async def _negotiate_tls(self, tls_policy: TlsPolicy, connection: socket.socket) -> None:
         first_byte = await self._peek_first_byte(connection)
@@ -183,7 +193,7 @@ class Acceptor:
             if self._certified is not None:
                 self._certified.add(transport, authorities)
         elif first_byte is not None and tls_policy.mode is Mode.PERMISSIVE:
-            await self._loop.connect_accepted_socket(self._make_protocol, connection)
+            await self._serve_plaintext(connection)
         else:
             if first_byte is not None:
                 connection.recv(MAX_READ_BYTES)  # Closing a socket with unread data would reset the connection.

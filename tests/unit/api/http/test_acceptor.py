@@ -9,12 +9,14 @@ from collections import Counter
 from contextlib import ExitStack
 
 import pytest
+import uvloop
 from structlog.testing import capture_logs
 
 from oarlock.api.http import acceptor as accepting
-from oarlock.api.http.acceptor import Acceptor
+from oarlock.api.http.acceptor import Acceptor, TlsPolicy
 from oarlock.api.http.limits import Limits
 from oarlock.api.server import _Server, bind, configuration
+from oarlock.tls import Mode
 
 
 class Closing(asyncio.Protocol):
@@ -87,6 +89,26 @@ async def test_a_connection_that_comes_just_before_a_stop_is_closed_too(turns):
                 await asyncio.sleep(0)
             await server.shutdown([listener])
             assert not server.server_state.connections
+
+
+@pytest.mark.parametrize("turns", range(1, 7))
+def test_stopping_a_permissive_port_leaves_no_plaintext_connection_behind(turns):
+    async def stop_while_connecting():
+        config = configuration(lambda scope, receive, send: None, Limits(), {})
+        config.load()
+        server = _Server(config, TlsPolicy(Mode.PERMISSIVE, pytest.fail), Limits(), {})
+        server.lifespan = config.lifespan_class(config)
+        with bind("127.0.0.1", 0) as listener:
+            await server.startup([listener])
+            with socket.create_connection(listener.getsockname()) as client:
+                client.sendall(b"G")
+                for _ in range(turns):
+                    await asyncio.sleep(0)
+                await server.shutdown([listener])
+                assert not server.server_state.connections
+
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        runner.run(stop_while_connecting())
 
 
 async def test_server_updates_the_date_header_until_it_is_stopped(monkeypatch):
