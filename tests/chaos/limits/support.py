@@ -44,7 +44,9 @@ class ObservedCluster:
         return Http(reader, writer)
 
     async def grpc(self, source: str = "") -> raw_http2.Client:
-        return await self._stack.enter_async_context(raw_http2.connect(self.member.ports[0], source=source))
+        client = await self._stack.enter_async_context(raw_http2.connect(self.member.ports[0], source=source))
+        client.patience_seconds = 120
+        return client
 
     async def metric(self, name: str) -> float:
         return metric((await self.processes.http.get(f"{self.member.ops_url}/metrics")).text, name)

@@ -117,7 +117,8 @@ async def test_50000_calls_that_time_out(tmp_path: Path, path: str) -> None:
 @pytest.mark.long
 async def test_65536_waiting_reads(tmp_path: Path) -> None:
     """This limit is above that on calls, but a read still counts after its client has disconnected."""
-    async with observed(tmp_path, *PATIENT, size=2) as members:
+    options = ("--election-timeout-ms", "30000", "--request-timeout-ms", "60000")  # No read may time out.
+    async with observed(tmp_path, *options, size=2) as members:
         async with members.phase("65,536 reads wait for a quorum", available=False):
             pause(members.processes.members["b"])
             for total in (7768, 15_536):

@@ -124,7 +124,6 @@ async def test_the_largest_transactions(tmp_path: Path) -> None:
     keys, value = [b"%05d" % number for number in range(OPERATIONS)], VALUE[:900]
     async with observed(tmp_path, *RAISED) as members:
         http, grpc = await members.http(), await members.grpc()
-        grpc.patience_seconds = 120
         await http.request("GET /v1/kv/k")  # A connection without any request would be closed.
         async with members.phase("16,384 comparisons, puts and deletions over gRPC"):
             rest = pb.TxnRequest(
@@ -157,7 +156,7 @@ async def test_the_largest_values(tmp_path: Path) -> None:
     value = (2 * VALUE)[: 16 * MIB - 8]
     async with observed(tmp_path, *RAISED) as members:
         grpc, http, url = await members.grpc(), members.processes.http, members.member.client_url
-        http.timeout = grpc.patience_seconds = 120
+        http.timeout = 120
         async with members.phase("16 MiB in each API"):
             assert (await grpc.complete(PUT, message(put(b"k", value)))).code is Code.OK
             assert "too large" in (await grpc.complete(PUT, message(put(b"kk", value)))).text
@@ -182,7 +181,6 @@ async def test_memory_of_many_calls_with_the_largest_values(tmp_path: Path) -> N
     value, watch = bytes(16 * MIB - 8), pb.WatchRequest(create_request={"key": b"k", "start_revision": 1})
     async with observed(tmp_path, *RAISED) as members:
         grpc = await members.grpc()
-        grpc.patience_seconds = 120
         assert (await grpc.complete(PUT, message(put(b"k", value)))).code is Code.OK
         for name, path, request in (
             ("gets", RANGE, pb.RangeRequest(key=b"k")),

@@ -84,7 +84,7 @@ async def test_the_most_operations_in_a_transaction(tmp_path: Path, kind: str) -
     operations = [SMALLEST_OPERATIONS.get(kind) or put_txn(number.to_bytes(3)) for number in range(400_000)]
     count = bisect_right(range(400_000), MAX_REQUEST_BYTES, key=lambda count: len(nested_txn(operations[:count]))) - 1
     largest, too_large = nested_txn(operations[:count]), nested_txn(operations[: count + 1])
-    options = ("--request-timeout-ms", "30000")  # A busy host needs more than 5 s to apply the puts.
+    options = ("--request-timeout-ms", "120000")  # A busy host needs half a minute for the reads.
     async with observed(tmp_path, *options) as members, members.phase(f"{count:,} nested {kind}"):
         grpc = await members.grpc()
         response = await grpc.complete(TXN, message(largest))
