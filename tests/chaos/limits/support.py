@@ -34,6 +34,7 @@ class ObservedCluster:
         self.processes, self._stack = processes, stack
         self.member = processes.members["a"]
         self.violations: list[str] = []
+        self.expected_complaints: list[str] = []
         self._other_request = "POST /v1/commands/count" if "--machine" in processes.options else "PUT /v1/kv/~other"
         self._other: dict[str, Http] = {}
 
@@ -133,4 +134,4 @@ async def observed(root: Path, *options: str, size: int = 1) -> AsyncIterator[Ob
         members = ObservedCluster(processes, stack)
         print()
         yield members
-        assert members.violations + processes.complaints() == []
+        assert members.violations + processes.complaints() == members.expected_complaints

@@ -144,6 +144,9 @@ async def test_100000_timers_fail_and_are_retried(tmp_path: Path) -> None:
             for _ in range(50):
                 assert (await run(http, "start_failing_timers", count=2000)).status == 200
             await members.until("oarlock_machine_failed_timers", 100_000, seconds=400)
+        members.expected_complaints = logged = members.processes.complaints()
+        assert 0 < len(logged) < 1000, "the member must log the failures, but limit their rate"
+        assert all("the timer is kept as the failed timer" in line for line in logged)
         assert (await run(http, "repair")).status == 200
         async with members.phase("100,000 failed timers are retried"):
             for _ in range(100):

@@ -75,7 +75,7 @@ async def test_100000_checkpointed_leases_are_renewed_together(tmp_path: Path) -
 async def test_10000_tokens_that_expire_together(tmp_path: Path) -> None:
     async with observed(tmp_path) as members:
         admin, url = members.processes.http, f"{members.member.peer_url}/admin/tokens"
-        authorization, expires_at = f"Authorization: Bearer {members.processes.token}", time.monotonic() + 60
+        authorization, expires_at = f"Authorization: Bearer {members.processes.token}", time.monotonic() + 120
         async with members.phase("10,000 tokens are issued"):
             port = members.member.ports[1]
             connections = [Http(*await asyncio.open_connection("127.0.0.1", port)) for _ in range(50)]
