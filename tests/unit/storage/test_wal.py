@@ -295,10 +295,16 @@ def test_fsync_error_poisons_wal(disk: SimulatedFiles) -> None:
     """Rule 5: nothing is retried, though the disk would work again."""
     wal, _ = open_wal(disk)
     wal.append([frame(1, entries(1, 1, 1))])
-    disk.fail = failing("sync")
+
+    def fail_one_sync(operation: str, path: Path) -> None:
+        """Linux reports a failed write-back only once, so a second sync would succeed."""
+        if operation == "sync":
+            disk.fail = healthy
+            failing("sync")(operation, path)
+
+    disk.fail = fail_one_sync
     with pytest.raises(WalFailed):
         wal.append([frame(1, entries(2, 2, 1))])
-    disk.fail = healthy
     seen = len(disk.operations)
     for call in (
         lambda: wal.append([frame(1, entries(2, 2, 1))]),
