@@ -158,7 +158,7 @@ class BoundedProtocol(HttpToolsProtocol):
             address = self.client[0].removeprefix("::ffff:") if self.client else "unknown"
             self.account = self.shared.memory.account(str(self.certificate_name or address)[:MAX_NAME_LENGTH])
             if self.scheme == "https":
-                self.tls_output = PiecewiseTransport(transport, self._charge_unsent)
+                self.tls_output = PiecewiseTransport(transport, self._charge_unsent, self.limits.stalled_write_seconds)
                 self.transport = cast(asyncio.Transport, self.tls_output)
         if len(self.connections) > self.limits.max_connections and not self._evict_longest_idle():
             detail = (
@@ -181,7 +181,7 @@ class BoundedProtocol(HttpToolsProtocol):
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        if self.ended:
+        if self.ended or (self.tls_output is not None and self.tls_output.closer is not None):
             return
         if self.deferred:
             data, self.deferred = self.deferred + data, b""
