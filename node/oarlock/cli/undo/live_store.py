@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any
 from urllib.parse import unquote, urlencode
 
@@ -16,7 +17,7 @@ from oarlock.client.calls import JSON, uuid7
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import to_base64, to_json
-from oarlock.errors import CallError
+from oarlock.errors import CallError, WrongEndpoint
 
 
 class LiveStore:
@@ -82,11 +83,13 @@ class LiveStore:
         """Undoes all differences atomically, or writes nothing and returns those that have a conflict."""
         changes = [{"key_b64": one.key, "value_b64": one.earlier, "mod_revision": one.mod_revision} for one in batch]
         body = to_json({"since": since, "changes": changes})  # Bytes are encoded as base64.
-        response = self._client.write("POST", "/v1/revert", body, headers={**JSON, "idempotency-key": uuid7()})
+        with self._explaining_missing_routes():
+            response = self._client.write("POST", "/v1/revert", body, headers={**JSON, "idempotency-key": uuid7()})
         return [batch[position] for position in _json(response, write=True)["conflicts"]]
 
     def _get(self, path: str, **query: bytes | str | int) -> Any:
-        response = self._client.read(f"{path}?{urlencode(query)}" if query else path)
+        with self._explaining_missing_routes():
+            response = self._client.read(f"{path}?{urlencode(query)}" if query else path)
         body = _json(response, write=False)
         cluster_id = unquote(response.headers.get("oarlock-cluster", ""))
         self.cluster_id = self.cluster_id or cluster_id
@@ -94,19 +97,25 @@ class LiveStore:
             raise CommandError("the endpoints belong to different clusters, or the cluster has just been restored")
         return body
 
+    @contextmanager
+    def _explaining_missing_routes(self) -> Iterator[None]:
+        """Once a member has listed keys, a missing route points to an earlier release instead of a wrong port."""
+        try:
+            yield
+        except WrongEndpoint as error:
+            if not self.cluster_id or error.reason != "wrong_url":
+                raise
+            message = "an endpoint does not support undo: upgrade every member to 0.4.0 or later, and check --endpoint"
+            raise CommandError(message, reason=error.reason) from None
+
 
 def is_compacted(error: CallError) -> bool:
     return error.problem.get("code") == "compacted"
 
 
 def _check(response: httpx.Response, *, write: bool) -> None:
-    if response.is_success:
-        return
-    error = call_error(response, write=write)
-    if error.problem.get("code") == "no_such_route":
-        message = "the member cannot undo changes, because it runs an earlier release or a custom state machine"
-        raise CommandError(message, problem=error.problem)
-    raise error
+    if not response.is_success:
+        raise call_error(response, write=write)
 
 
 def _json(response: httpx.Response, *, write: bool) -> Any:
