@@ -47,7 +47,7 @@ def main() -> int:
             catches.append((mutant, catch))
             where = f"seed {catch.seed}, scenario {catch.scenarios}" if catch.seed >= 0 else ""
             print(f"{mutant.name:<62} {catch.by or 'SURVIVED':<20} {where}".rstrip(), flush=True)
-            if not catch.by:
+            if mutant.test or not catch.by:  # The message reveals a test that failed only because the host was busy.
                 print(f"    {catch.message}", flush=True)
     wrong = baseline_failures(
         sorted({catch.seed for mutant, catch in catches if catch.by and check_kind(mutant) == CHECK_KINDS[1]})
