@@ -22,6 +22,7 @@ from oarlock import Machine, Value, command
 from oarlock.machine import Command, Result, Status, execution
 from oarlock.machine.auth import RevokeToken, SwitchAuth
 from oarlock.machine.command import MEMBER
+from oarlock.raft import election
 from oarlock.runtime.execution import coordinator
 from oarlock.runtime.node import Node
 from oarlock.typed import TypedMachine, parts
@@ -122,6 +123,19 @@ def test_a_leader_change_on_an_idle_cluster_does_not_restart_a_timer(chain: Chai
             cluster.transfer(cluster.followers[0])
     assert due <= chain.fired_at() <= due + 0.1
     assert chain.effects() == ["alarm", "alarm"]
+
+
+def test_a_restarted_leader_that_is_elected_again_does_not_restart_a_timer(
+    chain: ChainCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster, due = chain.cluster, chain.arm(20)
+    leader = cluster.leader
+    leader_id = leader.node.driver.core.leader
+    monkeypatch.setattr(election, "may_campaign", lambda state: state.id == leader_id)
+    cluster.sleep(6)
+    chain.restart(leader)
+    assert due <= chain.fired_at() <= due + 0.1
+    assert cluster.leader is leader
 
 
 def test_an_estimate_from_an_earlier_term_does_not_fire_a_timer_early(chain: ChainCluster) -> None:
