@@ -118,6 +118,18 @@ async def test_commands_and_responses_equal_those_of_the_release(tmp_path):
     assert len(statuses) >= 4
 
 
+async def test_leases_are_compared_as_unsigned_numbers_with_and_without_writes(tmp_path):
+    small, large, _ = LEASES
+    async with running_member(tmp_path / "data") as member:
+        await member.node.propose(encode(GrantLease(large, 3_600_000)))
+        put = {"put": "a", "value": "1", "lease": f"{large:016x}"}
+        (await member.client.post("/v1/txn", json={"then": [put]})).raise_for_status()
+        for step in ({"get": "a"}, put):
+            body = {"if": [{"key": "a", "lease": {"gt": f"{small:016x}"}}], "then": [step]}
+            response = await member.client.post("/v1/txn", json=body)
+            assert response.json()["succeeded"], step
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as root:
         print(textwrap.fill(" ".join(digest for _, _, digest in asyncio.run(exchanges(Path(root)))), 120))
