@@ -83,6 +83,9 @@ def may_do_what_the_manual_permits(cluster: RaftCluster, shell: Shell) -> None:
 def left_alone(cluster: RaftCluster, shell: Shell) -> None:
     """No operator, then no quorum; the command that `doctor` gives brings both back."""
     shell.check("kubectl -n oarlock-system scale deployment/oarlock-operator --replicas=0")
+    # An operator that is still stopping would scale the StatefulSet up again.
+    operators = ("pods", "-n", "oarlock-system", "-l", "app.kubernetes.io/name=oarlock-operator")
+    until("the operator has stopped", lambda: not cluster.kube.get(*operators)["items"], 60)
     cluster.kube.kubectl("scale", "statefulset/plug", "--replicas=1")
     until("two pods are gone", lambda: len(cluster.pods()) == 1, 90)
     until("no leader", lambda: json.loads(shell.check("kubectl raft status plug -o json"))["leader"] is None, 30)
