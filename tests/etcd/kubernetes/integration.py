@@ -53,7 +53,8 @@ def test_kubernetes_integration_test_passes(store: ProcessCluster, package: str,
     before = _revision(url)
     status = _run(package, test, url, tmp_path)
     output = (tmp_path / "output").read_text(errors="replace")
-    results = "\n".join(re.findall(r"^\s*--- (?:FAIL|SKIP).*", output, re.MULTILINE))
+    # A program can also fail after its test has passed, for example in the check for leaked goroutines.
+    results = "\n".join(re.findall(r"^\s*--- (?:FAIL|SKIP).*", output, re.MULTILINE) or output.splitlines()[-20:])
     assert (status, f"--- PASS: {test} (" in output) == (0, True), f"see {tmp_path / 'output'}\n{results}"
     assert _revision(url) > before, "the test wrote nothing to Oarlock"
     assert store.complaints() == []
