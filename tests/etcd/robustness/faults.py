@@ -15,8 +15,10 @@ from tests.etcd.robustness.isolated_cluster import NAMES, PATIENCE_SECONDS
 from tests.etcd.robustness.persisted import CommittedLog
 from tests.support.process_cluster import pause, resume
 
+from oarlock.storage.checkpoint_record import read_checkpoint
+from oarlock.storage.filesystem import RealFiles
+
 PROGRESS_REVISIONS = 50
-CHECKPOINTS = "oarlock_checkpoint_seconds_count"
 
 
 @dataclass(frozen=True)
@@ -63,10 +65,14 @@ class Faults:
         self.network.heal()
 
     async def _wait_for_checkpoint(self, name: str) -> None:
-        """Waits for two checkpoints, because the first may have started before this call."""
-        goal = await self.cluster.metric(name, CHECKPOINTS) + 2
+        """Waits for a checkpoint of the entries applied so far, unless the member has suspended its checkpoints.
+
+        Such a member has no checkpoint record, and restarts from its newest snapshot.
+        """
+        goal = (await self.cluster.status(name))["applied_index"]
+        state = self.cluster.members[name].directory / "state"
         async with asyncio.timeout(PATIENCE_SECONDS):
-            while await self.cluster.metric(name, CHECKPOINTS) < goal:  # noqa: ASYNC110
+            while (record := read_checkpoint(state, RealFiles())) and record.index < goal:  # noqa: ASYNC110
                 await asyncio.sleep(0.2)
 
     async def force_snapshot(self, victim: str) -> None:
@@ -80,7 +86,7 @@ class Faults:
             response = await self.cluster.http.post(f"{member.peer_url}/admin/snapshot", timeout=PATIENCE_SECONDS)
             response.raise_for_status()
         await asyncio.gather(*(self._wait_for_checkpoint(name) for name in NAMES if name != victim))
-        for member in others:  # After a restart, only the entries after the checkpoint are in memory.
+        for member in others:  # After a restart, only the entries after the checkpoint or snapshot are in memory.
             member.kill()
             member.start()
         await self.wait_for_progress(without=victim)
