@@ -230,6 +230,13 @@ DAMAGES: dict[str, Callable[[Path], object]] = {
 }
 
 
+@pytest.mark.parametrize("ending", [b"\n-", b"\r-"])
+def test_a_binary_certificate_is_not_mistaken_for_a_half_written_one(files: TlsFiles, ending: bytes) -> None:
+    """A certificate ends with its signature, whose last bytes can look like the start of a BEGIN line."""
+    with pytest.raises(TlsError, match="it is binary"):
+        pem.certificates(converted(files.certificate, "-outform DER")[:-2] + ending, "tls.crt")
+
+
 def assert_rejected(certificates: CertificateReloader, files: TlsFiles, good: TlsFiles, cause: str) -> str:
     """Checks that the reload fails and changes nothing, and that good files are loaded afterwards."""
     before = certificates.now

@@ -23,6 +23,7 @@ MAX_BYTES: Final = 8 << 20
 """The size limit for a file. For comparison, an operating system's complete CA bundle is about 250 kB."""
 
 _BEGIN: Final = re.compile(r"^[^\S\n]*-----BEGIN ([A-Z0-9 ]+)-----", re.MULTILINE)
+_BINARY: Final = re.compile(rb"\x30([\x80-\x83]|.\x02\x01)", re.DOTALL)
 _CERTIFICATES: Final = ("CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE")
 _KEYS: Final = tuple(f"{kind}PRIVATE KEY" for kind in ("", "RSA ", "EC ", "DSA ", "ENCRYPTED "))
 _OTHER_CONTENT: Final = {
@@ -120,6 +121,8 @@ def _parse_blocks(data: bytes, name: object) -> list[_Block]:
     # If files without a final newline are concatenated, an END marker and a BEGIN marker share one line.
     text = re.sub(r"-----[^\S\n]?-----BEGIN ", "-----\n-----BEGIN ", text)
     _, *parts = _BEGIN.split(text)
+    if not parts and _BINARY.match(data):
+        return []  # Its last bytes may look like the start of a BEGIN line.
     blocks = []
     for label, rest in zip(parts[::2], parts[1::2], strict=True):
         body, end, _ = rest.partition(f"-----END {label}-----")
@@ -151,7 +154,7 @@ def _describe_content(data: bytes, blocks: list[_Block], converter: str) -> str:
         return f"it contains {next(known, f'a block labeled {label}')}"
     if not data.strip():
         return "the file is empty"
-    if re.match(rb"\x30([\x80-\x83]|.\x02\x01)", data, re.DOTALL):
+    if _BINARY.match(data):
         return f"it is binary (DER or PKCS #12); convert it with `openssl {converter} -inform DER` or `openssl pkcs12`"
     if data.lstrip().startswith(b"LS0tLS1CRUdJT"):
         return "it is PEM encoded in base64, as in a Kubernetes Secret; decode it with `base64 -d`"
