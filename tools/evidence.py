@@ -29,9 +29,9 @@ _HEAD = """\
 # Long test results
 
 `make test-long PART=...` runs the tests that take too long for CI, and records the result on this page.
-A row combines the latest result of each scenario, and applies only to the commits that it lists, oldest first. Its date
-is that of its oldest result. `git log COMMIT..` lists what has changed since. A part is **incomplete** if no scenario
-has failed, but some have no result.
+A row combines the latest result of each scenario, and applies only to the commits that it lists, in the order in which
+they were tested. Its date is that of its oldest result. `git log COMMIT..` lists what has changed since. A part is
+**incomplete** if no scenario has failed, but some have no result.
 
 * **e2e** installs, scales, updates, breaks and deletes clusters under load, on a real three-Node Kubernetes.
 * **chaos** injects process, network, disk and clock faults into real members under load.
