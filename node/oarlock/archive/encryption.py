@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, BinaryIO
+from collections.abc import Callable, Sequence
+from typing import Any, BinaryIO, TypeVar
 
 from oarlock.archive.errors import ArchiveError, Unusable
+
+T = TypeVar("T")
 
 
 def _pyrage() -> Any:
@@ -38,17 +40,50 @@ def parse_identities(data: bytes) -> list[Any]:
         ) from None
 
 
+class _Streams:
+    """Stands between pyrage and two files, because pyrage discards an error of its last write, and rewords others."""
+
+    def __init__(self, source: BinaryIO, target: BinaryIO) -> None:
+        self._source, self._target = source, target
+        self._errors: list[BaseException] = []
+
+    def convert(self, function: Callable[..., None], keys: Sequence[Any]) -> None:
+        """Calls a function of pyrage. Raises the first error of either file, whatever pyrage has made of it."""
+        try:
+            function(self, self, list(keys))
+        finally:
+            if self._errors:
+                raise self._errors[0] from None
+
+    def read(self, size: int = -1) -> bytes:
+        return self._call(self._source.read, size)
+
+    def write(self, data: bytes) -> int:
+        return self._call(self._target.write, data)
+
+    def flush(self) -> None:
+        self._call(self._target.flush)
+
+    def _call(self, method: Callable[..., T], *arguments: object) -> T:
+        try:
+            return method(*arguments)
+        except BaseException as error:  # A signal's exception must not be lost either.
+            self._errors.append(error)
+            raise
+
+
 def encrypt(source: BinaryIO, target: BinaryIO, keys: Sequence[str]) -> None:
     """Raises ArchiveError or OSError."""
     try:
-        _pyrage().encrypt_io(source, target, parse_recipients(keys))
+        _Streams(source, target).convert(_pyrage().encrypt_io, parse_recipients(keys))
     except _pyrage().EncryptError as error:
         raise ArchiveError(f"the encryption failed: {error}") from None
 
 
 def decrypt(source: BinaryIO, target: BinaryIO, identities: Sequence[Any]) -> None:
+    """Raises ArchiveError or OSError."""
     try:
-        _pyrage().decrypt_io(source, target, list(identities))
+        _Streams(source, target).convert(_pyrage().decrypt_io, identities)
     except (_pyrage().DecryptError, OSError) as error:  # The library reports a damaged payload as an OSError.
         if isinstance(error, OSError) and error.errno:
             raise

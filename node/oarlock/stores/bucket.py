@@ -119,7 +119,10 @@ class Bucket:
                 if not parse(error).rejects("if-none-match", "conditional"):
                     raise
                 await obstore.put_async(self._writer, self._key(name), data)
-        except AlreadyExistsError:
+        except AlreadyExistsError as error:
+            # obstore raises this for every HTTP 409, which S3 also sends for a conflict that stored nothing.
+            if await self.size(name) is None:
+                raise self._convert_error(error) from error
             raise ObjectExists(f"{self.location}/{name} already exists") from None
         except (BaseError, OSError) as error:
             self._check_checksums(error)

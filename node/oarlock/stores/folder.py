@@ -112,6 +112,7 @@ class Folder:
 
     def _publish(self, partial: Path, name: str) -> None:
         if (self._path / name).exists():
+            system.sync_directory(self._path)  # An earlier attempt may have failed after its rename.
             raise ObjectExists(f"{self.location}/{name} already exists")
         partial.rename(self._path / name)
         system.sync_directory(self._path)

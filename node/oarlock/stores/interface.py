@@ -20,7 +20,7 @@ class StoreError(Exception):
 
 
 class ObjectExists(StoreError):
-    """An object with this name already exists."""
+    """The store has confirmed that it holds an object with this name."""
 
 
 class NoCredentials(StoreError):
