@@ -3749,9 +3749,12 @@ metadata:
     helm.sh/chart: "oarlock-operator-0.4.0"
 spec:
   replicas: 1
-  # Overlapping Pods would gain nothing, because the new Pod would wait for the Leases that the old Pod holds.
   strategy:
-    type: Recreate
+    type: RollingUpdate
+    rollingUpdate:
+      # This manifest may replace one with another repository. The old Pod keeps running if the Nodes lack this image.
+      maxSurge: 1
+      maxUnavailable: 0
   selector:
     matchLabels:
       app.kubernetes.io/name: oarlock-operator
@@ -3779,14 +3782,14 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: "oarlock/operator:0.4.0"
+          image: "localhost/oarlock/operator:0.4.0"
           imagePullPolicy: IfNotPresent
           env:
             - name: OARLOCK_OPERATOR_NODE_IMAGE
-              value: "oarlock/node:0.4.0"
+              value: "localhost/oarlock/node:0.4.0"
             # The backup and restore Jobs run this image too.
             - name: OARLOCK_OPERATOR_IMAGE
-              value: "oarlock/operator:0.4.0"
+              value: "localhost/oarlock/operator:0.4.0"
             - name: OARLOCK_OPERATOR_NAMESPACE
               valueFrom:
                 fieldRef:

@@ -25,7 +25,7 @@ PLATFORMS = ("linux/amd64", "linux/arm64")
 CHARTS = ("charts/oarlock-operator", "charts/oarlock-cluster")
 MANIFEST = "manifests/install.yaml"
 PATHS_WITH_IMAGES = (*CHARTS, MANIFEST, "operator/oarlock_operator/settings.py")
-DEFAULT_IMAGE = re.compile(r"(?<![\w./-])(?:REGISTRY/)?(oarlock/(?:node|operator))\b")
+DEFAULT_IMAGE = re.compile(r"\b(?:localhost|REGISTRY)/(oarlock/(?:node|operator))\b")
 CHECKSUMS = "SHA256SUMS"
 
 
@@ -58,7 +58,7 @@ def check_tag(tag: str, checkout: Path) -> None:
 
 
 def copy_sources(registry: str, sources: Path) -> None:
-    """Copies the tracked sources, and prefixes their default images with the registry."""
+    """Copies the tracked sources, and moves their default images from localhost to the registry."""
     for name in run("git", "ls-files", "-z", *SOURCES, *PATHS_WITH_IMAGES).split("\0")[:-1]:
         copy = sources / name
         copy.parent.mkdir(parents=True, exist_ok=True)

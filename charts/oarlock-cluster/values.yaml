@@ -12,7 +12,8 @@ hibernated: null
 
 # Container image of the members. If both the repository and the tag are empty, the operator's default image is used.
 image:
-  # Image repository. Defaults to oarlock/node if only the tag is set.
+  # Image repository. If only the tag is set, a new cluster uses localhost/oarlock/node, and an existing cluster keeps
+  # its repository.
   repository: ""
   # Image tag. Defaults to the chart's appVersion if only the repository is set.
   tag: ""
@@ -219,7 +220,8 @@ annotations: {}
 
 test:
   # Image of the Pod that `helm test` runs. If you set the members' image, that image is the default. Otherwise, the
-  # default is oarlock/node with the chart's appVersion as the tag. The Job that binds the backupVolume also uses it.
+  # default is localhost/oarlock/node with the chart's appVersion as the tag, and `helm upgrade` keeps an earlier
+  # default repository. The Job that binds the backupVolume also uses this image.
   image: ""
   # Secrets for pulling the test image, in the form `[{name: my-secret}]`. Defaults to pod.imagePullSecrets.
   pullSecrets: []

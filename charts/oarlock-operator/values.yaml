@@ -1,7 +1,8 @@
 # Container image of the operator. The backup and restore Jobs also run this image.
 image:
-  # Image repository, without a tag.
-  repository: oarlock/operator
+  # Image repository, without a tag. If empty, a new installation uses localhost/oarlock/operator, and `helm upgrade`
+  # keeps the installed repository.
+  repository: ""
   # Image tag. Defaults to the chart's appVersion.
   tag: ""
   # Image digest, in the form `sha256:...`. If set, it is used instead of the tag.
@@ -13,8 +14,9 @@ image:
 
 # Default container image of the members, for RaftClusters that do not set spec.image.
 nodeImage:
-  # Image repository, without a tag.
-  repository: oarlock/node
+  # Image repository, without a tag. If empty, a new installation uses localhost/oarlock/node, and `helm upgrade`
+  # keeps the installed repository.
+  repository: ""
   # Image tag. Defaults to the chart's appVersion.
   tag: ""
 

@@ -12,6 +12,8 @@ from pydantic_settings import BaseSettings, SettingsConfigDict
 from oarlock.version import __version__
 
 PREFIX = "OARLOCK_OPERATOR_"
+NODE_REPOSITORY = "localhost/oarlock/node"
+OPERATOR_REPOSITORY = "localhost/oarlock/operator"
 
 
 class CannotStart(Exception):
@@ -26,10 +28,13 @@ class Settings(BaseSettings):
     model_config = SettingsConfigDict(env_prefix=PREFIX, frozen=True)
 
     node_image: str = Field(
-        default=f"oarlock/node:{__version__}", description="Member image to use if spec.image is unset."
+        default=f"{NODE_REPOSITORY}:{__version__}", description="Member image to use if spec.image is unset."
+    )
+    node_repository_chosen: bool = Field(
+        default=False, description="Whether existing clusters move to node_image even if it has the default repository."
     )
     image: str = Field(
-        default=f"oarlock/operator:{__version__}", description="The operator's image, also used by backup Jobs."
+        default=f"{OPERATOR_REPOSITORY}:{__version__}", description="The operator's image, also used by backup Jobs."
     )
     namespace: str = Field(default="", description="Namespace that the operator runs in. Empty outside a Pod.")
     watch_namespace: str = Field(default="", description="Namespaces to manage, separated by commas. Empty means all.")
@@ -44,6 +49,11 @@ class Settings(BaseSettings):
         default_factory=lambda: f"{socket.gethostname()}-{secrets.token_hex(4)}",
         description="Holder identity of this process in the clusters' Leases. It must be unique.",
     )
+
+    @property
+    def keeps_repositories(self) -> bool:
+        """True if the user has not chosen the repository of `node_image` (`diagnosis/kept_image.py`)."""
+        return not self.node_repository_chosen and self.node_image.rpartition(":")[0] == NODE_REPOSITORY
 
     @field_validator("watch_namespace")
     @classmethod

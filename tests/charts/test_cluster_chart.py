@@ -36,7 +36,7 @@ def test_lint_is_strict_and_clean() -> None:
 def test_default_values_render_a_minimal_spec() -> None:
     made = cluster()
     assert made["metadata"]["name"] == "db"
-    assert "annotations" not in made["metadata"]
+    assert made["metadata"]["annotations"] == {"oarlock.dev/tool-repository": "localhost/oarlock/node"}
     assert made["spec"] == {
         "storage": {"size": "10Gi", "retention": {"whenDeleted": "Retain", "whenScaled": "Retain"}},
     }
@@ -53,7 +53,7 @@ def test_replicas_is_rendered_only_if_the_value_is_set() -> None:
     ("repository", "tag", "image"),
     [
         ("", "", None),
-        ("", "9", "oarlock/node:9"),
+        ("", "9", "localhost/oarlock/node:9"),
         ("r.example/n", "", f"r.example/n:{__version__}"),
         ("r:5000/n", "9", "r:5000/n:9"),
     ],
@@ -61,7 +61,10 @@ def test_replicas_is_rendered_only_if_the_value_is_set() -> None:
 def test_image_is_left_to_the_operator_unless_the_values_set_it(repository: str, tag: str, image: str | None) -> None:
     assert spec(image__repository=repository, image__tag=tag).get("image") == image
     made = manifests(CLUSTER, image__repository=repository, image__tag=tag)
-    assert made["Pod/op-helm-test"]["spec"]["containers"][0]["image"] == (image or f"oarlock/node:{__version__}")
+    (container,) = made["Pod/op-helm-test"]["spec"]["containers"]
+    assert container["image"] == (image or f"localhost/oarlock/node:{__version__}")
+    annotations = made["RaftCluster/op"]["metadata"]["annotations"]
+    assert annotations.get("oarlock.dev/keep-repository") == ("true" if tag and not repository else None)
 
 
 def test_every_value_reaches_the_spec() -> None:
@@ -100,10 +103,10 @@ def test_every_value_reaches_the_spec() -> None:
         annotations={"oarlock.dev/paused": "true"},
     )
     assert made["metadata"]["name"] == "mine"
-    assert made["metadata"]["annotations"] == {"oarlock.dev/paused": "true"}
+    assert made["metadata"]["annotations"]["oarlock.dev/paused"] == "true"
     assert made["spec"] == {
         "replicas": 3,
-        "image": "oarlock/node:9",
+        "image": "localhost/oarlock/node:9",
         "storage": {
             "size": "20Gi",
             "storageClassName": "fast",

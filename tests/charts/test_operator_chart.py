@@ -16,6 +16,7 @@ from oarlock.version import __version__
 from oarlock_operator import names
 from oarlock_operator.k8s import client
 from oarlock_operator.resources import services
+from oarlock_operator.settings import Settings
 
 POD = "Pod/op-oarlock-operator-test"
 CONFIG = "ConfigMap/op-oarlock-operator-dashboard"
@@ -85,13 +86,23 @@ def test_default_deployment_runs_one_restricted_operator_pod() -> None:
     deployment = render()["Deployment/op-oarlock-operator"]
     pod = deployment["spec"]["template"]["spec"]
     (container,) = pod["containers"]
-    assert deployment["spec"]["strategy"] == {"type": "Recreate"}
+    assert deployment["spec"]["strategy"]["rollingUpdate"] == {"maxSurge": 1, "maxUnavailable": 0}
     assert deployment["spec"]["replicas"] == 1
     assert restricted(pod)
-    assert container["image"] == f"oarlock/operator:{__version__}"
-    assert {"name": "OARLOCK_OPERATOR_NODE_IMAGE", "value": f"oarlock/node:{__version__}"} in container["env"]
+    assert container["image"] == f"localhost/oarlock/operator:{__version__}"
+    assert {"name": "OARLOCK_OPERATOR_NODE_IMAGE", "value": f"localhost/oarlock/node:{__version__}"} in container["env"]
     waits = {t["key"]: t["tolerationSeconds"] for t in pod["tolerations"]}
     assert waits["node.kubernetes.io/unreachable"] == 20
+
+
+@pytest.mark.parametrize("repository", ["", "localhost/oarlock/node", "r.example/node"])
+def test_operator_moves_clusters_only_to_a_repository_that_the_values_name(
+    repository: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pod = render(nodeImage__repository=repository)["Deployment/op-oarlock-operator"]["spec"]["template"]["spec"]
+    for variable in pod["containers"][0]["env"]:
+        monkeypatch.setenv(variable["name"], variable.get("value", "ns"))
+    assert Settings().keeps_repositories == (not repository)
 
 
 def test_values_reach_the_pod() -> None:
@@ -108,7 +119,7 @@ def test_values_reach_the_pod() -> None:
     spec = made["Deployment/op-oarlock-operator"]["spec"]["template"]
     (container,) = spec["spec"]["containers"]
     assert container["image"] == f"r/op@{digest}"
-    assert {"name": "OARLOCK_OPERATOR_NODE_IMAGE", "value": "oarlock/node:9.9.9"} in container["env"]
+    assert {"name": "OARLOCK_OPERATOR_NODE_IMAGE", "value": "localhost/oarlock/node:9.9.9"} in container["env"]
     assert spec["metadata"]["labels"]["team"] == "a"
     assert spec["spec"]["priorityClassName"] == "high"
     assert {"key": "x", "operator": "Exists"} in spec["spec"]["tolerations"]

@@ -38,6 +38,11 @@ def test_released_files_name_the_published_images_and_have_checksums(tmp_path: P
     command = [sys.executable, "-c", "from oarlock_operator.settings import Settings; print(Settings())"]
     assert images_in(subprocess.check_output(command, env={"PYTHONPATH": str(wheel)}, text=True)) == {NODE, OPERATOR}
 
+    for name in ("charts/oarlock-operator", "charts/oarlock-cluster"):
+        texts = [file.read_text() for file in (sources / name).rglob("*") if file.is_file()]
+        assert not any("localhost/oarlock/" in text for text in texts)
+        assert any('"oarlock/node"' in text for text in texts), "an upgrade must still recognize the former default"
+
     checked = release.run("sha256sum", "--check", "SHA256SUMS", cwd=output).splitlines()
     assert {line.partition(":")[0] for line in checked} == {file.name for file in (operator, cluster, wheel, manifest)}
 

@@ -30,7 +30,7 @@ from tools.versions import NEXT_VERSION, VERSION
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 KUBE = ROOT / "tools/kube/kube.py"
 STATE = CACHE / "kube"
-IMAGES = {target: f"docker.io/oarlock/{target}:{VERSION}" for target in ("node", "operator")}
+IMAGES = {target: f"localhost/oarlock/{target}:{VERSION}" for target in ("node", "operator")}
 NEXT = NEXT_VERSION  # The second pair of images has this tag, and its programs report this version.
 
 Object = dict[str, Any]
@@ -49,6 +49,8 @@ def die_with_us() -> None:
 
 class Kubernetes:
     """Three nodes; node 0 holds the control plane and cannot be switched off."""
+
+    namespace = "default"  # The sample cluster is created here.
 
     def __init__(
         self, binaries: pathlib.Path, state: pathlib.Path = STATE, ip_families: str = "ipv4", store: str = "etcd"

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tests.e2e.cluster import Kubernetes, until
-from tools.versions import VERSION
+from tests.e2e.cluster import IMAGES, Kubernetes, until
 
 RESTRICTED = {
     "allowPrivilegeEscalation": False,
@@ -18,7 +17,7 @@ def pod(name: str, namespace: str, *command: str, env: Sequence[dict] = ()) -> d
     """A pod of the member's image that runs `command` once, allowed under Pod Security "restricted"."""
     container = {
         "name": "main",
-        "image": f"oarlock/node:{VERSION}",
+        "image": IMAGES["node"],
         "command": list(command),
         "env": list(env),
         "securityContext": RESTRICTED,

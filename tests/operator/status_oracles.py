@@ -67,7 +67,10 @@ def _list_differences(view: OperatorView) -> Iterator[str]:
         yield "StatefulSet controller"
     if not all(ready(pod) and "deletionTimestamp" not in pod["metadata"] for pod in pods):
         yield "readiness"
-    if not all(_has_requested_template(pod, spec, statefulset) for pod in pods):
+    images = {spec.image}
+    if spec.image and view.cluster["metadata"].get("annotations", {}).get(names.KEEP_REPOSITORY_ANNOTATION) == "true":
+        images.add(f"oarlock/node:{spec.image.rpartition(':')[2]}")
+    if not all(_has_requested_template(pod, spec, statefulset, images) for pod in pods):
         yield "template"
     if ("Service", name) not in view.objects:
         yield "Service"
@@ -81,9 +84,9 @@ def _list_differences(view: OperatorView) -> Iterator[str]:
             yield "certificate"
 
 
-def _has_requested_template(pod: Manifest, spec: Spec, statefulset: Manifest) -> bool:
+def _has_requested_template(pod: Manifest, spec: Spec, statefulset: Manifest, images: set[str | None]) -> bool:
     return (
         pod["metadata"]["labels"]["controller-revision-hash"] == revision(statefulset)
-        and spec.image in (None, *(container["image"] for container in pod["spec"]["containers"]))
+        and not images.isdisjoint((None, *(container["image"] for container in pod["spec"]["containers"])))
         and stage_of_template(pod) is stage_of_spec(spec.tls)
     )

@@ -39,7 +39,7 @@ SUITE = "trixie"
 PACKAGES = "python3,python3-venv,python3-pip,ca-certificates"
 UNNEEDED = ("var/cache/apt", "var/lib/apt/lists", "usr/share/doc", "usr/share/man", "usr/share/locale", "var/log")
 KEPT_LAYERS = 100  # of earlier builds, so that the packages are not installed again
-NAMES = {target: f"docker.io/oarlock/{target}:{VERSION}" for target in ("node", "operator")}
+NAMES = {target: f"localhost/oarlock/{target}:{VERSION}" for target in ("node", "operator")}
 SOURCES = ("Dockerfile", ".dockerignore", "pyproject.toml", "README.md", "LICENSE", "requirements", "node", "operator")
 
 
@@ -127,7 +127,7 @@ def archive_with_version(target: str, version: str, name: str | None = None) -> 
 
 
 def user_archive(directory: pathlib.Path, name: str) -> pathlib.Path:
-    """An OCI archive of the Dockerfile in `directory`, which begins `FROM oarlock/node:VERSION`: a user's image."""
+    """An OCI archive of a user's image. The Dockerfile in `directory` begins `FROM localhost/oarlock/node:VERSION`."""
     of = archive("node")
     output = directory / "image.tar"
     with build_lock():

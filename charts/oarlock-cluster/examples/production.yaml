@@ -5,7 +5,7 @@
 
 # Use your own registry. With a fixed image, an upgrade of the operator does not change the members' version.
 image:
-  repository: oarlock/node
+  repository: localhost/oarlock/node
   tag: "0.4.0"
 
 replicas: 3

@@ -15,10 +15,40 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ regexReplaceAll "[-_.]+$" (printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63) "" | quote }}
 {{- end -}}
 
+{{- /* Returns YAML with the repositories that apply if image.repository is empty:
+
+       default   for a new cluster, and with `helm template`, which cannot look anything up
+       tools     for the chart's own Pods, if the values do not set the members' image
+       members   for the members, if the values set only a tag
+
+       An existing cluster keeps its repositories, because the Nodes may not have the image under any other name. The
+       RaftCluster records `tools` in an annotation. Charts up to 0.4.0 recorded nothing, and used oarlock/node. */ -}}
+{{- define "oarlock-cluster.repositories" -}}
+{{- $default := "localhost/oarlock/node" -}}
+{{- $cluster := dict -}}
+{{- if .Capabilities.APIVersions.Has "oarlock.dev/v1alpha1/RaftCluster" -}}
+{{- $cluster = lookup "oarlock.dev/v1alpha1" "RaftCluster" .Release.Namespace (include "oarlock-cluster.name" .) -}}
+{{- end -}}
+{{- $image := ($cluster.spec).image | default "" -}}
+{{- if and $cluster (not $image) .Values.image.tag (not .Values.image.repository) -}}
+{{- /* The members run the operator's default image. */ -}}
+{{- $statefulSet := lookup "apps/v1" "StatefulSet" .Release.Namespace $cluster.metadata.name -}}
+{{- range ((($statefulSet.spec).template).spec).containers -}}
+{{- if eq .name "oarlock" }}{{ $image = .image }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- $members := regexReplaceAll "(:[^:/@]+)?(@.*)?$" $image "" -}}
+{{- $tools := $default -}}
+{{- if and $cluster (ne $members $default) -}}
+{{- $tools = dig "metadata" "annotations" "oarlock.dev/tool-repository" "oarlock/node" $cluster -}}
+{{- end -}}
+{{- toYaml (dict "default" $default "tools" $tools "members" ($members | default $tools)) -}}
+{{- end -}}
+
 {{- /* The members' image. An empty result selects the operator's default image. */ -}}
 {{- define "oarlock-cluster.image" -}}
 {{- if or .Values.image.repository .Values.image.tag -}}
-{{ .Values.image.repository | default "oarlock/node" }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{ .Values.image.repository | default (include "oarlock-cluster.repositories" . | fromYaml).members }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end -}}
 {{- end -}}
 
@@ -33,7 +63,7 @@ helm.sh/chart: {{ regexReplaceAll "[-_.]+$" (printf "%s-%s" .Chart.Name .Chart.V
 
 {{- /* The image of the chart's own Pods: the test, and the Job that binds the backup volume. */ -}}
 {{- define "oarlock-cluster.toolImage" -}}
-{{ .Values.test.image | default (include "oarlock-cluster.image" .) | default (printf "oarlock/node:%s" .Chart.AppVersion) }}
+{{ .Values.test.image | default (include "oarlock-cluster.image" .) | default (printf "%s:%s" (include "oarlock-cluster.repositories" . | fromYaml).tools .Chart.AppVersion) }}
 {{- end -}}
 
 {{- define "oarlock-cluster.toolSecurityContext" -}}

@@ -5,10 +5,13 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-cluster.labels" . | nindent 4 }}
-  {{- with .Values.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
+  {{- $annotations := dict "oarlock.dev/tool-repository" (include "oarlock-cluster.repositories" . | fromYaml).tools }}
+  {{- if and .Values.image.tag (not .Values.image.repository) }}
+  {{- /* With `helm template`, only the operator can tell which repository the members use. */}}
+  {{- $_ := set $annotations "oarlock.dev/keep-repository" "true" }}
   {{- end }}
+  annotations:
+    {{- merge $annotations (.Values.annotations | default dict) | toYaml | nindent 4 }}
 spec:
   {{- $fields := omit .Values "global" "name" "annotations" "test" "users" "backupSchedule" "backupVolume" "metrics" }}
   {{- if include "oarlock-cluster.ownMonitor" . }}

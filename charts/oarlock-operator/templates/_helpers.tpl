@@ -11,8 +11,41 @@
 {{- regexReplaceAll "^([0-9])" (include "oarlock-operator.name" . | replace "." "-") "oarlock-${1}" | trunc 55 | trimSuffix "-" -}}-metrics
 {{- end -}}
 
+{{- /* Returns the repositories of the installed operator as YAML, with the keys image and nodeImage. The result is empty
+       for a new installation, and with `helm template`, which cannot look anything up. */ -}}
+{{- define "oarlock-operator.installedRepositories" -}}
+{{- $deployment := lookup "apps/v1" "Deployment" .Release.Namespace (include "oarlock-operator.name" .) -}}
+{{- $images := dict -}}
+{{- range ((($deployment.spec).template).spec).containers -}}
+{{- if eq .name "operator" -}}
+{{- $_ := set $images "image" .image -}}
+{{- range .env -}}
+{{- if and (eq .name "OARLOCK_OPERATOR_NODE_IMAGE") .value }}{{ $_ := set $images "nodeImage" .value }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- range $key, $image := $images }}
+{{ $key }}: {{ regexReplaceAll "(:[^:/@]+)?(@.*)?$" $image "" | quote }}
+{{- end -}}
+{{- end -}}
+
+{{- define "oarlock-operator.defaultRepositories" -}}
+image: localhost/oarlock/operator
+nodeImage: localhost/oarlock/node
+{{- end -}}
+
+{{- /* Takes a list of a key (image or nodeImage) and the root context. An upgrade keeps the installed repository unless
+       the values name one, because the Nodes may not have the image under any other name. */ -}}
+{{- define "oarlock-operator.repository" -}}
+{{- $key := index . 0 -}}
+{{- $root := index . 1 -}}
+{{- $installed := include "oarlock-operator.installedRepositories" $root | fromYaml -}}
+{{- $defaults := include "oarlock-operator.defaultRepositories" $root | fromYaml -}}
+{{- coalesce (get $root.Values $key).repository (get $installed $key) (get $defaults $key) -}}
+{{- end -}}
+
 {{- define "oarlock-operator.image" -}}
-{{ .Values.image.repository }}{{ if .Values.image.digest }}@{{ .Values.image.digest }}{{ else }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ end }}
+{{ include "oarlock-operator.repository" (list "image" .) }}{{ if .Values.image.digest }}@{{ .Values.image.digest }}{{ else }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ end }}
 {{- end -}}
 
 {{- /* Takes a list of a setting (Auto, Always or Never) and the root context. Returns "yes" if the monitoring object

@@ -7,18 +7,18 @@ metadata:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
 spec:
   replicas: {{ .Values.replicas | default 1 }}
-  {{- if include "oarlock-operator.replicated" . }}
-  # An update needs no spare Node, even if the affinity allows only one replica on each Node.
   strategy:
     type: RollingUpdate
     rollingUpdate:
+      {{- if or (include "oarlock-operator.replicated" .) .Values.image.repository (include "oarlock-operator.installedRepositories" .) }}
+      # An update needs no spare Node, even if the affinity allows only one replica on each Node.
       maxSurge: 0
       maxUnavailable: 1
-  {{- else }}
-  # Overlapping Pods would gain nothing, because the new Pod would wait for the Leases that the old Pod holds.
-  strategy:
-    type: Recreate
-  {{- end }}
+      {{- else }}
+      # This manifest may replace one with another repository. The old Pod keeps running if the Nodes lack this image.
+      maxSurge: 1
+      maxUnavailable: 0
+      {{- end }}
   selector:
     matchLabels:
       {{- include "oarlock-operator.selector" . | nindent 6 }}
@@ -51,7 +51,11 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           env:
             - name: OARLOCK_OPERATOR_NODE_IMAGE
-              value: {{ printf "%s:%s" .Values.nodeImage.repository (.Values.nodeImage.tag | default .Chart.AppVersion) | quote }}
+              value: {{ printf "%s:%s" (include "oarlock-operator.repository" (list "nodeImage" .)) (.Values.nodeImage.tag | default .Chart.AppVersion) | quote }}
+            {{- if .Values.nodeImage.repository }}
+            - name: OARLOCK_OPERATOR_NODE_REPOSITORY_CHOSEN
+              value: "true"
+            {{- end }}
             # The backup and restore Jobs run this image too.
             - name: OARLOCK_OPERATOR_IMAGE
               value: {{ include "oarlock-operator.image" . | quote }}

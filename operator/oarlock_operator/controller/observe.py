@@ -41,7 +41,13 @@ from ..state.observed import (
     Surroundings,
     Volume,
 )
-from ..state.pod_status import describe_unready_sidecar, explain_not_running, find_container_error, split_status
+from ..state.pod_status import (
+    describe_unready_sidecar,
+    explain_not_running,
+    find_container_error,
+    find_member_container,
+    split_status,
+)
 from ..state.timing import timing_of_pod
 from ..state.tls_stage import stage_of_template
 
@@ -403,6 +409,7 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
         scope=copies.scope_of_pod(raw, meta["name"]),
         initializing=_is_initializing(raw),
         timing=timing_of_pod(raw),
+        image=find_member_container(raw).get("image", ""),
     )
 
 

@@ -85,10 +85,12 @@ class Reconciler:
         operator_namespace: str = "",
         rollout_limiter: RolloutLimiter | None = None,
         watch_namespace: str = "",
+        keeps_repositories: bool = False,
     ):
         self._namespace, self._name, self._uid = namespace, name, uid
         self._kube, self._members, self._lease, self._metrics = kube, members, lease, metrics
         self._default_image, self._operator_namespace = default_image, operator_namespace
+        self._keeps_repositories = keeps_repositories
         self._observe_archiver = observe_archiver
         self._monotonic, self._wall = monotonic, wall
         self._rollout_limiter = rollout_limiter if rollout_limiter is not None else RolloutLimiter(1)
@@ -221,6 +223,7 @@ class Reconciler:
             world,
             now=self._wall().timestamp(),
             default_image=self._default_image,
+            keeps_repositories=self._keeps_repositories,
             operator_namespace=self._operator_namespace,
             draining_seconds=self._drain_timer.seconds,
             may_roll=self._rollout_limiter.has_slot(self._uid),

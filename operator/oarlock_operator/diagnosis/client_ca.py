@@ -21,6 +21,7 @@ from ..api.base import Manifest
 from ..api.spec import ClientCa
 from ..state.observed import ObservedState
 from ..state.pod_status import find_member_container
+from .kept_image import find_kept_image
 
 UNUSABLE: Final = "ClientCAUnusable"
 NOT_ENFORCED: Final = "ClientCANotEnforced"
@@ -64,7 +65,7 @@ def _explain_too_old(world: ObservedState) -> str:
 
 
 def _resolve_image(world: ObservedState) -> str:
-    return world.cluster.spec.image or world.default_image
+    return find_kept_image(world) or world.cluster.spec.image or world.default_image
 
 
 def _runs_old_image(world: ObservedState) -> bool:

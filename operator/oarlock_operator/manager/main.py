@@ -217,6 +217,7 @@ async def operate(settings: Settings) -> None:
             ),
             metrics=metrics,
             default_image=settings.node_image,
+            keeps_repositories=settings.keeps_repositories,
             observe_archiver=ArchiverObserver(
                 kube, settings.image, partial(fetch_status_over_http, http), time.monotonic
             ),

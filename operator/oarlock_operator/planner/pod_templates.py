@@ -19,6 +19,7 @@ from ..api.base import Manifest
 from ..diagnosis import client_ca
 from ..diagnosis.copies import has_foreign_template
 from ..diagnosis.hibernation import START_SECONDS, is_resuming
+from ..diagnosis.kept_image import find_kept_image
 from ..diagnosis.tls_migration import can_reach_peers, choose_stage
 from ..resources import recorded_defaults
 from ..resources.statefulset import Template, build_template
@@ -30,9 +31,8 @@ from . import user_certificates
 
 def render_spec(world: ObservedState) -> Template:
     """Returns the template that the spec requests."""
-    return build_template(
-        world.cluster, world.default_image, choose_stage(world), recorded_defaults.read_defaults(world)
-    )
+    cluster = world.cluster.with_spec(image=kept) if (kept := find_kept_image(world)) else world.cluster
+    return build_template(cluster, world.default_image, choose_stage(world), recorded_defaults.read_defaults(world))
 
 
 def has_failed(world: ObservedState) -> bool:

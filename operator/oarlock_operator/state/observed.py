@@ -115,6 +115,7 @@ class Pod:
     scope: str = ""  # the NAMESPACE/NAME of the cluster that the Pod's template was rendered for
     initializing: bool = False  # An init container has not finished. A backup tool may be filling the volume.
     timing: Timing = DEFAULT_TIMING
+    image: str = ""  # the image of the member's container
 
     @property
     def started(self) -> bool:
@@ -249,6 +250,7 @@ class ObservedState:
     snapshot_attempt: SnapshotAttempt | None = None  # the snapshot that this reconcile requested
     good_template: Manifest | None = None  # the last good Pod template; read only for a rollback
     default_image: str = ""  # the member image to use if the spec has none
+    keeps_repositories: bool = False  # whether the repository of `default_image` is one that the user did not choose
     new_defaults: str = ""  # JSON of the defaults that a new cluster gets; empty for an existing cluster
     operator_namespace: str = ""  # empty if the operator does not run in a Pod
     now: float = 0.0  # Unix seconds

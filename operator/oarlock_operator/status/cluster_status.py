@@ -29,7 +29,7 @@ from ..api.status import (
     TlsStatus,
     read_machine,
 )
-from ..diagnosis import auth_left_enabled, snapshots
+from ..diagnosis import auth_left_enabled, kept_image, snapshots
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis, iter_statuses
 from ..diagnosis.known_revision import compute_known_revision
 from ..planner import certificates, pod_templates
@@ -243,6 +243,10 @@ def _version_key(version: str) -> tuple[int, ...]:
     return tuple(int(part) for part in version.split(".") if part.isdigit())
 
 
+def _find_kept_image_message(status: Status) -> str:
+    return next((condition.message for condition in status.conditions if condition.reason == kept_image.REASON), "")
+
+
 def _is_hibernated(status: Status) -> bool:
     return any(condition.type == "Available" and condition.reason == "Hibernated" for condition in status.conditions)
 
@@ -308,6 +312,8 @@ def list_status_changes(before: Status, after: Status) -> list[StatusChange]:
         changes.append(StatusChange(blocked.reason, blocked.message, type="Warning"))
     if after.auth_left_enabled and not before.auth_left_enabled:
         changes.append(StatusChange(AUTH_LEFT_ENABLED, AUTH_LEFT_ENABLED_MESSAGE, type="Warning"))
+    if (kept := _find_kept_image_message(after)) and not _find_kept_image_message(before):
+        changes.append(StatusChange(kept_image.REASON, kept, type="Warning"))
     if _is_hibernated(after) and not _is_hibernated(before):
         changes.append(StatusChange("Hibernated", "All members are stopping. Their volumes are kept."))
     if after.leader and after.leader != before.leader:

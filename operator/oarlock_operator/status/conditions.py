@@ -11,7 +11,7 @@ from oarlock.wire.machine_summary import describe_failed_timers, describe_restri
 
 from .. import names
 from ..api.status import AUTH_LEFT_ENABLED, AUTH_LEFT_ENABLED_MESSAGE
-from ..diagnosis import auth_left_enabled, client_ca, snapshots
+from ..diagnosis import auth_left_enabled, client_ca, kept_image, snapshots
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis, holds_data, iter_statuses, list_blocked_claims, list_diverged
 from ..diagnosis.pod_diagnostics import explain_unreachable
 from ..diagnosis.storage_class import describe_progress, has_different_class
@@ -261,6 +261,8 @@ def report_degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValu
         return make_condition(True, "StorageClassKept", kept)
     if problem := _find_machine_problem(diagnosis):
         return make_condition(True, *problem)
+    if kept := kept_image.explain(world):
+        return make_condition(False, kept_image.REASON, f"All {len(voters)} voters participate. {kept}")
     if len(voters) % 2 == 0:
         return make_condition(
             False, "EvenSize", f"All {len(voters)} voters participate. {_explain_even_voters(len(voters))}"

@@ -86,7 +86,9 @@ def test_crashing_template_is_rolled_back_after_one_member(found: Found) -> None
 @pytest.mark.parametrize("first", ["a wrong image", "at once"])
 def test_cluster_deleted_before_bootstrap_can_be_created_again(installed: Kubernetes, first: str) -> None:
     cluster = RaftCluster(installed, "hasty")
-    installed.apply(manifest("hasty", **({"image": "oarlock/node:no-such-tag"} if first == "a wrong image" else {})))
+    installed.apply(
+        manifest("hasty", **({"image": "localhost/oarlock/node:no-such-tag"} if first == "a wrong image" else {}))
+    )
     until("its volumes", lambda: len(cluster.claims()) == 3, 60, 0.1)
     installed.kubectl("delete", "raftcluster", "hasty")
     installed.apply(manifest("hasty"))

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.e2e.cluster import Kubernetes, until
+from tests.e2e.cluster import IMAGES, Kubernetes, until
 from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import RaftCluster, manifest
@@ -82,7 +82,7 @@ async def test_a_copy_under_load_leaves_the_original_intact(
     def copy_and_detach() -> None:
         backup = back_up(kube, namespace, DATA if case == "old-original" else EVERYTHING, tmp_path)
         if case == "old-original":
-            del backup.objects[-1]["spec"]["image"]
+            backup.objects[-1]["spec"]["image"] = IMAGES["node"]
         restore(kube, backup, copy.namespace)
         says(copy, "Available", "kubectl raft detach")
         assert f"a copy of {namespace}/db" in copy.condition("Available")[1]

@@ -3,28 +3,30 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from functools import partial
 from pathlib import Path
 
 import httpx
 import pytest
-from tests.e2e.cluster import IMAGES, ROOT, Kubernetes, until
+from tests.e2e.cluster import IMAGES, Kubernetes, until
 from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
 from tests.e2e.scenarios.rolling_update import ROLL_SECONDS, images, rolled
 from tests.support.releases import RELEASED, V0_3_0, extract
+from tools.images import build
 
 
 def load(kube: Kubernetes, commit: str, place: Path, *targets: str) -> str:
-    """That release's images on every node; returns their tag. Its sources are in `place` then."""
-    sys.path.insert(0, str(ROOT / "tools/images"))
-    import build
-
+    """Loads that release's images under the names that it used, and returns their tag. Extracts it to `place`."""
     extract(commit, place)
     kube.load(*(build.archive(target, f"docker.io/oarlock/{target}:{commit}", place) for target in targets))
     return commit
+
+
+def load_under_former_names(kube: Kubernetes) -> None:
+    """Loads the current images into the repositories of the releases up to 0.4.0, which an upgrade keeps."""
+    kube.load(*(build.archive(target, name.replace("localhost/", "docker.io/")) for target, name in IMAGES.items()))
 
 
 def lease(cluster: RaftCluster) -> bool:
@@ -57,7 +59,7 @@ async def test_held_upgrade_can_be_reverted_and_then_made_final(
     installed: Kubernetes, found: Found, logs: LogKeeper, tmp_path: Path
 ) -> None:
     released = f"oarlock/node:{await asyncio.to_thread(load, installed, V0_3_0, tmp_path, 'node')}"
-    current = f"oarlock/node:{IMAGES['node'].rpartition(':')[2]}"
+    current = IMAGES["node"]
     cluster = await asyncio.to_thread(found, "held", image=released)
     members = {member["nodeID"] for member in cluster.get()["status"]["members"]}
 

@@ -22,7 +22,7 @@ from oarlock.client import AsyncClient
 WORKERS = 4
 VISIBILITY_SECONDS = 12  # This leaves enough time to delete the leader's Pod while the timer is pending.
 DOCKERFILE = f"""\
-FROM oarlock/node:{VERSION}
+FROM localhost/oarlock/node:{VERSION}
 COPY job_queue.py .
 ENV OARLOCK_MACHINE=job_queue:JobQueue
 """

@@ -40,7 +40,7 @@ async def test_two_operators_of_different_versions_take_over_from_each_other(
     found: Found, logs: LogKeeper, newer: dict[str, str]
 ) -> None:
     """Each takes over when the other dies in the middle of an operation; they never undo each other's work."""
-    cluster = found("two", image=f"oarlock/node:{VERSION}")
+    cluster = found("two", image=f"localhost/oarlock/node:{VERSION}")
     kube = cluster.kube
     second = operators.another("oarlock-operator-next", newer["operator"])
     kube.apply(*second)

@@ -22,14 +22,14 @@ from tests.e2e.cluster import IMAGES, Kubernetes, Object, until
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import RaftCluster
 from tests.e2e.scenarios.backups import succeeded
-from tests.e2e.scenarios.downgrades import load
+from tests.e2e.scenarios.downgrades import load, load_under_former_names
 from tests.e2e.scenarios.rolling_update import images, rolling
 from tests.e2e.service_clients import PAUSE_SECONDS, with_cluster_dns
 from tests.etcd.restarts import workloads
 from tests.support.releases import V0_3_0
 from tools.images import build
 
-NODE_IMAGE = IMAGES["node"].removeprefix("docker.io/")
+NODE_IMAGE = IMAGES["node"]
 WAIT = ("--wait", "--timeout=5m")
 OPERATOR_FLAGS = ("-n", operators.NAMESPACE, *WAIT)
 METHODS = ("password", "certificate")
@@ -116,7 +116,7 @@ class TestExample:
 
     async def test_crashing_image_is_rolled_back_unnoticed(self, helm: Helm, db: RaftCluster, tmp_path: Path) -> None:
         (tmp_path / "Dockerfile").write_text(f"FROM {NODE_IMAGE}\nENV OARLOCK_MACHINE=missing:Machine\n")
-        db.kube.load(build.user_archive(tmp_path, "docker.io/oarlock/node:crashing"))
+        db.kube.load(build.user_archive(tmp_path, "localhost/oarlock/node:crashing"))
         app = User(db, "db-user-app", tmp_path)
         settings = workloads.Settings(
             [app.data["endpoint"]],
@@ -169,6 +169,7 @@ class TestRelease:
     def test_both_charts_upgrade_with_unchanged_values(self, helm: Helm, db: RaftCluster, tmp_path: Path) -> None:
         kube, charts = db.kube, tmp_path / "release/charts"
         tag = load(kube, V0_3_0, charts.parent, *IMAGES)
+        load_under_former_names(kube)
         for file in charts.glob("*/Chart.yaml"):  # The charts use their appVersion as the default image tag.
             file.write_text(json.dumps(yaml.safe_load(file.read_text()) | {"appVersion": tag}))
         helm("install", "oarlock", charts / OPERATOR.name, "--create-namespace", *OPERATOR_FLAGS)
@@ -189,7 +190,8 @@ class TestRelease:
         assert (db.ready_pods(), images(db), rolling(db)) == (pods, {f"oarlock/node:{tag}"}, False)
 
         helm("upgrade", "db", CLUSTER, "--reuse-values", *WAIT)
-        assert (images(db), len(db.ready_pods()), rolling(db)) == ({NODE_IMAGE}, 3, False)
+        kept = NODE_IMAGE.removeprefix("localhost/")
+        assert (images(db), len(db.ready_pods()), rolling(db)) == ({kept}, 3, False)
         assert {member["nodeID"] for member in db.get()["status"]["members"]} == members
         assert web.etcdctl("password", "get", "greeting", "--print-value-only") == "hello"
         helm("test", "oarlock", "-n", operators.NAMESPACE)

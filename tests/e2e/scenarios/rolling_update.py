@@ -78,7 +78,7 @@ async def test_a_bad_image_is_rolled_back_then_corrected(
 
     async with trial(cluster, logs, cluster.name) as tried:
         async with tried.disturbance("an image that does not exist", rolled_back, kill=kill):
-            await asyncio.to_thread(cluster.change, image="oarlock/node:no-such-tag")
+            await asyncio.to_thread(cluster.change, image="localhost/oarlock/node:no-such-tag")
         async with tried.disturbance("the image corrected", lambda: rolled(cluster, newer["node"])):
             await asyncio.to_thread(cluster.change, image=newer["node"])
         assert cluster.condition("Progressing")[1].startswith("Idle")

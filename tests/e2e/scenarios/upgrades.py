@@ -15,7 +15,7 @@ from tests.e2e.cluster import IMAGES, ROOT, Kubernetes, until
 from tests.e2e.load_trial import ELECTION_TIMEOUT_SECONDS, trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found
-from tests.e2e.scenarios.downgrades import load
+from tests.e2e.scenarios.downgrades import load, load_under_former_names
 from tests.e2e.scenarios.helm import Helm
 from tests.e2e.scenarios.rolling_update import images, rolled
 from tests.support.releases import NEWEST, V0_2_0
@@ -36,6 +36,7 @@ def former(installed: Kubernetes, release: str, tmp_path_factory: pytest.TempPat
     """Sources of the release, whose images are on every node, with its commit as their tag."""
     place = tmp_path_factory.mktemp("former")
     load(installed, release, place, *IMAGES)
+    load_under_former_names(installed)
     return place
 
 
@@ -50,7 +51,7 @@ class Way:
 @pytest.fixture
 def way(request: pytest.FixtureRequest, installed: Kubernetes, former: Path, release: str) -> Iterator[Way]:
     if request.param == "kubectl":
-        yield Way(lambda: apply(installed, former, release), lambda: operators.install(installed))
+        yield Way(lambda: apply(installed, former, release), lambda: apply(installed, ROOT, NOW))
         return
     helm, where = Helm(installed), ("-n", operators.NAMESPACE, "--wait", "--timeout=90s")
     # As people have it who never used kubectl for this: else it would own the fields that an upgrade changes.
@@ -64,9 +65,10 @@ def way(request: pytest.FixtureRequest, installed: Kubernetes, former: Path, rel
     operators.install(installed)
 
 
-def apply(kube: Kubernetes, former: Path, release: str) -> None:
-    text = (former / "manifests/install.yaml").read_text()
-    kube.kubectl("apply", "-f", "-", stdin=re.sub(r"(oarlock/(?:node|operator)):[\w.]+", rf"\1:{release}", text))
+def apply(kube: Kubernetes, sources: Path, tag: str) -> None:
+    """Applies the manifest with the repositories of the releases up to 0.4.0, as the upgrade steps describe."""
+    text = (sources / "manifests/install.yaml").read_text().replace("localhost/oarlock/", "oarlock/")
+    kube.kubectl("apply", "-f", "-", stdin=re.sub(r"(oarlock/(?:node|operator)):[\w.]+", rf"\1:{tag}", text))
     kube.kubectl("rollout", "status", f"deployment/{RELEASE}", "-n", operators.NAMESPACE, "--timeout=60s")
 
 

@@ -460,6 +460,7 @@ class Sim:
         image: str = "oarlock/node:test",
         turns: RolloutLimiter | None = None,
         members: MemberClient | None = None,
+        keeps_repositories: bool = False,
     ) -> Reconciler:
         operator_view = oracles.OperatorView(identity=identity)
         kube = FakeKube(self, operator_view)
@@ -474,6 +475,7 @@ class Sim:
             lease=lease,
             metrics=Metrics(),
             default_image=image,
+            keeps_repositories=keeps_repositories,
             observe_archiver=archiver_observer(self),
             monotonic=lambda: self.now,
             wall=self.wall,
