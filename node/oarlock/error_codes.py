@@ -206,7 +206,7 @@ ADMIN_ERRORS: Final = (
         421, "not_leader", "The request must go to the leader. The field `leader` contains the leader's node ID."
     ),
     ErrorCode(422, "bad_backup", "The backup is damaged, or cannot be restored as requested."),
-    ErrorCode(425, "not_caught_up", "A new voter must first be added as a learner and catch up with the leader."),
+    ErrorCode(425, "not_caught_up", "A new voter must first join as a learner and apply the log to an intact state."),
     ErrorCode(500, "defragmentation_failed", "The defragmentation failed. The previous state file stays in use."),
     ErrorCode(504, "transfer_timeout", "The target of the leadership transfer did not become the leader in time."),
 )

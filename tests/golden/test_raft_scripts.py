@@ -16,6 +16,7 @@ the difference before it is committed.
     cut a bc / heal                 nothing passes between a and either of b and c / all passes again
     propose a text, read a 7, transfer a b, change a VOTERS [learners x] [promote y] [if ID]
     stall a / persist a             a's disk answers only to `persist`, one frame each
+    hold a / release a              a's state machine only queues what it is given to apply / applies its queue
     crash a, restart a, add d
     snapshot a, compact a, install c, refuse c
     show, log a
@@ -127,6 +128,13 @@ class Interpreter:
 
     def do_persist(self, name: str) -> None:
         self.cluster.persist(self.node(name))
+
+    def do_hold(self, name: str) -> None:
+        self.node(name).machine_stalls = True
+
+    def do_release(self, name: str) -> None:
+        self.node(name).machine_stalls = False
+        self.cluster.work(self.node(name))
 
     def do_crash(self, name: str) -> list[str]:
         lost = len(self.node(name).frames)

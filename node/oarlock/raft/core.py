@@ -252,6 +252,10 @@ class Core(Views):
         """Keeps this member from campaigning. It still votes. See safety rule 51 (damage never spreads)."""
         self._state.abstains = abstains
 
+    def set_can_serve(self, can_serve: bool) -> None:
+        """Records whether the state is intact and has space to grow. Otherwise, a learner is not promoted."""
+        self._state.can_serve = can_serve
+
     def persisted(self, token: PersistToken, now: float) -> None:
         """Records that every Ready up to and including the Ready with `token` is durable."""
         state = self._state

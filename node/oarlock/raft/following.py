@@ -97,4 +97,5 @@ def on_heartbeat(state: RaftState, message: Heartbeat) -> None:
     if message.commit > state.log.last_index:
         raise RemoteError("commit beyond the log")
     state.commit_to(message.commit)
-    state.promise(HeartbeatReply(state.id, message.sender, state.term, message.round))
+    applied = state.applied if state.can_serve and state.installing is None else 0
+    state.promise(HeartbeatReply(state.id, message.sender, state.term, message.round, applied))

@@ -171,7 +171,8 @@ def _check_members(state: RaftState, old: Configuration, voters: Sequence[Member
         if id not in old_voters and not (id in _ids(old.learners) and is_caught_up(state, id)):
             raise ConfigurationRefused(
                 "not_caught_up",
-                f"{id} is neither a voter nor a caught-up learner; it must join as a learner and catch up first",
+                f"{id} is neither a voter nor a caught-up learner; it must first join as a learner, receive the log and"
+                " apply it to an intact state",
             )
     if sorted(old_voters) != sorted(new_voters) and not _would_keep_quorum(state, new_voters):
         raise ConfigurationRefused(
@@ -181,13 +182,17 @@ def _check_members(state: RaftState, old: Configuration, voters: Sequence[Member
 
 
 def is_caught_up(state: RaftState, node: NodeId) -> bool:
-    """Returns whether `node` is responding and has all entries that were committed one heartbeat interval ago.
+    """Returns whether `node` is responding, has a recent log, and has applied a state that it can serve.
 
-    The current commit index would be too strict a target. Under load, it advances all the time, so even a healthy
-    learner might never reach it. See safety rule 13 (unique peer URLs and promotion).
+    The log must have all entries that were committed one heartbeat interval ago. The current commit index would be too
+    strict a target. Under load, it advances all the time, so even a healthy learner might never reach it. The log alone
+    is not enough, because a learner acknowledges a snapshot before it has installed it. See safety rule 13 (unique peer
+    URLs and promotion).
     """
     peer = state.peers.get(node)
-    return peer is not None and state.within_election_timeout(peer.contact_at) and peer.match >= state.caught_up_from
+    if peer is None or not state.within_election_timeout(peer.contact_at):
+        return False
+    return peer.match >= state.caught_up_from and peer.has_state
 
 
 def _would_keep_quorum(state: RaftState, voters: Sequence[NodeId]) -> bool:

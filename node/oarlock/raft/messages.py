@@ -88,7 +88,14 @@ class Heartbeat(Message, frozen=True, tag=7):
 
 
 class HeartbeatReply(Message, frozen=True, tag=8):
+    """The reply to a Heartbeat.
+
+    `applied` is the index up to which the sender has a state that it can serve, or 0 if it has no such state. Releases
+    up to 0.4.0 neither send nor read this field. See safety rule 13 (unique peer URLs and promotion).
+    """
+
     round: int
+    applied: int | None = None
 
 
 class SnapshotOffer(Message, frozen=True, tag=9):

@@ -49,6 +49,25 @@ class PeerProgress:
     # The (index, term) of the last offered snapshot, or of the last entry that was sent from disk.
     continues_after: tuple[int, int] | None = None
     probe_stride: int = 1  # How far the next probe steps back after a conflict with an entry on disk.
+    applied: int | None = 0  # The last value of `HeartbeatReply.applied`. It is None for an earlier release.
+    apply_target: int | None = None  # The index that a learner must apply before its promotion.
+
+    @property
+    def has_state(self) -> bool:
+        """Whether the peer has applied its target. An earlier release cannot report this, so it always passes."""
+        return self.applied is None or (self.apply_target is not None and self.applied >= self.apply_target)
+
+    def reported(self, applied: int | None, commit: int) -> None:
+        """Records the applied index in a heartbeat reply.
+
+        The first report of a usable state fixes the target at `commit`. Later writes do not move the target, so a
+        learner reaches it under any load. The target is dropped if the state becomes unusable or replication restarts.
+        """
+        self.applied = applied
+        if not applied:
+            self.apply_target = None
+        elif self.apply_target is None:
+            self.apply_target = commit
 
     @property
     def snapshot(self) -> int:
@@ -77,7 +96,7 @@ class PeerProgress:
         self.offered_at = now
 
     def _clear(self) -> None:
-        self.offer = None
+        self.offer = self.apply_target = None
         self.stalled = False
         self.inflight.clear()
         self.inflight_bytes = 0

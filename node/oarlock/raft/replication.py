@@ -228,6 +228,7 @@ def on_heartbeat_reply(state: RaftState, message: HeartbeatReply) -> None:
         raise RemoteError("echoes a heartbeat that was never sent")
     peer.contact_at = state.now
     peer.acked_round = max(peer.acked_round, message.round)
+    peer.reported(message.applied, max(state.commit, state.noop_index))
     peer.paused = False
     if peer.state is ProgressState.SNAPSHOT:
         snapshots.repeat_offer(state, peer)

@@ -77,6 +77,7 @@ class RaftState:
     leader: NodeId = NOBODY
     last_leader: NodeId = NOBODY
     abstains: bool = False  # See `Core.abstain`.
+    can_serve: bool = True  # See `Core.set_can_serve`.
     leader_contact_at: float | None = None
     known_commit: int | None = None  # The highest commit index that a leader reported. It can be beyond the local log.
     removed: bool = False
@@ -246,6 +247,7 @@ class RaftState:
                 self.add_peer(node)
             else:
                 peer.leaving = 0
+                peer.apply_target = None  # A learner that has just been marked for promotion needs a recent target.
         for node, peer in self.peers.items():
             if node not in members and not peer.leaving:
                 peer.leaving = self.configurations.latest.index

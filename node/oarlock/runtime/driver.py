@@ -385,6 +385,7 @@ class Driver:
         if self.halted:
             return
         self.replica.writes.is_stalled = self.integrity.is_stalled
+        self._note_can_serve()
         if self.integrity.is_stalled:
             self._applier.stall()
         if self.integrity.damaged:
@@ -522,6 +523,7 @@ class Driver:
             return
         try:
             if self.replica.tick(now):
+                self._note_can_serve()
                 self._leader_requests.tick(now)
                 if self.execution is not None:
                     self.execution.tick(now)
@@ -736,6 +738,9 @@ class Driver:
         environment = self._applier.environment
         replica.reports.states.note(environment.applied.index, environment.state_hash)
         replica.reports.origin = environment.origin
+
+    def _note_can_serve(self) -> None:
+        self.core.set_can_serve(not (self.integrity.damaged or self.applying_blocked or self.disk_full))
 
     def _note_access(self) -> None:
         access = self._applier.environment.access

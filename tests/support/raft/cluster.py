@@ -131,6 +131,7 @@ class Node:
         self.fetching: tuple[NodeId, SnapshotMeta] | None = None
         self.up = True
         self.disk_stalls = False
+        self.machine_stalls = False
 
 
 class CoreCluster:
@@ -268,7 +269,7 @@ class CoreCluster:
         while self.eager and node.up:
             if node.frames and not node.disk_stalls:
                 self.persist(node)
-            elif node.to_apply:
+            elif node.to_apply and not node.machine_stalls:
                 self.apply(node)
             elif node.log_reads:
                 self.read_log(node, node.log_reads[0])

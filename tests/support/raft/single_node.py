@@ -175,12 +175,13 @@ class Solo:
             out += self.step(AppendReply, peer, self.core.term, True, last, 0, 0)
         return out
 
-    def beat(self, *peers: str) -> list[Message]:
-        """The next regular heartbeat, answered by `peers`."""
+    def beat(self, *peers: str, applied: int | None = -1) -> list[Message]:
+        """The next regular heartbeat, answered by `peers`. By default, they have applied all committed entries."""
+        applied = self.core.commit_index if applied == -1 else applied
         out = self.tick(self.core.options.heartbeat_seconds)
         for peer in peers:
             number = max((m.round for m in out if isinstance(m, Heartbeat)), default=0)
-            out += self.step(HeartbeatReply, peer, self.core.term, number)
+            out += self.step(HeartbeatReply, peer, self.core.term, number, applied)
         return out
 
     def append(self, sender: str, term: int, previous: tuple[int, int], commit: int, *terms: int) -> list[Message]:

@@ -183,6 +183,78 @@ def test_caught_up_is_measured_one_heartbeat_back() -> None:
     change(solo, "abcd")
 
 
+def write(solo: Solo) -> None:
+    solo.core.propose(b"x", solo.now)
+    solo.take()
+    solo.accept("b", "d")
+
+
+def test_learner_with_the_log_but_without_the_state_is_not_promoted() -> None:
+    """Rule 13: neither on request nor automatically."""
+    solo = leading(learners="d")
+    write(solo)
+    assert rejection(solo, "abcd") == "not_caught_up", "it has not reported its state yet"
+    change(solo, "abc", promote="d")
+    solo.accept("b", "d")
+    for applied in (0, solo.core.commit_index - 1):
+        solo.beat("b", "d", applied=applied)
+        assert rejection(solo, "abcd") == "not_caught_up"
+    solo.beat("b", "d")
+    assert placed(solo) == "voters abcd, outgoing abc"
+
+
+def test_writes_do_not_move_the_index_that_a_learner_must_apply() -> None:
+    solo = leading(learners="d")
+    write(solo)
+    target = solo.core.commit_index
+    for applied in (1, target - 1, target):
+        assert not solo.core.is_caught_up(node_id("d"))
+        solo.beat("b", "d", applied=applied)
+        for _ in range(20):
+            write(solo)
+    assert solo.core.is_caught_up(node_id("d"))
+
+
+@pytest.mark.parametrize("event", ["unusable state", "reconnection", "promotion mark"])
+def test_learner_that_caught_up_long_ago_gets_a_new_target(event: str) -> None:
+    solo = leading(learners="d")
+    write(solo)
+    solo.beat("b", "d")
+    assert solo.core.is_caught_up(node_id("d"))
+    earlier = solo.core.commit_index
+    write(solo)
+    if event == "unusable state":
+        solo.beat("b", "d", applied=0)
+    elif event == "reconnection":
+        solo.core.peer_connected(node_id("d"), solo.now)
+    else:
+        change(solo, "abc", promote="d")
+    solo.accept("b", "d")
+    solo.beat("b", "d", applied=earlier)
+    assert not solo.core.is_caught_up(node_id("d"))
+    assert placed(solo).startswith("voters abc, learners d")
+    solo.beat("b", "d")
+    if event != "promotion mark":
+        change(solo, "abcd")
+    assert placed(solo) == "voters abcd, outgoing abc"
+
+
+def test_learner_of_an_earlier_release_is_promoted_on_its_log_alone() -> None:
+    solo = leading(learners="d")
+    write(solo)
+    solo.beat("b", "d", applied=None)
+    change(solo, "abcd")
+    assert placed(solo) == "voters abcd, outgoing abc"
+
+
+def test_member_that_cannot_serve_reports_no_applied_index() -> None:
+    solo = Solo("b")
+    solo.append("a", 1, (1, 1), 3, 1, 1)
+    for can_serve, applied in ((False, 0), (True, 3)):
+        solo.core.set_can_serve(can_serve)
+        assert [reply.applied for reply in only(solo.step(Heartbeat, "a", 1, 3, 1), HeartbeatReply)] == [applied]
+
+
 def test_voter_change_is_rejected_without_a_healthy_quorum() -> None:
     """M13: three of four would be needed, and c is not there."""
     solo = leading("ab", "cde", quorum="b")
