@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from oarlock.wire.admin_models import ConfigurationModel, MemberModel, Role, State, StatusResponse
+from oarlock.wire.serving import explain_unable_to_serve, is_intact
 
 from ..state.disk_evidence import DiskLoss, is_quorum_lost
 from ..state.observed import MemberObservation, ObservedState, voters_of
@@ -160,6 +161,27 @@ def choose_transfer_target(diagnosis: Diagnosis, leaving: Set[str]) -> str:
     others = list_diverged(diagnosis)
     candidates = sorted(diagnosis.participating - leaving)
     return max(candidates, key=lambda id_: (id_ not in diagnosis.lost, id_ in others, match.get(id_, -1)), default="")
+
+
+def explain_early_removal(world: ObservedState, diagnosis: Diagnosis, leaving: Set[str]) -> str:
+    """Returns why the participating voters that stay cannot take over from `leaving` yet, or an empty string.
+
+    They must have applied the current configuration, which includes their own promotion. Unlike the commit index, that
+    target does not move under load. They must also be intact, unless only damaged members leave. A member that is not
+    participating can always leave. See safety rule 13 (unique peer URLs and promotion).
+    """
+    assert diagnosis.configuration is not None
+    statuses = [status for _, status in iter_statuses(world) if status.node_id in diagnosis.participating]
+    working = [status for status in statuses if status.node_id in leaving]
+    if not working:
+        return ""
+    _, target_index = parse_log_position(diagnosis.configuration)
+    problems = (
+        explain_unable_to_serve(status, target_index, may_be_damaged=not any(map(is_intact, working)))
+        for status in statuses
+        if status.node_id not in leaving
+    )
+    return "; ".join(filter(None, problems))
 
 
 def list_blocked_claims(world: ObservedState, diagnosis: Diagnosis) -> list[str]:

@@ -146,6 +146,8 @@ def _fingerprint_state(world: ObservedState, diagnosis: Diagnosis, reason: str) 
     peers = leader.status.peers if leader is not None and leader.status is not None else {}
     learners = [member.id for member in configuration.learners] if configuration is not None else []
     copied = tuple(peers[learner].match_index for learner in learners if learner in peers and reason == "CatchingUp")
+    if reason == "CatchingUp":
+        copied += tuple(status.applied_index for _, status in iter_statuses(world) if status.node_id in learners)
     answering = frozenset(status.node_id for _, status in iter_statuses(world))
     return reason, configuration.id if configuration else "", diagnosis.participating, answering, copied
 

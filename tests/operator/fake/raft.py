@@ -70,6 +70,11 @@ class Group:
             min_voters=self.min_voters,
         )
 
+    @property
+    def commit_index(self) -> int:
+        """The index of the last acknowledged write or committed configuration."""
+        return max(self.acked, self.place[1] if self.committed else 0)
+
     def model_at(self, log: int) -> admin_models.ConfigurationModel:
         """The latest configuration that a member with so long a log knows of."""
         known = [model for index, model in self.history if index <= log]

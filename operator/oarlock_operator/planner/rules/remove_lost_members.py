@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from oarlock.wire.admin_models import State
 
-from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, iter_members, iter_statuses
+from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, explain_early_removal, iter_members, iter_statuses
 from ...diagnosis.storage_class import needs_new_class
 from ...state.observed import ObservedState, quorum, voters_of
 from ..actions import Configure, Decision, Reset, Transfer, Wait
@@ -64,6 +64,8 @@ def _wait_if_unsafe(world: ObservedState, diagnosis: Diagnosis, leaving_id: str)
         )
     if not loss.given_up:
         return None
+    if why := explain_early_removal(world, diagnosis, {leaving_id}):
+        return Wait("CannotReplace", f"{leaving_id} cannot be replaced yet, because {why}.")
     volume = world.volume(world.ordinal(leaving_id) or 0)
     if volume is not None and volume.terminating:
         ordinal_stays = volume.ordinal < diagnosis.target

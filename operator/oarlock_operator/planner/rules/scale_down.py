@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from oarlock.wire.admin_models import StatusResponse
 
-from ...diagnosis.diagnose import Diagnosis, iter_members
+from ...diagnosis.diagnose import Diagnosis, explain_early_removal, iter_members
 from ...state.observed import ObservedState, voters_of
 from ..actions import Configure, Decision, Transfer, Wait
 
@@ -43,6 +43,8 @@ def remove_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | Non
             "WaitingForMembers",
             f"{', '.join(absent)} must be healthy and participating before other members are removed.",
         )
+    if why := explain_early_removal(world, diagnosis, leaving_ids):
+        return Wait("WaitingForMembers", f"No member can be removed yet, because {why}.")
     if leader.status.node_id in leaving_ids:
         target = _find_most_caught_up(leader.status, staying)
         return Transfer(leader.pod, target, f"{leader.status.node_id} is the leader and is about to be removed")

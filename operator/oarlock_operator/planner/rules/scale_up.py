@@ -11,7 +11,7 @@ from __future__ import annotations
 from oarlock.wire.admin_models import MemberModel, State
 
 from ... import names
-from ...diagnosis.diagnose import Diagnosis, iter_members
+from ...diagnosis.diagnose import Diagnosis, iter_members, iter_statuses
 from ...diagnosis.disk_loss import explain_replacement
 from ...diagnosis.pod_diagnostics import explain_unreachable
 from ...diagnosis.storage_class import needs_new_class
@@ -74,7 +74,14 @@ def wait_for_learners(world: ObservedState, diagnosis: Diagnosis) -> Decision | 
     learners = [member.id for member in configuration.learners if member.promote] if configuration else []
     if not learners:
         return None
-    return Wait("CatchingUp", f"Waiting for {', '.join(learners)} to catch up with the leader and be promoted.")
+    reasons = "".join(
+        f" {status.node_id} reports: {status.reason}."
+        for _, status in iter_statuses(world)
+        if status.node_id in learners and status.reason
+    )
+    return Wait(
+        "CatchingUp", f"Waiting for {', '.join(learners)} to catch up with the leader and be promoted.{reasons}"
+    )
 
 
 def _is_idle(world: ObservedState, observation: MemberObservation) -> bool:

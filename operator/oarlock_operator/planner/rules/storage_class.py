@@ -8,7 +8,7 @@ on the new PVC.
 
 from __future__ import annotations
 
-from ...diagnosis.diagnose import Diagnosis, choose_transfer_target
+from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, explain_early_removal
 from ...diagnosis.pod_names import explain_stale_names
 from ...diagnosis.storage_class import describe_progress, needs_new_class
 from ...state.observed import ObservedState, voters_of
@@ -34,6 +34,8 @@ def change_storage_class(world: ObservedState, diagnosis: Diagnosis) -> Decision
         return Wait("WaitingForMembers", f"{describe_progress(world)}. The next volume cannot be replaced yet: {why}.")
     own = leader.status.node_id
     leaving_id = max(old, key=lambda id_: (id_ != own, old[id_].ordinal))
+    if why := explain_early_removal(world, diagnosis, {leaving_id}):
+        return Wait("WaitingForMembers", f"{describe_progress(world)}. The next volume cannot be replaced yet: {why}.")
     if why := find_obstacle(world, diagnosis, old[leaving_id], leaving_id):
         return Wait("WaitingForMembers", f"{describe_progress(world)}. {why}")
     if stale_names := explain_stale_names(world, old[leaving_id].ordinal):
