@@ -45,21 +45,6 @@ def drained(admin: AdminClient, node_id: str) -> Iterator[None]:
         raise
 
 
-def wait_for_catch_up(admin: AdminClient, node_id: str) -> None:
-    """Waits until the member has every entry that was committed at the previous poll. Raises CallError."""
-    target_index = None
-    while True:
-        _, leader = admin.leader()
-        peer = leader.peers.get(node_id)
-        if leader.node_id == node_id or (
-            peer is not None and peer.match_index >= (target_index or leader.commit_index)
-        ):
-            return
-        target_index = leader.commit_index
-        if not admin.pause():
-            raise CallError(f"timed out waiting for {node_id} to catch up with the leader", reason="not_caught_up")
-
-
 def _request_drain(admin: AdminClient, url: str, node_id: str, ttl_seconds: float) -> None:
     admin.post(url, "/admin/drain", {"node_id": node_id, "ttl_seconds": ttl_seconds}, DrainResponse, what="the drain")
 

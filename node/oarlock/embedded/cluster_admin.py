@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from oarlock.admin.catching_up import wait_for_remaining_voters
 from oarlock.admin.client import AdminClient
 from oarlock.admin.membership_edits import remove_member
 from oarlock.embedded.discovery import administer
@@ -56,7 +57,12 @@ async def transfer(node: Node, target: str) -> None:
 
 async def leave(node: Node) -> None:
     urls = [peer.url for peer in peers(node)] or [node.settings.peer_url]
-    await run_admin_call(urls, node.settings.token, lambda admin: admin.change(remove_member(node.node_id)))
+
+    def call(admin: AdminClient) -> object:
+        wait_for_remaining_voters(admin, node.node_id)
+        return admin.change(remove_member(node.node_id))
+
+    await run_admin_call(urls, node.settings.token, call)
 
 
 async def snapshot(node: Node) -> int:

@@ -413,6 +413,7 @@ class StatusResponse(_Response):
     duplicates: list[str] = []
     activity: ActivityModel | None = None  # None if the member has not read its log, or runs an older version.
     revision_options: bool = False  # Whether the member accepts `bump_revision` and `min_revision`.
+    checks_promotion: bool = False  # Whether the member reports and checks the applied state before a promotion.
     drain: Drain | None = None  # None if the member runs an older version, which cannot be drained.
 
     def peer_urls(self) -> list[tuple[str, str]]:

@@ -72,6 +72,7 @@ def status_response(
         state_hash=status.state_hash,
         revision=status.revision,
         revision_options=True,
+        checks_promotion=True,
         peers={
             peer: PeerModel(
                 match_index=progress.match_index,

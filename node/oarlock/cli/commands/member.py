@@ -14,8 +14,14 @@ from typing import Annotated
 
 import typer
 
+from oarlock.admin.catching_up import (
+    check_still_caught_up,
+    leader_checks_promotion,
+    wait_for_catch_up,
+    wait_for_remaining_voters,
+)
 from oarlock.admin.client import AdminClient, after_change
-from oarlock.admin.draining import drained, wait_for_catch_up
+from oarlock.admin.draining import drained
 from oarlock.admin.membership_edits import (
     add_learners,
     check_id,
@@ -243,17 +249,33 @@ def add(
     """
     admin = connect_admin(peer, token_file, timeout)
     newcomer = _check_new_member(admin, url)
-    member = member_of(newcomer, promote=not learner)
+    member = member_of(newcomer, promote=not learner and leader_checks_promotion(admin, newcomer))
     admin.change(add_learners([member]))
     print_note(f"added {member.id} as a learner")
     if not learner:
         with after_change(f"{member.id} became a learner: run `oarlock member promote {member.id}` to continue"):
-            admin.change(promote_learner(member.id))
-            admin.wait_until(
-                lambda current: any(m.id == member.id for m in current.voters), f"the promotion of {member.id}"
-            )
+            _promote(admin, member.id, single_endpoint(url))
         print_note(f"{member.id} is a voter")
     print_change(member.id, {"node_id": member.id}, output)
+
+
+def _promote(admin: AdminClient, node_id: str, url: str | None) -> None:
+    """Marks a learner for promotion, and waits until it is a voter that can serve. Raises CallError.
+
+    If the leader would not wait for the learner's state, the mark is set only after the learner has caught up. If this
+    command cannot reach the learner, the leader alone decides.
+    """
+    promotion = promote_learner(node_id)
+    status = admin.try_status(url) if url is not None else None
+    if url is None or status is None:
+        print_note(f"warning: {node_id} does not respond to this command, so only the leader checks its progress")
+    elif leader_checks_promotion(admin, status) and admin.change(promotion):
+        with after_change(f"{node_id} was marked for promotion, and becomes a voter when it has caught up"):
+            wait_for_catch_up(admin, node_id, url)
+    else:
+        wait_for_catch_up(admin, node_id, url)
+    admin.change(promotion)
+    admin.wait_until(lambda current: any(m.id == node_id for m in current.voters), f"the promotion of {node_id}")
 
 
 def _check_new_member(admin: AdminClient, url: str) -> StatusResponse:
@@ -295,8 +317,8 @@ def promote(
       oarlock member promote m4-0123456789abcdef --token-file token
     """
     admin = connect_admin(peer, token_file, timeout)
-    admin.change(promote_learner(node_id))
-    admin.wait_until(lambda current: any(m.id == node_id for m in current.voters), f"the promotion of {node_id}")
+    promote_learner(node_id)(admin.configuration())  # An impossible promotion must fail without waiting.
+    _promote(admin, node_id, dict(admin.leader()[1].peer_urls()).get(node_id))
     print_note(f"{node_id} is a voter")
     print_change("", {"node_id": node_id}, output)
 
@@ -311,8 +333,9 @@ def remove(
 ) -> None:
     """Remove a member from the cluster.
 
-    If the member is running, it first transfers leadership and sends its clients to the other members. The removed
-    member can never rejoin with the same node ID. Stop the member's process afterward.
+    If the member is running, it first transfers leadership and sends its clients to the other members. A working voter
+    is removed only when a majority of the other voters can serve. The removed member can never rejoin with the same
+    node ID. Stop the member's process afterward.
 
     Example:
 
@@ -320,6 +343,8 @@ def remove(
     """
     admin, removal = connect_admin(peer, token_file, timeout), remove_member(node_id)
     removal(admin.configuration())  # An impossible removal must fail before it disturbs any client.
+    if unchecked := wait_for_remaining_voters(admin, node_id):
+        print_note(f"warning: cannot check the state of {', '.join(unchecked)}, which did not respond to this command")
     with drained(admin, node_id):
         changed = admin.change(removal)
     print_note(f"removed {node_id}" if changed else f"{node_id} was already removed")
@@ -337,8 +362,8 @@ def replace(
 ) -> None:
     """Replace a member with a new one, for example after a disk failure.
 
-    The new member first catches up as a learner. A single membership change then swaps the two members, so the number
-    of voters stays the same throughout.
+    The new member first catches up as a learner, until it has applied an intact state. A single membership change then
+    swaps the two members, so the number of voters stays the same throughout.
 
     Example:
 
@@ -353,8 +378,9 @@ def replace(
     admin.change(add_learners([new]))
     print_note(f"added {new.id} as a learner; waiting for it to catch up")
     with after_change(f"{new.id} became a learner: run the same command again to continue"):
-        wait_for_catch_up(admin, new.id)
+        target_index = wait_for_catch_up(admin, new.id, single_endpoint(url))
         with drained(admin, node_id):
+            check_still_caught_up(admin, new.id, single_endpoint(url), target_index)
             admin.change(swap_member(node_id, new), wait_on=("not_caught_up",))
     print_note(f"{new.id} is a voter and has replaced {node_id}")
     print_change(new.id, {"node_id": new.id}, output)

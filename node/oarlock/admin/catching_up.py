@@ -1,0 +1,100 @@
+"""Waits until new members can serve, before they are promoted or another voter is removed.
+
+These checks read each member's own status, so they also work with earlier releases, and can name the cause of a delay.
+See safety rule 13 (unique peer URLs and promotion).
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from oarlock.admin.client import NON_VOTING_STATES, SEARCH_SECONDS, AdminClient
+from oarlock.errors import CallError
+from oarlock.raft.quorum import majority
+from oarlock.wire.admin_models import State, StatusResponse
+from oarlock.wire.serving import explain_unable_to_serve, is_intact
+
+REMEDY: Final = "Check that member's log and free disk space, or allow more time (the command's --timeout)"
+
+
+def leader_checks_promotion(admin: AdminClient, learner: StatusResponse) -> bool:
+    """Returns whether the leader itself would wait for the learner's state. Raises CallError if there is no leader."""
+    return learner.checks_promotion and admin.leader()[1].checks_promotion
+
+
+def wait_for_catch_up(admin: AdminClient, node_id: str, url: str) -> int:
+    """Waits until the member at `url` has a recent log and has applied it. Returns the index that it had to apply.
+
+    That index is fixed when the log has arrived, so that the wait ends under load. Raises CallError with the cause.
+    """
+    previous_commit, target_index = 0, None
+    while True:
+        _, leader = admin.leader()
+        peer = leader.peers.get(node_id)
+        has_log = peer is not None and peer.match_index >= (previous_commit or leader.commit_index)
+        previous_commit = leader.commit_index
+        if target_index is None and (has_log or leader.node_id == node_id):
+            target_index = leader.commit_index
+        why = _explain_delay(admin, node_id, url, target_index or leader.commit_index)
+        if not why and target_index is not None:
+            return target_index
+        if not admin.pause():
+            why = why or f"the leader has not confirmed that the log of {node_id} is up to date"
+            raise CallError(f"timed out waiting for {node_id} to catch up: {why}. {REMEDY}", reason="not_caught_up")
+
+
+def check_still_caught_up(admin: AdminClient, node_id: str, url: str, target_index: int) -> None:
+    """Raises CallError if the member has stopped being able to serve since `wait_for_catch_up` returned."""
+    if why := _explain_delay(admin, node_id, url, target_index):
+        raise CallError(f"{node_id} can no longer serve: {why}. Check that member's log", reason="not_caught_up")
+
+
+def _explain_delay(admin: AdminClient, node_id: str, url: str, target_index: int) -> str:
+    """Returns why the member cannot serve yet, or an empty string. Raises CallError if waiting cannot help."""
+    try:
+        status = admin.status(url)
+    except CallError as e:
+        return str(e)
+    if status.node_id != node_id:
+        text = f"{url} now has the node ID {status.node_id}: run `oarlock member remove {node_id}`, and start again"
+        raise CallError(text, reason="not_caught_up")
+    why = explain_unable_to_serve(status, target_index)
+    if status.state in NON_VOTING_STATES and status.state is not State.IDLE:
+        raise CallError(f"{node_id} cannot catch up: {why}", reason="not_caught_up")
+    return why
+
+
+def wait_for_remaining_voters(admin: AdminClient, leaving_id: str) -> list[str]:
+    """Before a working voter is removed, waits until a majority of the other voters can serve. Raises CallError.
+
+    A voter that does not respond to this client cannot be checked, so it delays nothing. Returns the node IDs of such
+    voters if the majority depends on them. The leader still rejects a removal that would lose the quorum.
+    """
+    leader_url, leader = admin.leader()
+    urls = dict(leader.peer_urls()) | {leader.node_id: leader_url}
+    voters = [member.id for member in leader.configuration.voters] if leader.configuration else []
+
+    def status_of(node_id: str) -> StatusResponse | None:
+        status = admin.try_status(urls[node_id], SEARCH_SECONDS) if node_id in urls else None
+        return status if status is not None and status.node_id == node_id else None
+
+    leaving = status_of(leaving_id) if leaving_id in voters else None
+    if leaving is None or leaving.state is not State.PARTICIPATING:
+        return []
+    remaining = [node_id for node_id in voters if node_id != leaving_id]
+    spare = len(remaining) - majority(len(remaining))
+    while True:
+        unchecked, problems = [], []
+        for node_id in remaining:
+            if (status := status_of(node_id)) is None:
+                unchecked.append(node_id)
+            elif why := explain_unable_to_serve(status, leader.commit_index, may_be_damaged=not is_intact(leaving)):
+                problems.append(why)
+        if len(problems) <= spare:
+            return unchecked if len(problems) + len(unchecked) > spare else []
+        if not admin.pause():
+            raise CallError(
+                f"{leaving_id} was not removed, because too few other voters can serve: {'; '.join(problems)}."
+                f" {REMEDY}",
+                reason="not_caught_up",
+            )
