@@ -244,6 +244,14 @@ ALERTS = (
         "A member's state is damaged, and neither its snapshots nor its peers can repair it.",
     ),
     Alert(
+        "OarlockRepairChangedResults",
+        "critical",
+        1,
+        f"{bridged(by_member, 'oarlock_state_repair_alarm')} > 0",
+        f"A repair of member {MEMBER} may have undone acknowledged writes.",
+        "A repair has changed the results of writes, and the alarm has not been cleared.",
+    ),
+    Alert(
         "OarlockTimersFailed",
         "warning",
         5,

@@ -3084,6 +3084,17 @@ data:
            "legendFormat": "{{pod}} damaged",
            "range": true,
            "refId": "D"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_state_repair_alarm{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} changed results",
+           "range": true,
+           "refId": "E"
           }
          ],
          "title": "State integrity",

@@ -134,6 +134,7 @@ def snapshots() -> list[Panel]:
             Query(gauge("oarlock_state_repairing"), "{{pod}} repairing"),
             Query(rise(m("oarlock_state_repairs_total")), "{{pod}} repaired"),
             Query(gauge("oarlock_state_damaged"), "{{pod}} damaged"),
+            Query(gauge("oarlock_state_repair_alarm"), "{{pod}} changed results"),
         ),
         graph(
             "Snapshot size",

@@ -42,6 +42,7 @@ MEMBER = {
     "oarlock_machine_held_class_version": "0",
     "oarlock_machine_restricted_tables": "0",
     "oarlock_state_damaged": "0",
+    "oarlock_state_repair_alarm": "0",
     "oarlock_state_repairing": "0",
     "oarlock_state_repairs_total": "0",
     "oarlock_peer_duplicates": "0",

@@ -167,6 +167,12 @@ CASES = {
         {2: {"oarlock_state_damaged": "1"}},
         of(2),
     ),
+    "a repair has changed results": Case(
+        *("RepairChangedResults", "critical", 1),
+        "A repair of member shop/db-2 may have undone acknowledged writes.",
+        {2: {"oarlock_state_repair_alarm": "1"}},
+        of(2),
+    ),
     "two truths": Case(
         *("StatesDiffer", "critical", 1),
         "In cluster shop/db, the data of 1 of the members differs from the leader's data.",

@@ -142,6 +142,15 @@ groups:
         annotations:
           summary: "The state of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} is damaged, and no intact copy is available."
           runbook_url: docs/runbook.md#oarlockstatedamaged
+      - alert: OarlockRepairChangedResults
+        expr: |-
+          (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_state_repair_alarm, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(label_replace(last_over_time(oarlock_state_repair_alarm[3m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A repair of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} may have undone acknowledged writes."
+          runbook_url: docs/runbook.md#oarlockrepairchangedresults
       - alert: OarlockTimersFailed
         expr: |-
           (max by (namespace, cluster) (label_replace(label_replace(oarlock_machine_failed_timers, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))

@@ -52,13 +52,14 @@ def restore(
     prefix: bytes = b"",
     keep_revision: bool = False,
     jump: RevisionJump = DEFAULT_JUMP,
+    after_term: int = 0,
 ) -> RestoredState:
     """Converts the closed file at `path`, in place, into the initial state of a new cluster with `configuration`.
 
     The file is not synced. `wall_seconds` is the current Unix time. With a `prefix`, only the keys that start with it
     are restored. If authentication was enabled, it stays enabled, but all tokens are revoked unless `keep_tokens` is
     set. Normally the revision jumps ahead, as `jump` specifies. With `keep_revision`, the revision stays the
-    same, and the history stays readable.
+    same, and the history stays readable. The new term exceeds both the term of the state and `after_term`.
 
     Idempotency records are normally kept, because the restored state includes the writes that they record. Without the
     records, a retry would apply a write twice. The records are dropped in two cases:
@@ -91,7 +92,7 @@ def restore(
     try:
         with bounded_read_ahead(path), environment.write_offline() as (own, trees):
             position, placed = _reset_metadata(
-                own, trees, configuration, keep_tokens=keep_tokens, keep_records=not prefix and not is_old
+                own, trees, configuration, after_term, keep_tokens=keep_tokens, keep_records=not prefix and not is_old
             )
             machine.prepare_restore(trees, later, prefix)
         with bounded_read_ahead(path), environment.reader() as trees:
@@ -112,11 +113,11 @@ def restore(
 
 
 def _reset_metadata(
-    own: OwnTrees, trees: Trees, configuration: Configuration, *, keep_tokens: bool, keep_records: bool
+    own: OwnTrees, trees: Trees, configuration: Configuration, after_term: int, *, keep_tokens: bool, keep_records: bool
 ) -> tuple[StatePosition, PlacedConfiguration]:
     txn = trees.txn
     before = read_position(txn, own.state)
-    index, term = before.index + 1, before.term + 1
+    index, term = before.index + 1, max(before.term, after_term) + 1
     records = (before.records, before.records_digest)
     if not keep_records:
         records = StatePosition().records, StatePosition().records_digest

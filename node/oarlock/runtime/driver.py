@@ -650,6 +650,12 @@ class Driver:
         self._callbacks.changed()
         self.wake()
 
+    def restart_for_jump(self) -> None:
+        """Halts before a repaired state can serve a request. See `startup/repair_jump.py`."""
+        if not self.halted:
+            self.halt()
+            self._callbacks.jump()
+
     # -- snapshots --------------------------------------------------------------------------------------------------
 
     def replace_state(self, meta: SnapshotMeta) -> None:
@@ -761,6 +767,7 @@ class Driver:
         unknown, so the process exits.
         """
         if isinstance(error, StateDiverged) and self.integrity.damaged:  # The repair removes the difference.
+            self.integrity.has_diverged = True
             self.integrity.stall(error, is_unusable=True)
         elif isinstance(error, (InvariantViolated, Corrupt, StateDiverged, *OUTDATED)):
             self.halt()

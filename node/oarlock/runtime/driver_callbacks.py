@@ -29,6 +29,7 @@ class DriverCallbacks:
     changed: Callable[[], None]  # The leader or the configuration changed, or a non-command entry was applied.
     disabled: Callable[[Disabled], None]  # This member must stop participating.
     fatal: Callable[[str], None]  # The process must exit. See safety rule 5 (disk failures and full disks).
+    jump: Callable[[], None]  # The driver has halted after a repair, and must be restarted for a revision jump.
     removed: Callable[[], None]  # The log has a tombstone for this member's node ID.
 
 

@@ -30,15 +30,16 @@ from oarlock.runtime import copy_detection, peer_admission
 from oarlock.runtime.admin import cluster_operations, force_new_cluster
 from oarlock.runtime.admin.divergence_check import repair_if_damaged
 from oarlock.runtime.admin.freeze import FreezeResult, freeze, start_frozen, unfreeze, wait_until_frozen
-from oarlock.runtime.admin.reset import reset
+from oarlock.runtime.admin.reset import reset, restart_participating, stop_participating
 from oarlock.runtime.admin.restore import RestoreSource, receive_backup, restore_cluster
 from oarlock.runtime.client_gate import ClientGate
 from oarlock.runtime.defragmentation.defragmenter import Defragmented
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.driver_callbacks import DriverCallbacks
-from oarlock.runtime.errors import OUTDATED, Disabled, RequestError, disabled_by
+from oarlock.runtime.errors import OUTDATED, Disabled, RequestError, disabled_by, disk_error
 from oarlock.runtime.housekeeping import discard_quarantines, finish_bootstrap, run_housekeeping
 from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.integrity import result_check
 from oarlock.runtime.leadership_handover import finish_writes, transfer_leadership
 from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.replica.types import ResultWaiter
@@ -46,6 +47,7 @@ from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.runtime.startup.crash_recovery import StartupState, recover
 from oarlock.runtime.startup.log_summary import LogSummary, summarize_log
+from oarlock.runtime.startup.repair_jump import recover_with_jump
 from oarlock.runtime.status import NodeStatus, is_ready, status_of
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.directory import DataDirectory
@@ -177,6 +179,7 @@ class Node(NodeState):
             changed=self.notify_changed,
             disabled=self._disable,
             fatal=self.fatal,
+            jump=self._restart_for_jump,
             removed=lambda: self._mark_removed(NOBODY),
         )
         driver = self.driver = await self._create_driver(recovered, callbacks)
@@ -275,7 +278,7 @@ class Node(NodeState):
 
     async def _recover_in_thread(self) -> StartupState:
         settings = self.settings
-        return await asyncio.to_thread(
+        recover_once = functools.partial(
             recover,
             self.directory,
             self.machine,
@@ -284,6 +287,21 @@ class Node(NodeState):
             settings.ballast_bytes,
             settings.backlog_bytes,
         )
+        return await asyncio.to_thread(recover_with_jump, self.directory, recover_once, self.host.wall_ms)
+
+    def _restart_for_jump(self) -> None:
+        async def restart(driver: Driver | None) -> None:
+            async with self.admin.lifecycle:
+                if self.driver is driver and not self.stopping:
+                    try:
+                        await stop_participating(self, self)
+                    except Exception as e:
+                        self.fatal(f"the member failed: {e!r}")
+                    else:
+                        restart_participating(self, self)
+
+        self.notify_changed()
+        self._run_shielded(restart(self.driver))
 
     def notify_changed(self) -> None:
         super().notify_changed()
@@ -437,6 +455,15 @@ class Node(NodeState):
     async def defragment(self) -> Defragmented:
         """Replaces the state file by a compact copy. The work continues if the caller is canceled."""
         return await self.active_driver().defragmenter.run(self.pins)
+
+    async def clear_alarm(self) -> bool:
+        """Clears the alarm of a repair that changed results. Returns False if there was no alarm."""
+        try:
+            was_raised = await asyncio.to_thread(result_check.clear_alarm, self.directory)
+        except OSError as error:
+            raise disk_error("the alarm could not be cleared", error) from error
+        self.notify_changed()
+        return was_raised
 
     async def take_snapshot(self) -> SnapshotMeta:
         return await self.active_driver().snapshots.take()

@@ -54,6 +54,7 @@ class StorageStatus:
     quarantines: tuple[Quarantine, ...]
     quarantines_known: bool  # False until this process has scanned for quarantines
     integrity: str = "intact"  # See `Integrity.condition`.
+    repair_alarm: str | None = None  # how a repair has changed results, until an administrator clears the alarm
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,6 +160,7 @@ def status_of(node: NodeState) -> NodeStatus:
             quarantines=node.disk.quarantines,
             quarantines_known=node.disk.quarantines_known,
             integrity=driver.integrity.condition if driver is not None else "intact",
+            repair_alarm=node.directory.repair.alarm or None,
         ),
         snapshot=snapshots.newest or snapshots.inventory.expired if snapshots is not None else None,
         retains_snapshots=snapshots is None or snapshots.retains,
@@ -244,6 +246,8 @@ def state_of(node: NodeState) -> tuple[State, str]:
         return "Idle", "waiting to be bootstrapped or added to a cluster"
     if driver.integrity.is_out_of_service:  # The state Corrupt would make the operator replace this member.
         return "Lagging", driver.integrity.explanation
+    if driver.halted and node.directory.repair.jump_from is not None:
+        return "Replaying", "restarting to raise the revision after a repair"
     core = driver.core
     applied = driver.environment.applied.index
     if applied < driver.replay_target:

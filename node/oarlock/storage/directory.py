@@ -1,6 +1,6 @@
 """Manages a member's data directory, including its identity and its lock.
 
-    LOCK  identity  ballast  wal/  snapshots/  state/  quarantine-1/ ...  successor/
+    LOCK  identity  ballast  repair  wal/  snapshots/  state/  quarantine-1/ ...  successor/
 
 Invariants:
 * Only one process uses the directory at a time.
@@ -36,6 +36,7 @@ from oarlock.storage.identity import (
     encode_identity,
 )
 from oarlock.storage.quarantine import Quarantine, QuarantineCause, QuarantineReason
+from oarlock.storage.repair_record import RepairRecord, read_repair_record, write_repair_record
 
 _DATA = ("wal", "snapshots", "state")
 _PREPARED = ("wal", "snapshots")
@@ -56,6 +57,7 @@ class DataDirectory:
         files: FileSystem,
         lock: int,
         identity: Identity,
+        repair: RepairRecord,
         stopped_cleanly: bool,
         new_incarnation: Callable[[], str],
     ) -> None:
@@ -65,6 +67,7 @@ class DataDirectory:
         self.last_state_number = 0  # The highest number that this process has chosen for a state file.
         self._lock = lock
         self.identity = identity  # This mirrors the identity file. Use `save` to change it.
+        self._repair, self._repair_lock = repair, threading.Lock()
         self._stopped_cleanly = stopped_cleanly
         self._new_incarnation = new_incarnation
         self._quarantine_lock = threading.Lock()  # Held while a quarantine is created, measured or deleted.
@@ -98,11 +101,12 @@ class DataDirectory:
                 identity = _finish_quarantine(path, files, identity)
             quarantine.finish_discarding(path, files)
             _discard_successor(path, files)
+            repair = read_repair_record(path, files, identity.node_id)
             stopped_cleanly = _consume_clean_stop(path, files)
         except BaseException:
             files.close(lock)
             raise
-        return cls(path, files, lock, identity, stopped_cleanly, new_incarnation)
+        return cls(path, files, lock, identity, repair, stopped_cleanly, new_incarnation)
 
     @property
     def wal(self) -> Path:
@@ -130,6 +134,20 @@ class DataDirectory:
             raise ValueError("the node ID can change only when the data is quarantined")
         replace_file(self.files, self.path / "identity", encode_identity(identity))
         self.identity = identity
+
+    @property
+    def repair(self) -> RepairRecord:
+        node_id = self.identity.node_id
+        return self._repair if self._repair.node_id == node_id else RepairRecord(node_id)
+
+    def update_repair(self, change: Callable[[RepairRecord], RepairRecord]) -> RepairRecord:
+        """Durably changes the repair record, from any thread, and returns the previous record. Raises OSError."""
+        with self._repair_lock:
+            previous = self.repair
+            if (record := change(previous)) != previous:
+                write_repair_record(self.path, self.files, record)
+                self._repair = record
+            return previous
 
     @property
     def stopped_cleanly(self) -> bool:

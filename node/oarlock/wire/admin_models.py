@@ -194,6 +194,11 @@ class DefragmentResponse(_Response):
     after_bytes: int
 
 
+class ClearAlarmResponse(_Response):
+    node_id: str
+    cleared: bool  # False if the member had no alarm.
+
+
 class ResetRequest(_Request):
     request_id: Annotated[str, Field(min_length=1, max_length=128)]
     node_id: NodeId
@@ -301,6 +306,7 @@ class StorageModel(_Response):
     integrity: str = (
         "intact"  # `repairing` if the state is being replaced, or `damaged` if no intact copy is available.
     )
+    repair_alarm: str | None = None  # How a repair has changed results. It stays until `POST /admin/clear-alarm`.
 
 
 class SnapshotModel(_Response):

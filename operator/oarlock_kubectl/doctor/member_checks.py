@@ -202,6 +202,14 @@ def check_disks(observed: ObservedCluster) -> Iterator[Finding]:
                 (format_kubectl(observed, f"logs {pod} --since=1h"),),
                 "docs/runbook.md#oarlockstatedamaged",
             )
+        if member_status.storage.repair_alarm:
+            yield Finding(
+                "RepairChangedResults",
+                f"A repair of {pod} may have undone acknowledged writes.",
+                member_status.storage.repair_alarm,
+                (format_kubectl(observed, f"logs {pod}"),),
+                "docs/runbook.md#oarlockrepairchangedresults",
+            )
         if not member_status.storage.healthy and pod not in short:
             why = member_status.storage.failure or "the member gave no reason"
             inspect_command = format_kubectl(observed, f"logs {pod} --since=10m")

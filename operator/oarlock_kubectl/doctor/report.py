@@ -66,6 +66,7 @@ FINDING_BY_REASON = {
     "NoLeader": "QuorumUncertain",
     "StatesDiffer": "StatesDiffer",
     "StateDamaged": "StateDamaged",
+    "RepairChangedResults": "RepairChangedResults",
     "MembersUnhealthy": "MemberAway",
     "PodCreationBlocked": "VolumeTerminating",
     "CertificateExpires": "CertificateExpires",

@@ -218,6 +218,8 @@ def report_degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValu
         return make_condition(True, *problem)
     if list_diverged(diagnosis):
         return make_condition(True, "StatesDiffer", divergence.describe_divergence(diagnosis))
+    if alarms := _describe_repair_alarms(world):
+        return make_condition(True, "RepairChangedResults", alarms)
     if why := _explain_failed_migration(diagnosis):
         return make_condition(True, MIGRATION_FAILED, why)
     if restarted := _describe_restarts(world):
@@ -378,6 +380,14 @@ def _describe_damage(world: ObservedState) -> str:
         else f"{observation.pod.name} has a damaged state, and no intact copy is available. Keep its volume."
         for observation, status in iter_statuses(world)
         if status.storage.integrity != "intact"
+    )
+
+
+def _describe_repair_alarms(world: ObservedState) -> str:
+    return " ".join(
+        f"A repair of {observation.pod.name} may have undone acknowledged writes: {status.storage.repair_alarm}."
+        for observation, status in iter_statuses(world)
+        if status.storage.repair_alarm
     )
 
 

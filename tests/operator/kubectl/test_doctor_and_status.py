@@ -78,6 +78,7 @@ def paused(seconds: float) -> ObservedCluster:
 FULL = StorageModel(healthy=True, free_bytes=5 << 20, wal_bytes=1, cut_bytes=0, low_on_space=True)
 BROKEN = StorageModel(healthy=False, free_bytes=1 << 30, wal_bytes=1, cut_bytes=0, low_on_space=False, failure="EIO")
 DAMAGED = BROKEN.model_copy(update={"healthy": True, "failure": "", "integrity": "damaged"})
+ALARMED = DAMAGED.model_copy(update={"integrity": "intact", "repair_alarm": "the state differs"})
 ENDS = CertificateModel(id="c", expires_at=stamp(-86400), authorities=[])
 DIVERGED = {node_id(n): PeerModel(match_index=1, contact_age_seconds=0.1, progress="", diverged=n == 2) for n in (1, 2)}
 SILENT = {node_id(n): PeerModel(match_index=1, contact_age_seconds=90 * n - 90, progress="") for n in (1, 2)}
@@ -121,6 +122,7 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
     ),
     "a full disk": (replace(HEALTHY, statuses=away(storage=FULL)), "DiskFull", '"size":"20Gi"'),
     "a disk that fails": (replace(HEALTHY, statuses=away(storage=BROKEN)), "DiskFails", "logs"),
+    "a repair that changed results": (replace(HEALTHY, statuses=away(storage=ALARMED)), "RepairChangedResults", "logs"),
     "a damaged state": (replace(HEALTHY, statuses=away(storage=DAMAGED, reason="checksum")), "StateDamaged", "logs"),
     "a failed migration": (
         replace(HEALTHY, statuses=away(class_version_failure="version 2 of Jobs could not be activated")),

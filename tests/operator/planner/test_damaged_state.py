@@ -29,3 +29,13 @@ def test_damaged_member_is_reported_and_left_alone(state: State, integrity: str,
     assert isinstance(decide(found), Wait)
     degraded = conditions.report_degraded(found, diagnose(found))
     assert (degraded.status, degraded.reason, text in degraded.message) == (True, "StateDamaged", True)
+
+
+def test_repair_alarm_degrades_the_cluster() -> None:
+    config = configuration(range(3))
+    storage = StorageModel(
+        healthy=True, free_bytes=1 << 30, wal_bytes=1, cut_bytes=0, low_on_space=False, repair_alarm="it differs"
+    )
+    found = world(spec=3, config=config, answers={1: answer(1, config, 0, storage=storage)})
+    degraded = conditions.report_degraded(found, diagnose(found))
+    assert (degraded.status, degraded.reason, "it differs" in degraded.message) == (True, "RepairChangedResults", True)

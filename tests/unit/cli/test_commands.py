@@ -56,6 +56,7 @@ WANTED = {
     "member replace",
     "member reset",
     "member transfer",
+    "member clear-alarm",
     "member defragment",
     "snapshot save",
     "snapshot inspect",

@@ -386,7 +386,7 @@ def test_damaged_checkpoint_is_deleted_only_if_it_can_be_rebuilt(home: Home, dam
     else:
         path.write_bytes(path.read_bytes()[:9000] if damage == "truncated" else bytes(path.stat().st_size))
     if has_snapshot:
-        assert figures(home.restart()) == (False, 3, 4, 9)
+        assert figures(home.restart()) == (False, 6, 4, 9)
         return
     for _ in range(2):
         recovered = home.restart()
@@ -417,7 +417,7 @@ def test_log_that_ends_before_the_checkpoint_is_corrupt(home: Home) -> None:
 def test_file_copy_of_a_running_member_is_not_trusted(home: Home) -> None:
     path = crash_after_checkpoint(home)
     shutil.copy(path, path.with_name("copy")).replace(path)
-    assert figures(home.restart()) == (False, 3, 4, 9)
+    assert figures(home.restart()) == (False, 6, 4, 9)
 
 
 @pytest.mark.parametrize("has_snapshot", [False, True])
@@ -437,7 +437,7 @@ def test_full_log_gets_only_the_space_that_can_be_rebuilt(
             home.restart()
     assert path.exists() != has_snapshot
     assert has_snapshot or path.stat().st_size < before
-    assert figures(home.restart()) == ((False, 3, 4, 9) if has_snapshot else (True, 6, 7, 9))
+    assert figures(home.restart()) == ((False, 6, 4, 9) if has_snapshot else (True, 6, 7, 9))
 
 
 @pytest.mark.parametrize("change", [("ENGINE", (0, 1)), ("_DATA_VERSION", 0)], ids=["version", "layout"])
@@ -449,7 +449,7 @@ def test_unknown_lmdb_falls_back_to_snapshots_and_never_loses_the_only_state(
     with monkeypatch.context() as patch:
         patch.setattr(meta_page, *change)
         if has_snapshot:
-            assert figures(home.restart()) == (False, 3, 4, 9)
+            assert figures(home.restart()) == (False, 6, 4, 9)
             assert read_checkpoint(path.parent, RealFiles()) is None
         else:
             with pytest.raises(CannotApply, match="Its data is intact"):

@@ -33,6 +33,7 @@ from oarlock.wire.admin_models import (
     BarrierResponse,
     BootstrapRequest,
     BootstrapResponse,
+    ClearAlarmResponse,
     ConfigurationRequest,
     ConfigurationResponse,
     DefragmentResponse,
@@ -58,7 +59,7 @@ from oarlock.wire.auth_models import AuthRequest, AuthResponse
 DESCRIPTION = "The admin API of a member, which is served on the peer port. Every request requires the cluster token."
 TAGS = {
     "Cluster": "Bootstrap a cluster, change its membership, transfer leadership, and check that it has a quorum.",
-    "Member": "Drain, defragment or reset one member, or store the UIDs of the member's Kubernetes Pod and volume.",
+    "Member": "Drain, defragment or reset one member, clear its alarm, or store the UIDs of its Pod and volume.",
     "Snapshots": "Take a snapshot, or download a snapshot to use as a backup.",
     "Quorum recovery": "Create a new cluster from a surviving member after the quorum is permanently lost.",
     **TOKEN_TAGS,
@@ -201,6 +202,17 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         size before and after. The work continues if the client disconnects, and concurrent requests share one run."""
         result = await node.defragment()
         return json_response(DefragmentResponse(node_id=node.node_id, **result._asdict()))
+
+    @app.post(
+        "/admin/clear-alarm",
+        tags=["Member"],
+        summary="Clear the alarm of a repair that changed results",
+        response_model=ClearAlarmResponse,
+        dependencies=[STRICT_QUERY, Depends(audit_as("clear_alarm"))],
+    )
+    async def clear_alarm() -> Response:
+        """Durably clears `storage.repair_alarm` in this member's status. The data does not change."""
+        return json_response(ClearAlarmResponse(node_id=node.node_id, cleared=await node.clear_alarm()))
 
     @app.post(
         "/admin/reset",

@@ -93,6 +93,7 @@ def status_response(
             quarantines=[_quarantine_model(quarantine) for quarantine in storage.quarantines],
             quarantines_known=storage.quarantines_known,
             integrity=storage.integrity,
+            repair_alarm=storage.repair_alarm,
         ),
         snapshot=_snapshot_model(status),
         retains_snapshots=status.retains_snapshots,

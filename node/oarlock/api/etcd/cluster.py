@@ -72,7 +72,7 @@ class ClusterService:
                 await self._first_revision.create()
         pages, status = node.environment.page_usage(), node.status()
         own_id = member_id(status.node_id)
-        errors = [f"memberID:{own_id} alarm:{pb.AlarmType.Name(alarm)} " for alarm in active_alarms(status)]
+        errors = [f"memberID:{own_id} alarm:{pb.AlarmType.Name(alarm)} " for alarm in listed_alarms(status)]
         if status.leader is None:
             errors.insert(0, "etcdserver: no leader")
         members = self._members()
@@ -101,11 +101,20 @@ class ClusterService:
                     " see `oarlock member status`"
                 )
                 raise own_error(Code.UNIMPLEMENTED, message)
-            return pb.AlarmResponse(header=self._headers.current())  # An alarm ends when its cause does.
+            return await self._disarm(rpc, request)
         status = self._node.status()
-        selected_alarms = [alarm for alarm in active_alarms(status) if request.alarm in (pb.NONE, alarm)]
+        selected_alarms = [alarm for alarm in listed_alarms(status) if request.alarm in (pb.NONE, alarm)]
         alarms = [pb.AlarmMember(memberID=member_id(status.node_id), alarm=alarm) for alarm in selected_alarms]
         return pb.AlarmResponse(header=self._headers.current(), alarms=alarms)
+
+    async def _disarm(self, rpc: Rpc, request: pb.AlarmRequest) -> Response:
+        """Clears this member's repair alarm. Every other alarm ends when its cause does."""
+        node, cleared = self._node, []
+        if (request.memberID, request.alarm) == (member_id(node.node_id), pb.CORRUPT):
+            audit(node, rpc.context.caller, "clear_alarm")
+            if await node.clear_alarm():
+                cleared.append(pb.AlarmMember(memberID=request.memberID, alarm=pb.CORRUPT))
+        return pb.AlarmResponse(header=self._headers.current(), alarms=cleared)
 
     async def defragment(self, rpc: Rpc, _: pb.DefragmentRequest) -> Response:
         """Waits for the defragmentation, which continues if the call ends first."""
@@ -146,6 +155,11 @@ class ClusterService:
         learners = {member_id(member.id): (member, True) for member in configuration.learners}
         voters = {member_id(member.id): (member, False) for member in (*configuration.outgoing, *configuration.voters)}
         return learners | voters
+
+
+def listed_alarms(status: NodeStatus) -> list[int]:
+    """Adds the repair alarm, which fails no probe, because the repaired member serves correct data."""
+    return sorted({*active_alarms(status), *([pb.CORRUPT] if status.storage.repair_alarm else [])})
 
 
 def active_alarms(status: NodeStatus) -> list[int]:

@@ -336,6 +336,13 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
             read=lambda scrape: scrape.status.storage.integrity == "damaged",
         ),
         Metric(
+            "oarlock_state_repair_alarm",
+            "gauge",
+            "Whether a repair has changed the results of writes, and the alarm has not been cleared.",
+            unit=FLAG,
+            read=lambda scrape: scrape.status.storage.repair_alarm is not None,
+        ),
+        Metric(
             "oarlock_state_repairing",
             "gauge",
             "Whether the member is replacing its damaged state.",

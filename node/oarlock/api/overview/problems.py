@@ -29,6 +29,7 @@ RUNBOOK_SECTIONS: Final = {
     "member_isolated": "OarlockMemberDown",
     "states_differ": "OarlockStatesDiffer",
     "state_damaged": "OarlockStateDamaged",
+    "repair_changed_results": "OarlockRepairChangedResults",
     "duplicate_member": "OarlockDuplicateMember",
     "disk_low": "OarlockDiskFillingUp",
     "certificate_expires": "OarlockCertificateExpires",
@@ -154,6 +155,9 @@ def _state_problems(observation: Observation, status: StatusResponse) -> Iterato
     if view is not None and view.diverged:
         detail = "The member and the leader applied the same log, but can now return different results for a read."
         yield _problem("states_differ", "critical", member, f"{name} has a different state than the leader", detail)
+    if alarm := status.storage.repair_alarm:
+        summary = f"A repair of {name} changed the results of writes"
+        yield _problem("repair_changed_results", "critical", member, summary, sentence(alarm))
     if status.state is State.COPIED:
         yield _problem("duplicate_member", "critical", member, f"{name} runs on a copied data directory", reason)
     elif status.state in _DISABLED:

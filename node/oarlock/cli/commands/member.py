@@ -40,6 +40,7 @@ from oarlock.cli.safe_text import json_text, table
 from oarlock.errors import CallError, WrongEndpoint
 from oarlock.wire.admin_models import (
     NODE_ID,
+    ClearAlarmResponse,
     ConfigurationModel,
     DefragmentResponse,
     MemberModel,
@@ -171,6 +172,11 @@ def _missing_scope(node_id: str, scope: str) -> str:
 
 def _remarks(status: StatusResponse) -> list[str]:
     remarks = [status.reason] if status.reason else []
+    if status.storage.repair_alarm:
+        remarks.append(
+            f"a repair may have undone acknowledged writes: {status.storage.repair_alarm}. Check the data of your"
+            " applications, and then run `oarlock member clear-alarm`"
+        )
     if status.class_version_failure:
         remarks.append(status.class_version_failure)
     if status.copied_from is not None and status.state is not State.COPIED:
@@ -458,6 +464,32 @@ def defragment(
         raise CommandError(f"{target} runs a release that cannot defragment: upgrade the member first") from None
     before, after = reply.before_bytes / (1 << 20), reply.after_bytes / (1 << 20)
     print_note(f"the state file of {reply.node_id} had {before:,.1f} MiB, and now has {after:,.1f} MiB")
+    print_change("", reply.model_dump(), output)
+
+
+@app.command("clear-alarm", cls=OutputCommand)
+def clear_alarm(
+    url: Annotated[str, typer.Argument(help="Peer URL of the member.", show_default=False)],
+    token_file: TokenFileOption,
+    timeout: TimeoutOption = 10.0,
+    output: OutputOption = Output.TEXT,
+) -> None:
+    """Clear the alarm of a member whose repair has changed the results of writes.
+
+    Check the data of your applications first, because acknowledged writes may have been undone. The command does not
+    change any data.
+
+    Example:
+
+      oarlock member clear-alarm http://10.0.0.2:2380 --token-file token
+    """
+    target = single_endpoint(url)
+    admin = connect_admin([target], token_file, timeout)
+    status = admin.status(target)
+    reply = ClearAlarmResponse(node_id=status.node_id, cleared=False)
+    if status.storage.repair_alarm:  # An earlier release has neither the alarm nor the route.
+        reply = admin.post(target, "/admin/clear-alarm", {}, ClearAlarmResponse, what="clearing the alarm")
+    print_note(f"cleared the alarm of {reply.node_id}" if reply.cleared else f"{reply.node_id} has no alarm")
     print_change("", reply.model_dump(), output)
 
 

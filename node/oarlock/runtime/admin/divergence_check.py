@@ -14,9 +14,11 @@ from oarlock.event_logging import log
 from oarlock.machine.errors import StateOutOfSpace
 from oarlock.machine.scrub import Scrub
 from oarlock.runtime.admin.reset import Lifecycle, restart_participating, stop_participating
+from oarlock.runtime.client_lifecycle import STREAM_END_SECONDS
 from oarlock.runtime.cold_reads import FaultBudget
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState
+from oarlock.runtime.integrity.result_check import DIVERGED, raise_alarm
 from oarlock.runtime.integrity.scrubber import STEP_BYTES, store_record
 from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.sharing.scheduler import SCRUBBING
@@ -46,8 +48,10 @@ async def repair_if_damaged(node: NodeState, lifecycle: Lifecycle, driver: Drive
 async def _restart_without_state(node: NodeState, lifecycle: Lifecycle, driver: Driver) -> None:
     record = IntegrityRecord(driver.environment.path.name, driver.integrity.damaged, is_diverged=True)
     disabled = node.participation.disabled
+    await asyncio.sleep(STREAM_END_SECONDS)  # An open watch could be ahead of the repaired state, and skip events.
     await stop_participating(node, lifecycle)
     try:
+        await asyncio.to_thread(raise_alarm, node.directory, DIVERGED)
         await asyncio.to_thread(store_record, node.directory, record)  # One of the two marks is always durable.
         await node.identity_writer.write(diverged=None)
         disabled = None

@@ -46,6 +46,7 @@ class Integrity:
         self._owner = owner
         self.damaged = ""  # why the current state is damaged; the text can name a key, so it is only for the log
         self.is_repairable = self.is_stalled = self.is_unusable = False
+        self.has_diverged = False  # whether the other members have shown that the damage changed results
         self._verified: WeakSet[Environment] = WeakSet()
 
     @property
@@ -106,6 +107,7 @@ class Integrity:
         environment.on_damage = partial(self._on_damaged_read, ref(environment))
         if self.damaged:
             self.damaged, self.is_repairable, self.is_stalled, self.is_unusable = "", False, False, False
+            self.has_diverged = False
             self._owner.metrics.state_repairs += 1
             log.warning("state_repaired", index=environment.applied.index)
             self._owner.integrity_changed()

@@ -4,6 +4,7 @@ Invariants:
 * The damaged file is not read. It is deleted only after the checkpoint record names its replacement, so a crash at any
   step leaves one of the two.
 * The replacement is verified, has only committed entries, and is not behind the state that it replaces.
+* The replacement is compared with that state before the switch (`integrity/result_check.py`).
 """
 
 from __future__ import annotations
@@ -16,11 +17,14 @@ from typing import Protocol
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateDamaged, StateOutOfSpace
 from oarlock.machine.interface import StateMachine
-from oarlock.raft.types import NodeId, SnapshotMeta
+from oarlock.raft.types import NOBODY, NodeId, SnapshotMeta
 from oarlock.runtime.applier import Applier
 from oarlock.runtime.catch_up import CatchUpOwner, catch_up
 from oarlock.runtime.checkpoints.checkpointer import Checkpointer
+from oarlock.runtime.client_lifecycle import STREAM_END_SECONDS
+from oarlock.runtime.integrity import result_check
 from oarlock.runtime.integrity.monitor import Integrity
+from oarlock.runtime.integrity.result_check import describe_difference, is_sole_voter, mark_of
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.snapshots.fetcher import Pace, download_pace
@@ -45,6 +49,7 @@ class RebuildOwner(CatchUpOwner, Protocol):
     integrity: Integrity
     checkpoints: Checkpointer
     snapshots: Snapshotter
+    last_index_at_start: int
 
     @property
     def applier(self) -> Applier: ...
@@ -53,6 +58,7 @@ class RebuildOwner(CatchUpOwner, Protocol):
     async def download(self, source: NodeId, meta: SnapshotMeta, destination: Path, pace: Pace) -> None: ...
     async def retire_state(self, environment: Environment) -> None: ...
     def state_replaced(self) -> None: ...
+    def restart_for_jump(self) -> None: ...
 
 
 async def from_own_data(owner: RebuildOwner, meta: SnapshotMeta | None) -> None:
@@ -66,7 +72,7 @@ async def from_own_data(owner: RebuildOwner, meta: SnapshotMeta | None) -> None:
             await owner.snapshots.copy_to(meta, path)
             await owner.integrity.verify_copy(path, urgent=True)  # An earlier release may have copied the damage.
 
-    await _rebuild(owner, fill, may_replay_old_calls=True)
+    await _rebuild(owner, fill, NOBODY)
 
 
 async def from_peer(owner: RebuildOwner, peer: NodeId, meta: SnapshotMeta) -> None:
@@ -79,7 +85,7 @@ async def from_peer(owner: RebuildOwner, peer: NodeId, meta: SnapshotMeta) -> No
         )
         await owner.integrity.verify_copy(path, urgent=True)
 
-    await _rebuild(owner, fill, may_replay_old_calls=False)
+    await _rebuild(owner, fill, peer)
 
 
 async def _check_space(owner: RebuildOwner, meta: SnapshotMeta) -> None:
@@ -88,30 +94,32 @@ async def _check_space(owner: RebuildOwner, meta: SnapshotMeta) -> None:
         raise StateOutOfSpace(f"the repair needs {needed} bytes, but only {free} bytes are free; expand the volume")
 
 
-async def _rebuild(owner: RebuildOwner, fill: Callable[[Path], Awaitable[None]], *, may_replay_old_calls: bool) -> None:
+async def _rebuild(owner: RebuildOwner, fill: Callable[[Path], Awaitable[None]], peer: NodeId) -> None:
     damaged, path, replica = owner.environment, next_state(owner.directory), owner.replica
     rebuilt = None
     try:
+        await _mark_damaged_state(owner)
         await fill(path)
         rebuilt = Environment.open(path, owner.machine)
         start = rebuilt.applied.index
-        while replica.core.commit_index < start:  # noqa: ASYNC110
+        while replica.core.commit_index < max(start, _acknowledged_before_start(owner)):  # noqa: ASYNC110
             await asyncio.sleep(POLL_SECONDS)  # The member's own log may still have conflicting entries.
+        await _wait_until_applied(owner, start)
+        difference = await _compare_with_marks(owner, rebuilt)
         target = replica.applied_index
         await catch_up(owner, rebuilt, lambda: target)
         async with owner.applier.paused():
             await catch_up(owner, rebuilt, lambda: replica.applied_index)
             if owner.environment is not damaged or replica.core.installed_index > replica.applied_index:
                 raise Superseded
-            if (
-                may_replay_old_calls
-                and _has_replayed_calls(rebuilt, start)
-                and rebuilt.state_hash != damaged.state_hash
-            ):
+            if not peer and _has_replayed_calls(rebuilt, start) and rebuilt.state_hash != damaged.state_hash:
                 raise StateDamaged("replaying the calls from before cluster version 3 gave a different state")
+            await _end_comparison(owner, difference or _last_difference(owner, rebuilt, peer))
             await owner.checkpoints.adopt(rebuilt)
             owner.integrity.mark_verified(rebuilt)
             owner.applier.switch(rebuilt)
+            if owner.directory.repair.jump_from is not None:
+                owner.restart_for_jump()
             owner.state_replaced()
     except (Exception, asyncio.CancelledError):
         if rebuilt is None:
@@ -120,6 +128,61 @@ async def _rebuild(owner: RebuildOwner, fill: Callable[[Path], Awaitable[None]],
             await owner.retire_state(damaged if rebuilt is owner.environment else rebuilt)
         raise
     await owner.retire_state(damaged)
+
+
+def _is_sole_voter(owner: RebuildOwner) -> bool:
+    return is_sole_voter(owner.replica.core.node_id, owner.replica.core.placed.configuration)
+
+
+def _acknowledged_before_start(owner: RebuildOwner) -> int:
+    """Returns the last entry that a sole voter may have acknowledged before it restarted, or 0 for other members."""
+    return min(owner.last_index_at_start, owner.replica.core.last_index) if _is_sole_voter(owner) else 0
+
+
+async def _wait_until_applied(owner: RebuildOwner, index: int) -> None:
+    """Waits until the damaged state has applied the entry at `index`, or cannot continue."""
+    while owner.replica.applied_index < index:
+        if owner.integrity.is_stalled or owner.applier.out_of_space or owner.halted:
+            return
+        await asyncio.sleep(POLL_SECONDS)
+
+
+async def _mark_damaged_state(owner: RebuildOwner) -> None:
+    """Stores the results so far, because a restart returns to the checkpoint and may not reproduce them."""
+    await _wait_until_applied(owner, _acknowledged_before_start(owner))
+    state = owner.environment if owner.environment.applied.index else owner.checkpoints.durable
+    if state is not None:
+        await asyncio.to_thread(result_check.add_mark, owner.directory, mark_of(state))
+
+
+async def _compare_with_marks(owner: RebuildOwner, rebuilt: Environment) -> str:
+    for mark in owner.directory.repair.marks:
+        if mark.index <= owner.replica.core.commit_index:
+            await catch_up(owner, rebuilt, lambda: mark.index)  # noqa: B023
+            if difference := describe_difference(mark, mark_of(rebuilt)):
+                return difference
+    return ""
+
+
+def _last_difference(owner: RebuildOwner, rebuilt: Environment, peer: NodeId) -> str:
+    """Compares the current states. If a peer's copy is ahead of a stalled state, only the reported hashes can tell."""
+    if rebuilt.applied.index == owner.environment.applied.index:
+        return describe_difference(mark_of(owner.environment), mark_of(rebuilt))
+    has_diverged = owner.integrity.has_diverged or peer in owner.replica.reports.finding.differing
+    return result_check.DIVERGED if has_diverged else ""
+
+
+async def _end_comparison(owner: RebuildOwner, difference: str) -> None:
+    directory, damaged = owner.directory, owner.environment
+    if not difference:
+        await asyncio.to_thread(result_check.drop_marks, directory)
+        return
+    highest = max([damaged.revision, *(mark.revision for mark in directory.repair.marks)])
+    jump_from = highest if _is_sole_voter(owner) else None
+    await asyncio.to_thread(
+        result_check.raise_alarm, directory, difference, jump_from=jump_from, damaged_file=damaged.path.name
+    )
+    await asyncio.sleep(STREAM_END_SECONDS)  # An open watch could be ahead of the repaired state, and skip events.
 
 
 def _has_replayed_calls(state: Environment, start: int) -> bool:

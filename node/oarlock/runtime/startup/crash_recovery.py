@@ -38,6 +38,7 @@ from oarlock.runtime.checkpoints.durable_state import (
     truncate_to_checkpoint,
 )
 from oarlock.runtime.disk_space import ballast_fits
+from oarlock.runtime.integrity import result_check
 from oarlock.runtime.legacy import replay_check
 from oarlock.runtime.space_reserve import reserve_space
 from oarlock.runtime.startup import restore_staging
@@ -199,6 +200,8 @@ def recover(
         opened, environment, reused, damage, is_repaired, is_linked = state
         cleanup.callback(environment.close)
         wal, log, store, base, snapshot, entries, _ = opened
+        if directory.repair.marks and not damage and not _replays_calls(machine, base, entries):
+            result_check.compare_at_startup(directory, environment, entries, is_rebuilt=not reused)
         known_index = max(opened.base_index, environment.applied.index, snapshot.index if snapshot is not None else 0)
         commit = min(max(log.hard_state.commit, known_index), opened.last_index)
         term, vote = log.hard_state.term, log.hard_state.vote
@@ -261,8 +264,26 @@ def _free_space_for_log(directory: DataDirectory, store: SnapshotStore, record: 
             with contextlib.suppress(StateDamaged):
                 truncate_to_checkpoint(directory, record)
     else:
-        DurableState(directory).erase()
-        drop_states(directory)
+        _discard_states(directory, DurableState(directory), record)
+
+
+def _discard_states(directory: DataDirectory, durable_state: DurableState, compared: Checkpoint | None) -> None:
+    """Deletes the checkpoint and the state files. The rebuilt state will be checked against `compared`."""
+    try:
+        if compared is not None:
+            result_check.add_mark(directory, result_check.mark_of(compared))
+    except OSError as error:
+        if not out_of_space(error):
+            raise
+    durable_state.erase()
+    drop_states(directory)
+    if compared is not None:  # If the disk was full, it has space now.
+        result_check.add_mark(directory, result_check.mark_of(compared))
+
+
+def _replays_calls(machine: StateMachine, base: Base | None, entries: Sequence[Entry]) -> bool:
+    """Returns whether a replay executes commands again. `replay_check` makes the comparison in that case."""
+    return bool(machine.executes_since) and replay_check.has_legacy_calls(machine, base, entries)
 
 
 def _find_base(store: SnapshotStore, record: Checkpoint | None, log: LogRecovered) -> Base | None:
@@ -416,14 +437,14 @@ def _open_without_checkpoint(
             environment = _open_unrecorded(current, machine, durable_state)
             directory.forget_clean_stop()
             return _OpenedState(opened, environment, True)
-    if machine.executes_since and replay_check.has_legacy_calls(machine, snapshot, entries):
+    if replays_calls := _replays_calls(machine, snapshot, entries):
         is_reproduced = current is not None and _is_reproduced(directory, machine, store, snapshot, entries, current)
         if not is_reproduced:
             _reject_retired_calls(machine, store, entries)
     directory.forget_clean_stop()
     new_path, is_linked = next_state(directory), False
-    durable_state.erase()
-    drop_states(directory)  # This comes first, because the copy may need the space.
+    is_comparable = record is not None and record.index >= opened.base_index and not replays_calls
+    _discard_states(directory, durable_state, record if is_comparable else None)  # The copy may need the space.
     if snapshot is not None:
         try:
             copy_snapshot(store, snapshot, new_path)

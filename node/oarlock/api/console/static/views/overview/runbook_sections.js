@@ -79,6 +79,12 @@ export const SECTIONS = {
     {"paragraph": [{"strong": "Fix:"}, " Keep the member's data, because its log may be needed for a quorum."]},
     {"list": [["After a repair, check the host's disk and memory. If the damage recurs, move the member to different hardware."], ["If the member cannot repair its state, see ", {"link": "If no intact copy exists", "target": "guides/damaged-state.md#if-no-intact-copy-exists"}, "."]]},
   ]},
+  oarlockrepairchangedresults: {title: "OarlockRepairChangedResults", blocks: [
+    {"paragraph": ["A member has repaired its damaged state, and the result differs from the state that clients saw. Acknowledged writes may have been undone. The member serves requests normally, and the alert fires until you clear the member's alarm."]},
+    {"paragraph": [{"strong": "Diagnose:"}, " The log event ", {"code": "repair_changed_results"}, " has the log index of the comparison. The damage is older."]},
+    {"code": "kubectl exec NAME-0 -- oarlock member status --token-file /etc/oarlock/token/token\nkubectl logs NAME-0 | grep -E 'state_damaged|repair_changed_results|revision_jumped'"},
+    {"paragraph": [{"strong": "Fix:"}, " Check the data of your applications, and then run ", {"code": "oarlock member clear-alarm"}, ", as described in ", {"link": "If a repair changes results", "target": "guides/damaged-state.md#if-a-repair-changes-results"}, ". Also check the host's disk and memory."]},
+  ]},
   oarlocktimersfailed: {title: "OarlockTimersFailed", blocks: [
     {"paragraph": ["The commands of some timers raised an exception or exceeded the time limit. The cluster serves requests normally, but the work of these ", {"link": "failed timers", "target": "guides/timers.md#failed-timers"}, " is not done."]},
     {"paragraph": [{"strong": "Diagnose:"}, " List the timers with their errors and arguments. With authentication, you need an administrator token. The traceback is in the log of the member that was the leader."]},

@@ -1,0 +1,91 @@
+"""A real sole voter whose repair undoes a write, with an archiver and a learner. Rule 51 (damage never spreads)."""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+
+import httpx
+import pytest
+from lmdb.verify import _Verifier
+from tests.integration.cli import support
+from tests.support.archives import archiving
+from tests.support.process_cluster import MemberProcess
+from tests.support.releases import V0_4_0, python
+from tests.support.waiting import wait_until
+
+HEADERS = {"Authorization": "Bearer secret"}
+FLAGS, RECORD_COUNT, POINTERS, NODE_HEADER = 18, 20, 24, 8  # the layout of an LMDB page
+LEAF = 2
+
+
+def hide_key(path: Path, key: bytes) -> None:
+    """Lowers the record count of each leaf page whose last record has `key`."""
+    data = bytearray(path.read_bytes())
+    with path.open("rb") as file:
+        verifier = _Verifier(file, len(data))
+        verifier.verify()
+
+    def number(offset: int) -> int:
+        return int.from_bytes(data[offset : offset + 2], sys.byteorder)
+
+    for page in range(2 * verifier.psize, len(data), verifier.psize):
+        if number(page + FLAGS) == LEAF and (size := number(page + RECORD_COUNT)) > 2:
+            last = page + POINTERS + number(page + POINTERS + size - 2)
+            if data.startswith(key, last + NODE_HEADER):
+                data[page + RECORD_COUNT : page + RECORD_COUNT + 2] = (size - 2).to_bytes(2, sys.byteorder)
+    path.write_bytes(data)
+
+
+def status(member: MemberProcess) -> dict:
+    return httpx.get(f"{member.peer_url}/admin/status", headers=HEADERS, trust_env=False).json()
+
+
+def restart(member: MemberProcess) -> None:
+    member.kill()
+    member.start()
+    wait_until(
+        lambda: status(member)["state"] == "Participating", member.log.read_text, seconds=60, ignore=(httpx.HTTPError,)
+    )
+
+
+@pytest.mark.slow
+def test_archive_and_the_previous_release_follow_the_jump_and_a_command_clears_the_alarm(tmp_path: Path) -> None:
+    with support.running(tmp_path, 2) as (member, learner), httpx.Client(trust_env=False, timeout=60) as http:
+        shell, old, archive = support.Shell(tmp_path, [member]), python(V0_4_0, tmp_path / "old"), tmp_path / "archive"
+        learner.kill()
+        learner.python = old
+        learner.start()
+        shell("cluster", "bootstrap")
+        support.wait_for_startup(learner)
+        shell("member", "add", learner.peer_url, "--learner")
+        for key in ("account", "zebra"):
+            shell("put", key, "original")
+        member.stop()
+        hide_key(next((member.directory / "state").glob("*.mdb")), b"zebra")
+        restart(member)
+
+        with archiving(
+            archive, tmp_path, shell.environment, "--interval", "50ms", "--peer", learner.peer_url
+        ) as archiver:
+            archiver.catch_up()
+            created = http.put(f"{member.client_url}/v1/kv/zebra", content="mine", headers={"If-None-Match": "*"})
+            acknowledged = created.raise_for_status().json()["revision"]
+            http.post(f"{member.peer_url}/admin/defragment", headers=HEADERS)
+            wait_until(lambda: status(member)["revision"] > acknowledged, member.log.read_text, seconds=60)
+            shell("put", "later", "write")
+            assert shell("get", "zebra") == "original"
+            wait_until(lambda: status(learner)["state_hash"] == status(member)["state_hash"], learner.log.read_text)
+            archiver.catch_up()
+        latest = json.loads(shell("archive", "extract", str(archive), f"{archive}.snapshot", "--latest", "--json"))
+        assert (latest["revision"], latest["keys"]) == (status(member)["revision"], 3)
+
+        for program in (old, member.python):
+            member.python = program
+            restart(member)
+            assert shell("get", "later") == "write"
+        assert "clear-alarm" in "".join(map(str, shell.fails("member", "status")))
+        assert "oarlock_state_repair_alarm 1" in http.get(f"{member.ops_url}/metrics").text
+        assert json.loads(shell("member", "clear-alarm", member.peer_url, "--json"))["cleared"]
+        assert status(member)["storage"]["repair_alarm"] is None

@@ -1,0 +1,36 @@
+"""The routes that show and clear the alarm of a repair. See safety rule 51 (damage never spreads)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from tests.support.in_process_member import running_member
+
+from oarlock.runtime.integrity.result_check import raise_alarm
+
+ALARM = "/v3/maintenance/alarm"
+
+
+@pytest.mark.parametrize("api", ["admin", "etcd"])
+async def test_alarm_is_reported_until_it_is_cleared_and_fails_no_probe(tmp_path: Path, api: str) -> None:
+    async with running_member(tmp_path) as member:
+        client, peer = member.client, member.peer
+        raise_alarm(member.node.directory, "the state differs")
+        (listed,) = (await client.post(ALARM, json={})).json()["alarms"]
+        assert listed["alarm"] == "CORRUPT"
+        assert "alarm:CORRUPT" in (await client.post("/v3/maintenance/status", json={})).text
+        assert "repair_changed_results" in (await client.get("/v1/overview")).text
+        for probe in ("/health", "/readyz"):
+            assert (await client.get(probe)).status_code == 200
+
+        assert (await member.stranger.post("/admin/clear-alarm")).status_code == 401
+        for other in ({"memberID": "1"}, {"alarm": "NOSPACE"}):
+            (await client.post(ALARM, json={"action": "DEACTIVATE", **listed, **other})).raise_for_status()
+        assert (await peer.get("/admin/status")).json()["storage"]["repair_alarm"] == "the state differs"
+
+        if api == "admin":
+            assert [(await peer.post("/admin/clear-alarm")).json()["cleared"] for _ in range(2)] == [True, False]
+        else:
+            assert (await client.post(ALARM, json={"action": "DEACTIVATE", **listed})).json()["alarms"] == [listed]
+        assert "alarms" not in (await client.post(ALARM, json={})).json()
