@@ -1,4 +1,4 @@
-"""Derives the restorable ranges, the gaps and the expired objects from the names in an archive. This module is pure."""
+"""Derives the restorable ranges and the gaps from the names in an archive. This module is pure."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ from typing import NamedTuple
 from oarlock.archive.names import TIME, BaseName, ChunkName, parse_name
 from oarlock.stores.interface import PARTIAL
 from oarlock.times import format_time
+
+WRONG_TIME_MS = 60_000
 
 
 class Point(NamedTuple):
@@ -42,11 +44,18 @@ class Segment:
     def end(self) -> Point:
         names: list[BaseName | ChunkName] = [*self.bases, *self.chunks]
         # Writes may lie between a base and its time, so only a chunk proves that the log is complete up to a time.
-        time_ms = max([self.start.time_ms, *(chunk.time_ms for chunk in self.chunks)])
-        return Point(self.timeline, self.last, max(name.revision for name in names), time_ms)
+        newest = max(((chunk.last, chunk.time_ms) for chunk in self.chunks), default=(0, 0))
+        return Point(self.timeline, self.last, max(name.revision for name in names), max(self.start.time_ms, newest[1]))
 
     def has_time(self, time_ms: int) -> bool:
-        return self.start.time_ms <= time_ms and any(chunk.time_ms >= time_ms for chunk in reversed(self.chunks))
+        """Returns True if the names admit the time. Only the content shows whether the clocks were right."""
+        is_reached = any(chunk.time_ms >= time_ms for chunk in reversed(self.chunks))
+        return is_reached and any(base.time_ms <= time_ms for base in self.bases)
+
+    def overlaps(self, since_ms: int, until_ms: int | None) -> bool:
+        names: list[BaseName | ChunkName] = [*self.bases, *self.chunks]
+        has_started = until_ms is None or any(base.time_ms <= until_ms for base in self.bases)
+        return has_started and any(name.time_ms >= since_ms for name in names)
 
 
 class Timeline(NamedTuple):
@@ -68,6 +77,23 @@ class Timeline(NamedTuple):
         ranges, newest = self.ranges, self.segments[-1]
         ends = [segment.start for segment in ranges[1:]] + ([] if newest.bases else [newest.end])
         return [(segment.end, end) for segment, end in zip(ranges, ends, strict=False)]
+
+    @property
+    def chunks(self) -> list[ChunkName]:
+        return [chunk for segment in self.segments for chunk in segment.chunks]
+
+    def has_wrong_times(self, now_ms: int) -> bool:
+        """Returns True if the names show a wrong clock: they lie in the future, go backward, or stand still."""
+        latest: ChunkName | None = None  # the first chunk with the latest time so far
+        for chunk in self.chunks:
+            if latest is None or chunk.time_ms > latest.time_ms:
+                latest = chunk
+            elif chunk.after >= latest.last:  # The chunks of two archivers overlap, and have no order.
+                is_frozen = chunk.time_ms == latest.time_ms and latest.after < latest.last
+                elapsed_ms = chunk.cluster_time_ms - latest.cluster_time_ms if is_frozen else 0
+                if latest.time_ms - chunk.time_ms + elapsed_ms > WRONG_TIME_MS:
+                    return True
+        return any(name.time_ms > now_ms + WRONG_TIME_MS for name in self.objects)
 
 
 class Catalog(NamedTuple):
@@ -119,14 +145,3 @@ def _segments(timeline: str, names: Iterable[BaseName | ChunkName]) -> list[Segm
 
 def _starts_after(name: BaseName | ChunkName) -> int:
     return name.after if isinstance(name, ChunkName) else name.last
-
-
-def expired(timeline: Timeline, keep_from_ms: int) -> tuple[list[BaseName], list[ChunkName]]:
-    """Returns the objects that no point from `keep_from_ms` on needs. The last base and its log never expire."""
-    bases = [base for segment in timeline.segments for base in segment.bases]
-    old = next((number for number, base in enumerate(bases) if base.time_ms > keep_from_ms), len(bases))
-    if not old:
-        return [], []
-    kept = bases[old - 1]
-    chunks = [chunk for segment in timeline.segments for chunk in segment.chunks][:-1]  # An archiver resumes from it.
-    return bases[: old - 1], [chunk for chunk in chunks if chunk.last <= kept.last and chunk.time_ms < kept.time_ms]

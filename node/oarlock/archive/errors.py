@@ -9,3 +9,11 @@ class ArchiveError(Exception):
 
 class Unusable(ArchiveError):
     """An object is damaged, missing or cannot be decrypted. Other objects may still lead to the requested point."""
+
+
+class UncertainTime(ArchiveError):
+    """A clock was wrong, so the archive cannot tell which writes preceded a time."""
+
+    def __init__(self, reason: str, remedy: str) -> None:
+        super().__init__(f"{reason}: {remedy}")
+        self.reason = reason

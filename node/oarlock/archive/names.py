@@ -30,7 +30,7 @@ _CHUNK = re.compile(rf"log/(\d+)-(\d+)-(\d+)\.(\d+)-{_END}")
 
 
 class BaseName(NamedTuple):
-    """A snapshot of the state after the entry `last`. It contains no write from after `time_ms`."""
+    """A snapshot of the state after the entry `last`, which the clocks dated `time_ms`."""
 
     last: int
     revision: int
@@ -47,7 +47,8 @@ class BaseName(NamedTuple):
 class ChunkName(NamedTuple):
     """The entries after the index `after`, up to `last`. A chunk without entries only records a time.
 
-    The log up to `last` contains every write that was acknowledged before `time_ms`, and reaches at least `revision`.
+    The log up to `last` reaches at least `revision`. Unless clocks were fast, it contains every write that was
+    acknowledged before `time_ms`. That time can be earlier than the time of the previous chunk.
     """
 
     after: int

@@ -33,6 +33,7 @@ class Recording(Driver):
     def write(self, *commands) -> int:
         """Applies a batch one second later, and returns the revision."""
         self.now_ms += 1000
+        self.time_ms = self.now_ms - WALL_MS
         self.commands(*commands, wall_ms=self.now_ms)
         return self.environment.revision
 

@@ -18,6 +18,7 @@ from oarlock.archive.reading.changes import list_changes
 from oarlock.archive.reading.targets import LATEST, Target
 from oarlock.archive.reading.verify import verify
 from oarlock.archive.writing.retention import prune
+from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.cluster_versions import LATEST_VERSION
 from oarlock.kv import KvMachine, encode_put
 from oarlock.machine import Command
@@ -73,7 +74,7 @@ def test_every_revision_and_time_is_restored_exactly(tmp_path, monkeypatch, seed
     times = sorted(by_time)[-3:]
     with recording.reading() as reader:
         catalog = reader.catalog
-    asyncio.run(prune(recording.store, catalog, times[0], 0))
+    asyncio.run(prune(recording.store, catalog, "main", times[0], ArchiverSettings(keep_seconds=0)))
     assert [recording.extracted_keys(Target(time_ms=time)) for time in times] == [by_time[time] for time in times]
     assert problems(recording) == []
 
@@ -139,14 +140,17 @@ def test_a_fast_leader_clock_does_not_end_a_restore_early(recording):
     assert recording.extract(LATEST).revision == 2
 
 
-def test_a_base_from_a_slow_archiver_clock_does_not_restore_later_writes(recording):
-    revision, before_ms = recording.write(PUT), recording.now_ms
-    recording.commands(PUT, wall_ms=before_ms + 600_000)
-    recording.base()
-    recording.chunk()
-    with pytest.raises(ArchiveError, match=r"contains a later write.*--revision"):
-        recording.extract(Target(before_ms))
-    assert recording.extract(Target(revision=revision)).revision == revision
+@pytest.mark.parametrize("has_earlier_log", [False, True])
+def test_a_base_from_a_slow_archiver_clock_does_not_restore_later_writes(tmp_path, has_earlier_log):
+    with closing(Recording(tmp_path)) as recording:
+        recording.version(LATEST_VERSION)
+        recording.write(PUT)
+        recording.commands(PUT, wall_ms=recording.now_ms + 600_000)
+        recording.base()
+        recording.chunk(0 if has_earlier_log else len(recording.entries))
+    with pytest.raises(ArchiveError, match=r"a clock was wrong.*--revision"):
+        recording.extract(Target(recording.now_ms))
+    assert recording.extract(Target(revision=2)).revision == 2
 
 
 def test_an_idle_period_is_restorable_only_up_to_its_last_record(recording):
@@ -172,7 +176,7 @@ def test_an_empty_successor_is_not_taken_for_the_latest_point(tmp_path, recordin
             recording.extract(target)
     with recording.reading() as reader:
         catalog = reader.catalog
-    asyncio.run(prune(recording.store, catalog, successor.now_ms, 0))
+    asyncio.run(prune(recording.store, catalog, "empty", successor.now_ms, ArchiverSettings(keep_seconds=0)))
     assert recording.extract(LATEST, "main").revision == 1
 
 

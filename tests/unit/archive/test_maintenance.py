@@ -46,10 +46,15 @@ class Scene(Members):
         return path
 
     def chunk(self, timeline="main"):
-        self.store(timeline, name := ChunkName(0, 9, 1, 0, 9, self.wall_ms, DIGEST, False))
+        self.store(timeline, name := ChunkName(4, 9, 1, 5 * DAY_MS, 9, self.wall_ms, DIGEST, False))
         return timeline, name
 
     def old_bases(self, timeline="main"):
+        for after, last, days in (0, 3, 3), (3, 4, 2):
+            ago_ms = days * DAY_MS
+            self.store(
+                timeline, ChunkName(after, last, 1, 5 * DAY_MS - ago_ms, last, self.wall_ms - ago_ms, DIGEST, False)
+            )
         return [self.store(timeline, BaseName(n, n, self.wall_ms - (5 - n) * DAY_MS, DIGEST, False)) for n in (1, 2)]
 
 
@@ -96,6 +101,18 @@ async def test_a_fast_archiver_clock_neither_dates_nor_repeats_a_base(scene):
     await until(lambda: scene.state.is_restorable)
     await asyncio.sleep(0.1)
     assert (scene.state.base_ms, scene.downloads) == (scene.wall_ms, 1)
+
+
+async def test_a_base_that_is_dated_in_the_future_does_not_delay_the_next(scene):
+    scene.store("main", BaseName(9, 9, scene.wall_ms + 30 * DAY_MS, DIGEST, False))
+    scene.maintenance.on_uploaded(*scene.chunk())
+    await until(lambda: scene.downloads)
+
+
+def test_an_archive_that_ends_in_the_future_does_not_look_current():
+    state = ArchiverState(protected_ms=now_ms() + DAY_MS)
+    state.protected_at -= 100
+    assert (state.status().problem, state.status().lag_seconds >= 100) == ("ClockSkew", True)
 
 
 @pytest.mark.parametrize("event", ["on_rejected", "on_uploaded"])

@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Literal, NamedTuple
 
-from oarlock.archive.catalog import Catalog
-from oarlock.archive.errors import ArchiveError
+from oarlock.archive.catalog import Catalog, Segment, Timeline
+from oarlock.archive.errors import ArchiveError, UncertainTime, Unusable
 from oarlock.archive.reading.reader import Reader
 from oarlock.archive.reading.replay import replay_from_nearest_base
-from oarlock.archive.reading.targets import LATEST, Target
+from oarlock.archive.reading.targets import Target
+from oarlock.archive.reading.time_search import find_time
 from oarlock.kv import KvMachine, history
 from oarlock.kv.encoding import LAST_SUB
 from oarlock.machine.change_records import ChangeRecord
@@ -38,7 +39,7 @@ def list_changes(
 ) -> None:
     """Passes the timeline and each change of a period to `on_change`, oldest first. Raises ArchiveError."""
     until = Target(time_ms=until_ms)
-    ranges = [one for one in catalog.ranges if one.end.time_ms >= since_ms and not until.is_before(one.start)]
+    ranges = [one for one in catalog.ranges if one.overlaps(since_ms, until_ms)]
     if not ranges:
         first, last = catalog.ranges[0].start, catalog.ranges[-1].end
         raise ArchiveError(f"the archive does not cover this period. It starts with {first}, and ends with {last}")
@@ -50,19 +51,50 @@ def list_changes(
         reader.reporter.note(
             f"the timeline {segment.timeline} has the changes after {segment.start}, up to {segment.end}"
         )
-        with replay_from_nearest_base(reader, segment, Target(time_ms=max(since_ms, segment.start.time_ms))) as replay:
-            observer = _ChangeObserver(segment.timeline, replay.state, since_ms, on_change)
-            replay.run(until if until.is_within(segment) else LATEST, observer)
+        period = _Period(since_ms, until_ms, _find(reader, segment, since_ms - 1), _find(reader, segment, until_ms))
+        with replay_from_nearest_base(reader, segment, Target(last=period.after or segment.start.last)) as replay:
+            observer = _ChangeObserver(segment.timeline, replay.state, period, on_change)
+            end_index = segment.last if period.last is None else max(period.last, replay.state.applied.index)
+            replay.run(Target(last=end_index), observer)
             observer.report_activations()
+
+
+class _Period(NamedTuple):
+    """Each end is a log index if it could be found. Otherwise, the dates of the changes decide."""
+
+    since_ms: int
+    until_ms: int | None
+    after: int | None
+    last: int | None
+
+    def contains(self, index: int, wall_ms: int) -> bool:
+        has_started = wall_ms >= self.since_ms if self.after is None else index > self.after
+        return has_started and (self.last is not None or self.until_ms is None or wall_ms <= self.until_ms)
+
+
+def _find(reader: Reader, segment: Segment, time_ms: int | None) -> int | None:
+    """Returns the last index up to a time, if it is certain. The log must stay readable if a clock was wrong."""
+    if time_ms is None or not segment.has_time(time_ms):
+        return None
+    try:
+        return find_time(reader, Catalog([Timeline(segment.timeline, [segment], "")], []), time_ms)[1]
+    except UncertainTime as error:
+        reader.reporter.note(
+            f"warning: {error.reason}, so the changes are selected by their dates, which may be wrong. To see all"
+            " changes, widen the period"
+        )
+    except Unusable:
+        pass  # The replay reports the object if the period needs it.
+    return None
 
 
 class _ChangeObserver:
     def __init__(
-        self, timeline: str, state: Environment, since_ms: int, on_change: Callable[[str, Change], None]
+        self, timeline: str, state: Environment, period: _Period, on_change: Callable[[str, Change], None]
     ) -> None:
-        self._timeline, self._state, self._since_ms, self._on_change = timeline, state, since_ms, on_change
+        self._timeline, self._state, self._period, self._on_change = timeline, state, period, on_change
         self._revision, self._class_version, self._access = state.revision, state.class_version, state.access
-        self._activations: list[Change] = []  # They may lie within the period, unless the next batch precedes it.
+        self._activations: list[Change] = []  # They may lie within the period, unless the next batch does not.
 
     def __call__(self, entries: Sequence[Entry], results: Sequence[Sequence[Result]]) -> None:
         state = self._state
@@ -80,12 +112,13 @@ class _ChangeObserver:
 
     def _report_batch(self, entry: Entry, results: Sequence[Result]) -> None:
         batch = decode_batch(entry.data)
-        if batch.wall_ms < self._since_ms:
+        is_wanted = self._period.contains(entry.index, batch.wall_ms)
+        if not is_wanted:
             self._activations.clear()
         self.report_activations()
         for command, result in zip(batch.commands, results, strict=True):
             if result.revision > self._revision:
-                if batch.wall_ms >= self._since_ms:
+                if is_wanted:
                     for change in self._changes_of(command, result.revision, self._record(command, batch.wall_ms)):
                         self._on_change(self._timeline, change)
                 self._revision = result.revision

@@ -9,6 +9,7 @@ from oarlock.archive.machines import machine_named
 from oarlock.archive.reading.reader import Reader
 from oarlock.archive.reading.replay import replay_from_nearest_base
 from oarlock.archive.reading.targets import Target, find_segment, only_timeline
+from oarlock.archive.reading.time_search import find_time
 from oarlock.machine.applied_metadata import read_last_write_ms, write_archived_revision
 from oarlock.machine.read_ahead import is_large
 from oarlock.machine.verify import inspect_any
@@ -18,9 +19,14 @@ from oarlock.wire.archive_models import Extracted
 
 def extract(reader: Reader, target: Target, timeline: str | None, path: Path) -> Extracted:
     """Creates and verifies the file `path`. Raises ArchiveError, WrongState, StateOutOfSpace or OSError."""
-    segment = find_segment(only_timeline(reader.catalog, timeline), target)
-    with replay_from_nearest_base(reader, segment, target) as replay:
-        point = replay.run(target)
+    catalog = only_timeline(reader.catalog, timeline)
+    if target.time_ms is None:
+        segment, end = find_segment(catalog, target), target
+    else:
+        segment, last = find_time(reader, catalog, target.time_ms)
+        end = Target(last=last)
+    with replay_from_nearest_base(reader, segment, end) as replay:
+        point = replay.run(end)
         for error in replay.unusable:
             reader.reporter.note(f"warning: {error}; this point does not need it")
         highest_revision = max(point.revision, reader.catalog.highest_revision)
@@ -42,7 +48,9 @@ def extract(reader: Reader, target: Target, timeline: str | None, path: Path) ->
         timeline=point.timeline,
         index=point.last,
         revision=point.revision,
-        time=format_time(point.time_ms if target.revision is None else max(point.time_ms, report.written_ms)),
+        time=format_time(
+            (target.time_ms or point.time_ms) if target.revision is None else max(point.time_ms, report.written_ms)
+        ),
         last_write_time=format_time(report.written_ms) if report.written_ms else None,
         keys=report.content.keys,
         content_hash=report.content.content_hash,

@@ -1,4 +1,4 @@
-"""Replays the chunks after a base up to a target.
+"""Replays the chunks after a base up to a revision or a log index. `time_search` finds the index for a time.
 
 Invariants (safety rule 54, archives):
 * The result is the state after a prefix of the log. A replay that cannot reach its target raises an error.
@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing, contextmanager
 
 from oarlock.archive.catalog import Point, Segment
 from oarlock.archive.errors import ArchiveError, Unusable
-from oarlock.archive.formats import Chunk, wall_time
+from oarlock.archive.formats import Chunk
 from oarlock.archive.names import BaseName
 from oarlock.archive.reading.reader import Reader
 from oarlock.archive.reading.replayed_state import Observer, apply_entries, opened_base
@@ -20,9 +20,6 @@ from oarlock.archive.reading.targets import LATEST, Target
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import UnknownEntry
 from oarlock.raft.types import Entry
-from oarlock.times import format_time
-
-MAX_SKEW_MS = 10_000  # If the leader's clock was further ahead of the archiver's, a restore to a time fails.
 
 
 @contextmanager
@@ -56,7 +53,6 @@ class Replay:
         self._reader, self._segment, self.state = reader, segment, state
         self._good = segment.point_of(base)  # the last point that is known to be correct
         self._recent: dict[int, Entry] = {}  # the entries that later chunks may repeat
-        self._undated: list[Entry] = []  # entries without a wall time, which may be later than the target
         self.compared_hashes = 0
         self.unusable: list[Unusable] = []  # A second archiver's chunks can make up for these.
 
@@ -70,7 +66,7 @@ class Replay:
             following = next((base for base in self._segment.bases if base.last > self._good.last), None)
             later = f", and the next base is {self._segment.point_of(following)}" if following else ""
             raise ArchiveError(f"{error}. The last good point is {self._good}{later}") from None
-        time_ms = self._segment.end.time_ms if target == LATEST else target.time_ms or self._good.time_ms
+        time_ms = self._segment.end.time_ms if target == LATEST else self._good.time_ms
         return Point(self._segment.timeline, self.state.applied.index, self.state.revision, time_ms)
 
     def _run(self, target: Target, observer: Observer | None) -> None:
@@ -78,13 +74,13 @@ class Replay:
         names = [name for name in self._segment.chunks if name.last >= state.applied.index]
         if target.last is not None:
             names = [name for name in names if name.after < target.last or name.last == target.last]
-        elif state.revision == target.revision:
+        if state.revision == target.revision:
             return
         total = sum(name.size for name in names if not target.is_before(self._segment.point_of(name)))
         report, done = self._reader.reporter.progress("replaying the log"), 0
         with closing(self._reader.chunks(self._segment.timeline, names)) as chunks:
             for name, chunk in zip(names, chunks, strict=True):
-                if name.after > state.applied.index + len(self._undated):
+                if name.after > state.applied.index:
                     break
                 if isinstance(chunk, Unusable):
                     self.unusable.append(chunk)
@@ -96,13 +92,9 @@ class Replay:
             raise self.unusable[-1] if self.unusable else Unusable(f"the log ends before {target}")
 
     def _apply(self, chunk: Chunk, target: Target, observer: Observer | None) -> bool:
-        """Returns True if the target's time or revision has been reached."""
-        state, is_reached = self.state, False
-        entries = self._undated + self._new_entries(chunk)
-        if target.time_ms is not None:
-            count, is_reached = _count_until(target.time_ms, entries, chunk)
-            entries, self._undated = entries[:count], entries[count:]
-        elif target.last is not None:
+        """Returns True if the target's revision has been reached."""
+        state, entries = self.state, self._new_entries(chunk)
+        if target.last is not None:
             entries = entries[: target.last - state.applied.index]
         apply_entries(state, entries, target.revision, observer)
         if target.revision is not None and state.revision >= target.revision:
@@ -114,10 +106,9 @@ class Replay:
                 raise Unusable(f"the replayed state at log index {chunk.last.index} differs from the cluster's state")
             self.compared_hashes += 1
         if chunk.last.index <= state.applied.index:
-            self._good = Point(
-                chunk.timeline, state.applied.index, state.revision, max(self._good.time_ms, chunk.time_ms)
-            )
-        return is_reached
+            time_ms = max(self._segment.start.time_ms, min(chunk.time_ms, chunk.received_ms))
+            self._good = Point(chunk.timeline, state.applied.index, state.revision, time_ms)
+        return False
 
     def _new_entries(self, chunk: Chunk) -> list[Entry]:
         after = chunk.last.index - len(chunk.entries)
@@ -127,24 +118,4 @@ class Replay:
                 raise Unusable(
                     f"two chunks disagree about log entry {entry.index}, so two clusters wrote this timeline"
                 )
-        return chunk.entries[self.state.applied.index + len(self._undated) - after :]
-
-
-def _count_until(time_ms: int, entries: Sequence[Entry], chunk: Chunk) -> tuple[int, bool]:
-    """Returns how many entries are known to be from `time_ms` or earlier, and whether no later chunk can add any.
-
-    An entry without a wall time, such as a migration, counts only if something after it is early enough.
-    """
-    count = 0
-    for position, entry in enumerate(entries, 1):
-        if (wall_ms := wall_time(entry)) is None:
-            continue
-        if wall_ms > time_ms:
-            if chunk.received_ms + MAX_SKEW_MS < time_ms:
-                raise Unusable(
-                    f"a write is dated {format_time(wall_ms)}, but was archived at {format_time(chunk.received_ms)},"
-                    " so a clock was wrong: find the point with `oarlock archive log`, and use --revision"
-                )
-            return count, True
-        count = position
-    return len(entries) if chunk.received_ms <= time_ms else count, chunk.time_ms >= time_ms
+        return chunk.entries[self.state.applied.index - after :]

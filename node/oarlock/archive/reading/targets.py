@@ -12,7 +12,7 @@ from oarlock.times import format_time
 
 
 class Target(NamedTuple):
-    """Where a replay stops. At most one field is set. Without any, the target is the latest point."""
+    """A requested point. At most one field is set. Without any, the target is the latest point."""
 
     time_ms: int | None = None
     revision: int | None = None
@@ -21,11 +21,15 @@ class Target(NamedTuple):
     def __str__(self) -> str:
         if self.time_ms is not None:
             return f"the time {format_time(self.time_ms)}"
+        if self.last is not None:
+            return f"log index {self.last}"
         return "the latest point" if self.revision is None else f"revision {self.revision}"
 
     def is_before(self, point: Point | BaseName) -> bool:
         if self.time_ms is not None:
             return self.time_ms < point.time_ms
+        if self.last is not None:
+            return self.last < point.last
         return self.revision is not None and self.revision < point.revision
 
     def is_within(self, segment: Segment) -> bool:

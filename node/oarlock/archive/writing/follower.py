@@ -3,6 +3,7 @@
 Invariants (safety rule 54, archives):
 * Only a member that has a quorum can make the archiver change its timeline, or skip entries.
 * Entries are skipped only if no member that responds still has them.
+* If clocks contradict each other, a chunk records it, so that a restore does not trust them.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from contextlib import suppress
 from oarlock.archive.catalog import Catalog
 from oarlock.archive.formats import pack_chunk
 from oarlock.archive.names import split_timeline, timeline_name
+from oarlock.archive.writing.clock import MAX_SKEW_MS
 from oarlock.archive.writing.members import Members
 from oarlock.archive.writing.position import Position, stored_positions
 from oarlock.archive.writing.settings import ArchiverSettings
@@ -23,7 +25,7 @@ from oarlock.errors import CallError
 from oarlock.event_logging import log
 from oarlock.peers.log_page import LogPage
 
-MAX_SKEW_MS = 5000  # The archiver reports a larger difference between the clocks, before it makes restores fail.
+DATE_ERROR_SECONDS = 60.0  # how long a misdated write is reported if no other entry follows
 
 
 class Follower:
@@ -35,6 +37,7 @@ class Follower:
         # Without a quorum, a surviving member can still complete the newest timeline.
         self._position = max(self._positions.values(), key=lambda position: position.time_ms, default=None)
         self._sealed_at = time.monotonic()
+        self._date_error_ms, self._date_checked_at = 0, 0.0  # for the latest page that had entries
 
     async def run(self, stop: asyncio.Event) -> None:
         """Follows the log until `stop` is set. Then reads the remaining entries, and passes them to the spool."""
@@ -56,7 +59,7 @@ class Follower:
         reasons: dict[str, str] = {}
         after_gap: Position | None = None
         for url in self._members.urls:
-            position, requested_ms = self._position, now_ms()
+            position, requested_ms = self._position, self._state.steady_ms()
             try:
                 page = await self._members.page(url, position.last.index if position else None)
             except CallError as error:
@@ -68,6 +71,7 @@ class Follower:
                         await self._continue_at(self._next_timeline(page, requested_ms))
                         return True
                 elif page.entries is not None:
+                    await self._record_wrong_clocks(position, page)
                     position.advance(page, requested_ms)
                     has_more = position.last.index < page.applied.index
                     if page.is_confirmed or has_more:
@@ -95,14 +99,36 @@ class Follower:
         await self._seal()
         self._position = self._positions[split_timeline(position.timeline)[0]] = position
 
+    async def _record_wrong_clocks(self, position: Position, page: LogPage) -> None:
+        """Ends the chunk before a page that contradicts its time. `reading/dating.py` relies on such chunks."""
+        error_ms = position.date_error_ms(page, now_ms())
+        if page.entries:
+            self._date_error_ms, self._date_checked_at = error_ms, time.monotonic()
+        if position.time_ms > now_ms() + MAX_SKEW_MS:
+            position.has_news = True
+            await self._seal()
+            position.is_urgent = True
+        elif error_ms > MAX_SKEW_MS and not position.entries:
+            await self._seal()
+
+    def _clock_problem(self, url: str, page: LogPage, requested_ms: int) -> str:
+        if step_ms := self._state.clock.step_ms:
+            return f"the archiver's clock has jumped by {round(step_ms / 1000):+} s: check its time synchronization"
+        if not requested_ms - MAX_SKEW_MS <= page.wall_ms <= now_ms() + MAX_SKEW_MS:
+            seconds = round(abs(page.wall_ms - requested_ms) / 1000)
+            return f"the clocks of {url} and the archiver differ by {seconds} s: synchronize them"
+        if self._date_error_ms > MAX_SKEW_MS and time.monotonic() - self._date_checked_at < DATE_ERROR_SECONDS:
+            seconds = round(self._date_error_ms / 1000)
+            return f"the clocks of the leader and the archiver differ by {seconds} s: synchronize them"
+        return ""
+
     async def _on_progress(self, url: str, position: Position, page: LogPage, requested_ms: int) -> None:
         state, settings = self._state, self._settings
         state.resolve("ClusterUnavailable")
-        if requested_ms - MAX_SKEW_MS <= page.wall_ms <= now_ms() + MAX_SKEW_MS:
-            state.resolve("ClockSkew")
+        if problem := self._clock_problem(url, page, requested_ms):
+            state.report("ClockSkew", problem)
         else:
-            seconds = round(abs(page.wall_ms - requested_ms) / 1000)
-            state.report("ClockSkew", f"the clocks of {url} and the archiver differ by {seconds} s: synchronize them")
+            state.resolve("ClockSkew")
         if 0 < state.wanted_ms <= position.time_ms:
             position.is_urgent, state.wanted_ms = True, 0
         is_idle = not position.entries
@@ -110,11 +136,11 @@ class Follower:
         if is_due or position.is_urgent or position.memory_bytes >= settings.chunk_bytes:
             await self._seal()
         elif is_idle and state.is_restorable and self._spool.empty.is_set():
-            state.protected_ms = position.time_ms
+            state.protect(position.time_ms)
 
     async def _seal(self) -> None:
         if self._position is not None and self._position.has_news:
-            chunk, self._sealed_at = self._position.take_chunk(now_ms()), time.monotonic()
+            chunk, self._sealed_at = self._position.take_chunk(self._state.steady_ms()), time.monotonic()
             await self._spool.add(
                 chunk.timeline, *await asyncio.to_thread(pack_chunk, chunk, self._settings.recipients)
             )

@@ -13,11 +13,12 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from oarlock.archive.catalog import Catalog, Timeline
+from oarlock.archive.catalog import WRONG_TIME_MS, Catalog, Timeline
 from oarlock.archive.errors import ArchiveError
 from oarlock.archive.names import ChunkName, compact_time
 from oarlock.archive.objects import create_object, load_catalog, read_text
 from oarlock.archive.writing.bases import choose_member, limit_to_member_clocks, prepare_base, store_base
+from oarlock.archive.writing.clock import MAX_SKEW_MS
 from oarlock.archive.writing.members import Members
 from oarlock.archive.writing.ownership import claim
 from oarlock.archive.writing.retention import prune, without_other_writers
@@ -30,6 +31,7 @@ from oarlock.stores.interface import BackupStore, StoreError
 ROUND_SECONDS = 3600.0  # the longest pause between rounds, and between attempts to take a base
 RETRY_SECONDS = 2.0
 OUTAGE_RETRY_SECONDS = 30.0
+STEP_RETRY_SECONDS = 60.0
 LOG_WAIT_SECONDS = 30.0
 UPLOAD_ATTEMPTS = 6
 
@@ -68,7 +70,8 @@ class Maintenance:
         self._uploaded = chunk
         state.uploaded_bytes += chunk.size
         if state.is_restorable:
-            state.latest_ms, state.protected_ms = max(state.latest_ms, chunk.time_ms), chunk.time_ms
+            state.latest_ms = chunk.time_ms
+            state.protect(chunk.time_ms)
         self._bytes_until_base -= chunk.size
         if self._bytes_until_base < 0:
             self._due.set()
@@ -86,7 +89,9 @@ class Maintenance:
         self._base_path = f"{timeline.name}/{base.path}"
         uploaded_ms = self._uploaded.time_ms if self._uploaded is not None and state.is_restorable else 0
         state.earliest_ms, state.base_ms = ranges[0].start.time_ms, base.time_ms
-        state.latest_ms = state.protected_ms = max(ranges[-1].end.time_ms, uploaded_ms)
+        end_ms = ranges[-1].end.time_ms
+        state.latest_ms = uploaded_ms if uploaded_ms and end_ms > now_ms() + MAX_SKEW_MS else max(end_ms, uploaded_ms)
+        state.protect(state.latest_ms)
         log_bytes = sum(chunk.size for chunk in newest.chunks if chunk.after >= base.last)
         self._bytes_until_base = max(base.size, self._settings.base_log_bytes) - log_bytes
 
@@ -140,10 +145,10 @@ class Maintenance:
         return min(ROUND_SECONDS, max(self._settings.poll_seconds, self._seconds_until_base()))
 
     async def _prune(self, catalog: Catalog, timeline: str, time_ms: int) -> None:
-        """Takes the time of a chunk. Two clocks limit that time, so a single wrong clock cannot expire the archive."""
+        """Takes the timeline and the time of a chunk."""
         catalog = without_other_writers(catalog, timeline, time_ms)
         try:
-            if deleted := await prune(self._store, catalog, time_ms, self._settings.keep_seconds):
+            if deleted := await prune(self._store, catalog, timeline, time_ms, self._settings):
                 log.info("archive_pruned", objects=deleted)
                 await self._survey()
             self._state.resolve("PruneFailed")
@@ -153,8 +158,12 @@ class Maintenance:
     def _seconds_until_base(self) -> float:
         if not self._state.is_restorable or self._bytes_until_base < 0:
             return 0.0
-        # If this host's clock is fast, even a new base looks old.
-        age = min((now_ms() - self._state.base_ms) / 1000, time.monotonic() - self._base_taken_at)
+        if self._state.clock.step_ms:  # The base would get a wrong date.
+            return STEP_RETRY_SECONDS
+        # If this host's clock is fast, even a new base looks old. A date in the future says nothing about the age.
+        age, dated_ms = time.monotonic() - self._base_taken_at, now_ms() - self._state.base_ms
+        if dated_ms >= -WRONG_TIME_MS:
+            age = min(age, dated_ms / 1000)
         return self._settings.base_seconds - age
 
     async def _survey(self) -> Catalog:
@@ -177,7 +186,7 @@ class Maintenance:
         directory = tempfile.TemporaryDirectory(dir=self._scratch)
         try:
             path = Path(directory.name, "base")
-            time_ms = await self._members.download(url, timeline, path)
+            time_ms = min(await self._members.download(url, timeline, path), self._state.steady_ms())
             time_ms = max(archived_ms, await limit_to_member_clocks(self._members, time_ms))
             base = await prepare_base(url, path, time_ms, self._settings.recipients)
             await self._wait_for_log(base.time_ms)

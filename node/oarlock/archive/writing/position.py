@@ -41,6 +41,11 @@ class Position:
             return page.previous != self.last
         return page.is_confirmed and page.applied.index < self.last.index
 
+    def date_error_ms(self, page: LogPage, received_ms: int) -> int:
+        """Returns how far the leader has dated a write of the next page before `time_ms`, or after its arrival."""
+        dates = [wall_ms for wall_ms in map(wall_time, page.entries or ()) if wall_ms is not None]
+        return max(min(self.time_ms, received_ms) - min(dates), max(dates) - received_ms, 0) if dates else 0
+
     def advance(self, page: LogPage, requested_ms: int) -> None:
         """Adds a page that continues from `last`. The archiver requested it at `requested_ms`."""
         known_ms = 0
@@ -55,7 +60,8 @@ class Position:
             self.revision, self.state_hash = page.revision, page.state_hash
             if page.is_confirmed:
                 known_ms, self.has_news = page.wall_ms, True
-        self.time_ms = max(self.time_ms, min(known_ms, requested_ms))  # No single fast clock can claim the future.
+        # No single fast clock can claim the future, and the time falls again when fast clocks are corrected.
+        self.time_ms = min(known_ms if known_ms > 0 else self.time_ms, requested_ms)
 
     def take_chunk(self, now_ms: int) -> Chunk:
         chunk = Chunk(
@@ -69,8 +75,7 @@ def stored_positions(catalog: Catalog) -> dict[str, Position]:
     """Returns where the newest branch of each cluster ends. The key is the name of the cluster's first branch."""
     positions = {}
     for timeline in sorted(catalog.timelines, key=lambda timeline: split_timeline(timeline.name)):
-        chunks = [chunk for segment in timeline.segments for chunk in segment.chunks]
-        if end := max(chunks, key=lambda chunk: (chunk.last, chunk.time_ms), default=None):
+        if end := max(timeline.chunks, key=lambda chunk: (chunk.last, chunk.time_ms), default=None):
             position = Position(timeline.name, end.last_entry, end.revision, end.time_ms)
             positions[split_timeline(timeline.name)[0]] = position
     return positions

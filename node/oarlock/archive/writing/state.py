@@ -6,6 +6,7 @@ import time
 from dataclasses import dataclass, field
 from typing import Literal, get_args
 
+from oarlock.archive.writing.clock import MAX_SKEW_MS, SteadyClock
 from oarlock.event_logging import log
 from oarlock.times import format_time
 from oarlock.wire.archive_models import ArchiverStatus
@@ -29,6 +30,7 @@ class ArchiverState:
     earliest_ms: int = 0
     latest_ms: int = 0
     protected_ms: int = field(default_factory=now_ms)  # The writes before this time can be restored.
+    protected_at: float = field(default_factory=lambda: time.monotonic())  # when `protected_ms` last changed
     base_ms: int = 0
     wanted_ms: int = 0  # A new base waits for a chunk that reaches this time.
     gaps: int = 0
@@ -37,10 +39,20 @@ class ArchiverState:
     uploaded_bytes: int = 0
     failures: int = 0
     problems: dict[Problem, str] = field(default_factory=dict)
+    clock: SteadyClock = field(default_factory=SteadyClock)
+
+    def steady_ms(self) -> int:
+        """Returns the present time, without a recent forward step."""
+        return self.clock.read(now_ms(), int(time.monotonic() * 1000))
+
+    def protect(self, time_ms: int) -> None:
+        if time_ms != self.protected_ms:
+            self.protected_ms, self.protected_at = time_ms, time.monotonic()
 
     @property
     def lag_seconds(self) -> float:
-        return max(0, now_ms() - self.protected_ms) / 1000
+        """The lag also grows while a wrong clock has put the protected time into the future."""
+        return max((now_ms() - self.protected_ms) / 1000, round(time.monotonic() - self.protected_at, 3))
 
     def report(self, problem: Problem, message: str) -> None:
         self.failures += 1
@@ -55,6 +67,8 @@ class ArchiverState:
     def status(self) -> ArchiverStatus:
         problems = ((problem, self.problems[problem]) for problem in get_args(Problem) if problem in self.problems)
         problem, message = next(problems, ("", ""))
+        if not problem and self.protected_ms > now_ms() + MAX_SKEW_MS:
+            problem, message = "ClockSkew", f"the archive ends in the future, at {format_time(self.protected_ms)}"
         return ArchiverStatus(
             timeline=self.timeline,
             earliest_time=format_time(self.earliest_ms) if self.earliest_ms else None,

@@ -47,6 +47,12 @@ def list_ranges(url: ArchiveArgument, output: OutputOption = Output.TEXT) -> Non
     with reading(url, None) as reader:
         timelines = [_describe(one, one.note_path and reader.text(one.note_path)) for one in reader.catalog.timelines]
         listing = ArchiveListing(location=reader.location, owner=reader.text(OWNER), timelines=tuple(timelines))
+        for one in reader.catalog.timelines:
+            if one.has_wrong_times(unix_ms(datetime.now(UTC))):
+                print_note(
+                    f"warning: a clock was wrong, so the times of {one.name} are unreliable, and a restore to a time"
+                    " may be refused. Revisions are not affected"
+                )
     if output is Output.JSON:
         print_result(json.dumps(listing.model_dump()))
         return
