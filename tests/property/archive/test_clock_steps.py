@@ -129,7 +129,7 @@ def test_a_brief_step_is_reported_and_affects_only_the_times_near_it(tmp_path, n
 
 def test_a_small_step_of_all_clocks_is_noticed(tmp_path):
     """The clocks show some times only once, and wrongly. Only the cluster time reveals that."""
-    history = History([Step(EVERY_CLOCK, 200, 480, -60)], list(range(5, 900, 25)), 900)
+    history = History([Step(EVERY_CLOCK, 200, 480, 60)], list(range(5, 900, 25)), 900, restarts=[200, 480])
     asyncio.run(archive(history, tmp_path))
     assert 310 in check_times(history, tmp_path)
 
