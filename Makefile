@@ -5,12 +5,9 @@ TIERS ?=
 MUST ?=
 # These tiers may be skipped, or may skip tests, even if MUST lists them.
 OPTIONAL_TIERS ?=
-ifdef ROTATION
-export OARLOCK_ROTATION := $(ROTATION)
-endif
 SHELL := /bin/bash
 
-.PHONY: help venv lock format format-console screenshots check docs test rotation test-long sim mutants demo kube kube-plan kube-clean bench bench-large image dist release clean
+.PHONY: help venv lock format format-console screenshots check docs test test-long sim mutants demo kube kube-plan kube-clean bench bench-large image dist release clean
 .DEFAULT_GOAL := help
 
 help: ## List the targets
@@ -59,18 +56,15 @@ screenshots: .venv/ready ## Regenerate the pictures of the web console in docs/i
 	@$(BIN)/python -m tools.ci.run --prepare screenshots
 	@$(BIN)/python -m tools.console.screenshots
 
-test: .venv/ready ## Run the quick tests (about 3 min); use TIERS=all for every tier, or name tiers: TIERS="unit property"
+test: .venv/ready ## Run the quick tests (about 2 min); use TIERS=all for everything that CI runs, or name tiers: TIERS="unit property"
 ifeq ($(strip $(TIERS)$(MUST)),)
-	@env -u PYTHONDONTWRITEBYTECODE $(BIN)/python -m pytest -n logical --maxprocesses 8 --dist worksteal
+	@env -u PYTHONDONTWRITEBYTECODE $(BIN)/python -m pytest -n logical --maxprocesses 8 --dist worksteal $(PYTEST_OPTIONS)
 else
 	@$(BIN)/python -m tools.ci.run $(TIERS) $(if $(MUST),--must "$(filter-out $(OPTIONAL_TIERS),$(MUST))")
 endif
 
-rotation: ## Print the simulation seeds and the Kubernetes scenario that CI runs for this commit, or for ROTATION=N
-	@$(PYTHON) -m tools.ci.rotation
-
-test-long: .venv/ready ## Run long tests and record their results in the manual: PART=e2e|chaos|alerts|etcd|kubernetes|large-store|limits|mutants, or PART=soak HOURS=N; limit a run with ONLY="NAME;NAME" or MINUTES=N
-	@$(BIN)/python -m tools.ci.long $(PART) $(HOURS) $(if $(FIXED),--fixed) $(if $(ONLY),--only "$(ONLY)") $(if $(MINUTES),--minutes $(MINUTES))
+test-long: .venv/ready ## Run everything that CI omits, and record the results in the manual (about 12 hours); run a piece with MINUTES=N, or with PART=tiers|e2e|chaos|alerts|etcd|kubernetes|large-store|limits|mutants|soak and ONLY="NAME;NAME"
+	@$(BIN)/python -m tools.ci.long $(PART) $(if $(HOURS),--hours $(HOURS)) $(if $(FIXED),--fixed) $(if $(ONLY),--only "$(ONLY)") $(if $(MINUTES),--minutes $(MINUTES))
 
 SEEDS ?= 20
 HOURS ?=
@@ -80,7 +74,7 @@ GOLDEN ?=
 sim: .venv/ready ## Simulate clusters under faults for SEEDS=N seeds, starting at FROM=K; GOLDEN=DIR saves the traces of failures
 	@$(BIN)/python -m tests.simulation --seeds $(SEEDS) --from $(FROM) $(if $(GOLDEN),--golden $(GOLDEN))
 
-mutants: .venv/ready ## Check that the tests catch each mutant (a deliberate bug) of the member and the operator (about an hour)
+mutants: .venv/ready ## Check that the tests catch each mutant (a deliberate bug) of the member and the operator (about two hours)
 	@$(BIN)/python -m tests.mutants
 
 demo: .venv/member ## Run a local three-member cluster and print the URL of its web console; press Ctrl-C to stop it

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 PAGE = ROOT / "docs/development/long-test-results.md"
 RESULTS = "tests/long-results"  # This directory has the result of each scenario (tools/ci/long_results.py).
-PARTS = ("e2e", "chaos", "alerts", "etcd", "kubernetes", "large-store", "limits", "mutants", "soak")
+PARTS = ("tiers", "e2e", "chaos", "alerts", "etcd", "kubernetes", "large-store", "limits", "mutants", "soak")
 NOT_RUN = "not run"
 
 SOURCES = (  # The outcome of a long test can depend on these paths.
@@ -28,11 +28,12 @@ SOURCES = (  # The outcome of a long test can depend on these paths.
 _HEAD = """\
 # Long test results
 
-`make test-long PART=...` runs the tests that take too long for CI, and records the result on this page.
+`make test-long` runs the tests that take too long for CI, and records the result of each part on this page.
 A row combines the latest result of each scenario, and applies only to the commits that it lists, in the order in which
 they were tested. Its date is that of its oldest result. `git log COMMIT..` lists what has changed since. A part is
 **incomplete** if no scenario has failed, but some have no result.
 
+* **tiers** runs every test of the tiers that have no part of their own, such as unit, simulation and integration.
 * **e2e** installs, scales, updates, breaks and deletes clusters under load, on a real three-Node Kubernetes.
 * **chaos** injects process, network, disk and clock faults into real members under load.
 * **alerts** causes a real fault for each alert, waits until the alert fires, and follows the runbook until it clears.
@@ -97,14 +98,6 @@ def git(*arguments: str) -> str | None:
         return subprocess.run(["git", *arguments], cwd=ROOT, check=True, capture_output=True, text=True).stdout.strip()
     except (OSError, subprocess.CalledProcessError):
         return None
-
-
-def commit_of(part: str) -> str | None:
-    """Returns the oldest commit of a part, or None if the part has not passed or git does not have that commit."""
-    run = read().get(part)
-    if run is None or run.outcome != "passed":
-        return None
-    return git("rev-parse", "--verify", "--quiet", f"{run.commits[0]}^{{commit}}")
 
 
 def tested_commit() -> str:

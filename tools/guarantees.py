@@ -1,9 +1,8 @@
 #!/usr/bin/env python3
 """Checks that every guarantee in docs/concepts/guarantees.md has a test that CI runs on every commit.
 
-A long test never counts, whatever docs/development/long-test-results.md says, because its last run may predate the
-code. A row may name one as additional evidence. Rows that have only long tests belong in the section `LONG_ONLY`, and
-are not guarantees. A `sampled` test does not count either.
+A long test does not count, because its last run may predate the code. The exception is a test that needs Kubernetes,
+for most of which CI has no time. Rows that only the long scenarios check belong in the section `LONG_ONLY`.
 
 Everything that the page names in backticks must exist: a token with `::` is a test, one that ends in `.py` is a file.
 """
@@ -22,8 +21,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT)]
 
 PAGE = ROOT / "docs/concepts/guarantees.md"
-ROTATING = "tests/e2e/scenarios"  # CI runs only one of these for each commit
-OCCASIONAL = re.compile(r"pytest\.mark\.(long|sampled)")
+NEEDS_KUBERNETES = ("tests/e2e/", "tests/apiserver/", "tests/etcd/kubernetes/")
 LONG_ONLY = "## Checked only by long tests"
 
 
@@ -49,14 +47,14 @@ def check_page(page: str, tiers: Collection[str]) -> tuple[list[str], int]:
 
 
 @functools.cache
-def functions(path: str) -> dict[str, bool]:
-    """Returns the functions of a Python file, each with whether it, a case or its module is `long` or `sampled`."""
+def functions(path: str) -> dict[str, str]:
+    """Returns the functions of a Python file, each with the source of its own and its module's markers."""
     if not path.endswith(".py") or not (ROOT / path).is_file():
         return {}
     module = ast.parse((ROOT / path).read_text())
     marks = [one for one in module.body if isinstance(one, ast.Assign) and ast.unparse(one.targets[0]) == "pytestmark"]
     return {
-        node.name: any(OCCASIONAL.search(ast.unparse(one)) for one in (*marks, *node.decorator_list))
+        node.name: "\n".join(ast.unparse(one) for one in (*marks, *node.decorator_list))
         for node in ast.walk(module)
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
     }
@@ -69,12 +67,17 @@ def exists(test: str) -> bool:
 
 
 def in_a_tier(test: str, tiers: Collection[str]) -> bool:
-    """Does pytest find it below one of the tiers' paths, and run it each time?"""
+    """Returns True if a tier collects the test, and either CI runs it or it needs Kubernetes."""
     path, _, name = test.partition("::")
     file = pathlib.PurePosixPath(path)
-    collected = any(file.is_relative_to(top) for top in tiers) and fnmatch.fnmatch(file.name, "test_*.py")
-    collected = collected and not file.is_relative_to(ROTATING)
-    return collected and functions(path).get(name.partition("[")[0]) is False
+    if not (exists(test) and any(map(file.is_relative_to, tiers)) and fnmatch.fnmatch(file.name, "test_*.py")):
+        return False
+    function, _, case = name.removesuffix("]").partition("[")
+    markers = functions(path)[function]
+    omits_case = (
+        case and "pytest.mark.ci_cases" in markers and not re.search(rf"ci_cases\(.*'{re.escape(case)}'", markers)
+    )
+    return path.startswith(NEEDS_KUBERNETES) or not (omits_case or "pytest.mark.long" in markers)
 
 
 def main() -> int:

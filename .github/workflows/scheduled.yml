@@ -21,13 +21,13 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          fetch-depth: 0 # The tests run earlier releases, and the number of commits selects the rotating tests.
+          fetch-depth: 0 # The tests run earlier releases.
           persist-credentials: false
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      - run: OARLOCK_SAMPLE=0 .ci/run
+      - run: .ci/run
         env:
           # The local Kubernetes cluster and one chaos test need cgroup v1, and hosted runners have cgroup v2.
-          OPTIONAL_TIERS: chaos e2e e2e-long
+          OPTIONAL_TIERS: chaos e2e
       - uses: actions/upload-artifact@v7
         if: failure()
         with:

@@ -92,7 +92,7 @@ async def test_watch_invalidates_the_cache_across_reconnections(real: Port, monk
     assert await poll(read) == (None, False)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_released_operator_and_this_one_respect_each_others_lease(
     real: Port, server: ApiServer, tmp_path: pathlib.Path
 ) -> None:

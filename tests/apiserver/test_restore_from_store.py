@@ -203,7 +203,7 @@ def assert_values_can_be_removed(site: Site, tool: str) -> None:
 
 
 @pytest.mark.parametrize("tool", ["helm", "kubectl apply", "kubectl apply --server-side"])
-@pytest.mark.sampled
+@pytest.mark.long
 def test_restore_in_place_keeps_the_field_managers(site: Site, tool: str) -> None:
     """No operator reinstates the managers here, so the command does."""
     deploy(site, tool, REMOVED_LATER, {"team": "a"})

@@ -73,7 +73,7 @@ async def test_users_follow_their_cluster_and_copied_secrets_are_detached(
         await ends(process)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_pods_that_a_limit_range_rejects_are_reported_until_the_spec_fits(own: ApiServer) -> None:
     """With the real StatefulSet controller, whose Event is the only trace of the rejection."""
     await install(own)

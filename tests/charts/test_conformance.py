@@ -43,7 +43,7 @@ def test_monitors_conform_to_the_prometheus_operator_schemas() -> None:
     [("serviceAccountName:", "serviceAcountName:"), ("replicas: 1", 'replicas: "one"')],
 )
 @pytest.mark.parametrize("kubernetes", conform.KUBERNETES)
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_misspelt_manifest_does_not_conform(kubernetes: str, before: str, after: str) -> None:
     rendered = template(OPERATOR)
     assert before in rendered

@@ -11,6 +11,8 @@ from tests.console.browser import Console, chromium, console_tab
 from tests.console.clusters import Served, serve
 from tools.console.packages import node_modules
 
+pytest_plugins = ["tests.support.levels"]
+
 
 @pytest.fixture(scope="session", autouse=True)
 def _npm_packages() -> None:

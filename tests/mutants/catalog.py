@@ -97,4 +97,4 @@ def applied(mutant: Mutant) -> Iterator[dict[str, str]]:
             Path(directory, file).write_text(text)
             Path(cache_from_source(f"{directory}/{file}")).unlink(missing_ok=True)
         paths = (*(f"{directory}/{source}" for source in SOURCES), str(ROOT))
-        yield {**os.environ, "PYTHONPATH": os.pathsep.join(paths), "OARLOCK_MUTATED": directory, "OARLOCK_SAMPLE": "0"}
+        yield {**os.environ, "PYTHONPATH": os.pathsep.join(paths), "OARLOCK_MUTATED": directory}

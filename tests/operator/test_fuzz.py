@@ -133,7 +133,7 @@ class Scenario:
     policy="Delete",
     seed=1,
 )
-@pytest.mark.sampled
+@pytest.mark.long
 def test_cluster_converges_after_every_random_fault_sequence(
     replicas: int, deeds: list[Any], stale: float, policy: str, seed: int
 ) -> None:

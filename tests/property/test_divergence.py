@@ -91,7 +91,7 @@ def test_only_wrong_members_are_declared_diverged_in_every_cluster_of_three() ->
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.long
 def test_only_wrong_members_are_declared_diverged_in_clusters_of_other_sizes() -> None:
     rng, some = random.Random(26), 0
     for _ in range(20_000):

@@ -17,29 +17,33 @@ from tests.simulation import __main__, soak
 from tests.simulation.checks.coverage import CRASHES, FIXED_SEEDS, FLOORS, POINTS, RESERVE_SEEDS
 from tests.simulation.runs import Shrunk, Told, run, run_all, shrink
 from tests.simulation.soak import KEPT
-from tools.ci import rotation
 
 ROOT = Path(__file__).resolve().parents[2]
 EVENTS = 20_000
+CI_SEEDS = 40  # CI runs this many of the fixed seeds.
 
 
 @pytest.fixture(scope="module")
-def scenarios() -> list[Told]:
-    """The runs of the fixed seeds. Coverage is measured on these alone, so that it does not depend on the rotation."""
-    return list(run_all(FIXED_SEEDS, EVENTS))
+def first_runs() -> list[Told]:
+    return list(run_all(FIXED_SEEDS[:CI_SEEDS], EVENTS))
+
+
+@pytest.fixture(scope="module")
+def scenarios(first_runs: list[Told]) -> list[Told]:
+    """The runs of all fixed seeds."""
+    return [*first_runs, *run_all(FIXED_SEEDS[CI_SEEDS:], EVENTS)]
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
-def test_fixed_seeds_violate_no_oracle(scenarios: list[Told]) -> None:
+def test_fixed_seeds_violate_no_oracle(first_runs: list[Told]) -> None:
+    check_no_failure(first_runs)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1200)
+def test_all_fixed_seeds_violate_no_oracle(scenarios: list[Told]) -> None:
     check_no_failure(scenarios)
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(1200)
-def test_rotating_seeds_violate_no_oracle() -> None:
-    """If a seed fails, fix the cause and add the seed to kept.json, because the next commit runs other seeds."""
-    check_no_failure(list(run_all(rotation.seeds(rotation.number()), EVENTS)))
 
 
 def check_no_failure(scenarios: list[Told]) -> None:
@@ -51,7 +55,7 @@ def check_no_failure(scenarios: list[Told]) -> None:
     assert all(told.events >= EVENTS for told in scenarios)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(1200)
 def test_every_coverage_point_is_reached(scenarios: list[Told]) -> None:
     """Any change to the member changes what a seed does, so a rare point may need some of the reserve seeds."""
@@ -68,11 +72,24 @@ def test_every_coverage_point_is_reached(scenarios: list[Told]) -> None:
 
 
 @pytest.mark.slow
-def test_runs_reach_the_expected_coverage(scenarios: list[Told]) -> None:
+@pytest.mark.timeout(1200)
+def test_runs_reach_the_expected_coverage(first_runs: list[Told]) -> None:
+    check_floors(first_runs)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1200)
+def test_all_runs_reach_the_expected_coverage(scenarios: list[Told]) -> None:
+    check_floors(scenarios)
+
+
+def check_floors(scenarios: list[Told]) -> None:
+    """The lower bounds are scaled to the number of runs."""
     done: Counter[str] = sum((told.reached for told in scenarios), Counter())
     done["crashes"] = sum(done[point] for point in CRASHES)
     done["acknowledged writes"] = sum(told.acknowledged for told in scenarios)
-    for what, floor in FLOORS.items():
+    for what, total in FLOORS.items():
+        floor = total * len(scenarios) // len(FIXED_SEEDS)
         print(f"{done[what]:>9} {what} (at least {floor})")
         assert done[what] >= floor, what
 

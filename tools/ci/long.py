@@ -1,4 +1,4 @@
-"""Runs a part of the long tests (`make test-long PART=... [HOURS=N]`), and records the result in the manual.
+"""Runs the long tests (`make test-long [PART=...]`), and records the results in the manual.
 
 A part is a list of scenarios. Each result is recorded in the repository when its scenario ends, so a later run
 continues with the remaining scenarios, in any clone. A result names a commit, so the sources must be committed.
@@ -22,25 +22,69 @@ import tomllib
 import xml.etree.ElementTree as ElementTree
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
 import yaml
 from tests.e2e import audit
 from tools import evidence
-from tools.ci import long_results, rotation, tiers
+from tools.ci import long_results, tiers
+from tools.ci import run as runner
 from tools.ci.long_results import Result
 
 Scenarios = Mapping[str, Callable[[], Result]]
 
-E2E = {  # a file, or some of its tests, on a Kubernetes of its own
+# Real clusters cache a failed DNS lookup for 30 s. The e2e tier uses 1 s to save time.
+SLOW_DNS = {"OARLOCK_DNS_SECONDS": "30"}
+E2E = {  # These are pytest's arguments for each scenario. Each scenario gets its own Kubernetes.
     "first road": ("tests/e2e/test_smoke.py",),
-    "kubectl raft": ("tests/e2e/test_kubectl_raft.py",),
-    **rotation.SCENARIOS,
+    "other tests": ("tests/e2e", "--ignore=tests/e2e/test_smoke.py"),
+    "operations": ("tests/e2e/scenarios/operations_manual.py",),
+    "founding": ("tests/e2e/scenarios/bootstrap.py",),
+    "scaling": ("tests/e2e/scenarios/scaling.py", "-k", "plain or leftover"),
+    "scaling, operator killed": ("tests/e2e/scenarios/scaling.py", "-k", "killed"),
+    "rolling": ("tests/e2e/scenarios/rolling_update.py", "-k", "plain"),
+    "rolling, operator killed": ("tests/e2e/scenarios/rolling_update.py", "-k", "killed"),
+    "Pod names": ("tests/e2e/scenarios/pod_names.py",),
+    "volumes": ("tests/e2e/scenarios/volumes.py", "-k", "not killed"),
+    "volumes, operator killed": ("tests/e2e/scenarios/volumes.py", "-k", "killed"),
+    "disks on purpose": ("tests/e2e/scenarios/storage.py",),
+    "nodes": ("tests/e2e/scenarios/nodes.py", "-k", "not killed"),
+    "nodes, operator killed": ("tests/e2e/scenarios/nodes.py", "-k", "killed"),
+    "recovery": ("tests/e2e/scenarios/recovery.py",),
+    "copies": ("tests/e2e/scenarios/copies.py", "-k", "today or deleted"),
+    "copies of a release": ("tests/e2e/scenarios/copies.py", "-k", "old"),
+    "rebirth": ("tests/e2e/scenarios/recreate.py",),
+    "operators": ("tests/e2e/scenarios/operator_lifecycle.py",),
+    "helm": ("tests/e2e/scenarios/helm.py",),
+    "production": ("tests/e2e/scenarios/production.py", "-k", "TestExample"),
+    "charts from 0.3.0": ("tests/e2e/scenarios/production.py", "-k", "TestRelease"),
+    "dashboard": ("tests/e2e/scenarios/dashboard.py",),
+    "clouds": ("tests/e2e/scenarios/cloud_faults.py",),
+    "machines": ("tests/e2e/scenarios/machines.py",),
+    "encryption": ("tests/e2e/scenarios/tls.py",),
+    "IPv6": ("tests/e2e/scenarios/ipv6.py", "-k", "single"),
+    "access": ("tests/e2e/scenarios/auth.py", "tests/e2e/scenarios/console.py"),
+    "pods": ("tests/e2e/scenarios/pod_settings.py",),
+    "restricted namespace": ("tests/e2e/scenarios/restricted_namespace.py",),
+    "backups": ("tests/e2e/scenarios/backups.py",),
+    "backup records": ("tests/e2e/scenarios/backup_records.py",),
+    "bucket": ("tests/e2e/scenarios/restore_from_store.py",),
+    "archive": ("tests/e2e/scenarios/archive.py",),
+    "downgrades": ("tests/e2e/scenarios/downgrades.py",),
+    "upgrades": ("tests/e2e/scenarios/upgrades.py", "-k", "not from-0.2.0"),
+    "upgrades from 0.2.0": ("tests/e2e/scenarios/upgrades.py", "-k", "from-0.2.0"),
     "dual stack": ("tests/e2e/scenarios/ipv6.py", "-k", "dual"),
-    "cert-manager": ("tests/e2e/scenarios/cert_manager.py",),  # Its build takes too long for the rotation.
+    "cert-manager": ("tests/e2e/scenarios/cert_manager.py",),
 }
-CHAOS = ("oracles", "processes", "partitions", "disks", "clocks", "bytes", "snapshots", "membership", "power_cuts")
+POWER_CUTS = "tests/simulation/test_power_cuts.py"  # The part `chaos` runs this file.
+# The part `tiers` runs these tiers completely. Each of the other tiers has its own part, or no long tests.
+COMPLETE_TIERS = (
+    *("unit", "unit-3.13", "property", "simulation", "integration"),
+    *("operator", "charts", "console", "apiserver"),
+)
+SOAK_HOURS = 1.0
 APPLICATIONS = ("patroni", "coredns", "client_libraries", "vault", "juicefs")
 KUBERNETES = {  # Each of these files tests a Kubernetes whose store is Oarlock.
     "operator": "tests/e2e/test_smoke.py",
@@ -56,13 +100,15 @@ ETCD_WORKERS = str(2 * int(tiers.CORES))  # With more, the tests that have tight
 
 def scenarios(part: str, hours: float, earlier: Mapping[str, Result]) -> Scenarios:
     """`earlier` has the results of the run that FIXED=1 continues."""
+    if part == "tiers":
+        return {tier.name: partial(complete_tier, tier) for tier in tiers.TIERS if tier.name in COMPLETE_TIERS}
     if part == "e2e":
         tested = {name: partial(e2e, name, *chosen) for name, chosen in E2E.items()}
         built = {"cert-manager": partial(after_build, "tools.kube.cert_manager", tested["cert-manager"])}
         return {**tested, **built}
     if part == "chaos":
-        files = {name: f"tests/chaos/test_{name}.py" for name in CHAOS}
-        files["simulated power cuts"] = "tests/simulation/test_power_cuts.py"
+        paths = sorted((tiers.ROOT / "tests/chaos").glob("test_*.py"))
+        files = {**{path.stem.removeprefix("test_"): str(path) for path in paths}, "simulated power cuts": POWER_CUTS}
         return {name: partial(pytest, part, name, file) for name, file in files.items()}
     if part == "large-store":
         return {"three voters": large_store}
@@ -83,16 +129,18 @@ def scenarios(part: str, hours: float, earlier: Mapping[str, Result]) -> Scenari
 
 
 def parse_arguments(argv: list[str]) -> argparse.Namespace:
-    usage = f'make test-long PART={"|".join(evidence.PARTS)} [HOURS=N] [ONLY="NAME;NAME"] [MINUTES=N] [FIXED=1]'
+    usage = f'make test-long [PART={"|".join(evidence.PARTS)}] [HOURS=N] [ONLY="NAME;NAME"] [MINUTES=N] [FIXED=1]'
     parser = argparse.ArgumentParser(usage=usage)
-    parser.add_argument("part", choices=evidence.PARTS)
-    parser.add_argument("hours", nargs="?", type=float, default=0.0, help="how long the part soak runs")
+    parser.add_argument("part", nargs="?", choices=evidence.PARTS, help="the default is every part")
+    parser.add_argument("--hours", type=float, help=f"how long the part soak runs (default: {SOAK_HOURS:g})")
     parser.add_argument("--only", help="run only these scenarios, whose names are separated by semicolons")
     parser.add_argument("--minutes", type=float, default=math.inf, help="start no scenario after this time")
     parser.add_argument("--fixed", action="store_true", help="do not repeat scenarios that passed on other sources")
     arguments = parser.parse_args(argv)
-    if (arguments.part == "soak") != (arguments.hours > 0):
-        parser.error("soak needs HOURS=N, a number above 0; the other parts take none")
+    if arguments.hours is not None and not (arguments.part in (None, "soak") and 0 < arguments.hours < math.inf):
+        parser.error("HOURS must be a number above 0, and applies only to the part soak")
+    if arguments.only and not arguments.part:
+        parser.error("ONLY names scenarios of one part, so it needs PART")
     if not arguments.minutes >= 0:
         parser.error("MINUTES must be 0 or more")
     return arguments
@@ -100,9 +148,21 @@ def parse_arguments(argv: list[str]) -> argparse.Namespace:
 
 def main(argv: list[str], clock: Callable[[], float] = time.monotonic) -> int:
     arguments = parse_arguments(argv)
-    part, fixed, deadline = arguments.part, arguments.fixed, clock() + 60 * arguments.minutes
+    deadline = clock() + 60 * arguments.minutes
+    parts = [arguments.part] if arguments.part else evidence.PARTS
+    failed = [part for part in parts if not run_part(part, arguments, lambda: clock() < deadline)]
+    if failed:
+        print(f"These parts have failures: {', '.join(failed)}.")
+        print("A failed scenario runs again only after the sources have changed. Commit a fix, and add FIXED=1.")
+    print(f"To keep the results, commit {evidence.RESULTS} and {evidence.PAGE.relative_to(evidence.ROOT)}.")
+    return 1 if failed else 0
+
+
+def run_part(part: str, arguments: argparse.Namespace, has_time: Callable[[], bool]) -> bool:
+    """Runs the scenarios of a part that are due. Returns False if the part has a failure."""
+    fixed = arguments.fixed
     commit, sources, stored = evidence.tested_commit(), evidence.source_hash(), long_results.read(part)
-    known = scenarios(part, arguments.hours, stored if fixed else {})
+    known = scenarios(part, arguments.hours or SOAK_HOURS, stored if fixed else {})
     names = [name.strip() for name in arguments.only.split(";")] if arguments.only else list(known)
     if unknown := [name for name in names if name not in known]:
         raise SystemExit(f"{part} has no scenario {unknown[0]!r}; ONLY accepts these names: {';'.join(known)}")
@@ -112,24 +172,21 @@ def main(argv: list[str], clock: Callable[[], float] = time.monotonic) -> int:
     def due(among: Iterable[str]) -> Scenarios:
         return {name: known[name] for name in among if long_results.is_due(results.get(name), sources, fixed=fixed)}
 
-    if due(names) and arguments.minutes:
+    if due(names) and has_time():
         prepare(part)
-    for name, result in run(due(names), lambda: clock() < deadline):
+    for name, result in run(due(names), has_time):
         evidence.refuse_changes(commit)  # The result is worthless if the sources changed during the scenario.
         result.pop("tests", None)
         commits = {**result.get("commits", {}), commit: datetime.datetime.now(datetime.UTC).isoformat()}
         results[name] = {**result, "sources": sources, "commits": commits}
         print(f"{name}: {'passed' if result['passed'] else 'FAILED'}", flush=True)
         record(part, known, results)
-    print(f"Scenarios left to run: {';'.join(due(known)) or 'none'}")
+    print(f"Scenarios left to run in {part}: {';'.join(due(known)) or 'none'}")
     if not results:
-        return 0
+        return True
     row = record(part, known, results)
     print(f"{part} {row.outcome} on {', '.join(row.commits)}: {row.figures}")
-    print(f"To keep the results, commit {evidence.RESULTS} and {evidence.PAGE.relative_to(evidence.ROOT)}.")
-    if row.outcome == "failed":
-        print("A failed scenario runs again only after the sources have changed. Commit a fix, and add FIXED=1.")
-    return 1 if row.outcome == "failed" else 0
+    return row.outcome != "failed"
 
 
 def prepare(part: str) -> None:
@@ -190,6 +247,15 @@ def pytest(part: str, name: str, *arguments: str, **environment: str) -> Result:
     }
 
 
+def complete_tier(tier: tiers.Tier) -> Result:
+    """Runs a tier at the level `long`. A skipped test is a failure."""
+    options = (*tier.options, "--level=long", f"--ignore={POWER_CUTS}")
+    result = runner.run(replace(tier, options=options, cpu_bound=False, limit_minutes=120))
+    runner.print_result(result)
+    passed = result.state == "ran" and not result.skipped
+    return {"passed": passed, "seconds": result.seconds, "counts": {"tests passed": result.passed}}
+
+
 def after_build(module: str, scenario: Callable[[], Result]) -> Result:
     """Builds a program that only this scenario needs, so that the scenarios before it need not wait for the build."""
     tiers.prepare(sys.executable, "-m", module)
@@ -212,7 +278,7 @@ def log_of(part: str, name: str, kind: str) -> pathlib.Path:
 
 def e2e(name: str, *arguments: str) -> Result:
     """The result lists the permissions that the operator used. A denied request or a missing audit log is a failure."""
-    result = pytest("e2e", name, *arguments, **rotation.SLOW_DNS)
+    result = pytest("e2e", name, *arguments, **SLOW_DNS)
     log, rules = log_of("e2e", name, "audit"), operator_rules()
     if not log.exists():
         print(f"The scenario did not write its audit log to {log}.", flush=True)

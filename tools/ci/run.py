@@ -29,11 +29,10 @@ import time
 import xml.etree.ElementTree as ElementTree
 from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
-from tools.ci import rotation
 from tools.ci.host_capabilities import CannotRun, missing_packages
-from tools.ci.tiers import EXTRAS, LOGS, PYTHON, ROOT, TIERS, NotPrepared, Tier, install, prepare_tier
+from tools.ci.tiers import EXTRAS, LOGS, ROOT, TIERS, NotPrepared, Tier, install, prepare_tier, pytest
 
 COVERAGE_MARKER = "(at least "  # in a line of a log: how much happened, which is told also where all is well
 SHUTDOWN_SECONDS = 60  # for a tier to end what it started
@@ -104,13 +103,8 @@ def run(tier: Tier) -> Result:
     limit_minutes = tier.limit_minutes + (CPU_WAIT_MINUTES if tier.cpu_bound else 0)
     report = LOGS / f"{tier.name}.xml"
     report.unlink(missing_ok=True)
-    if tier.command:
-        command = tier.command(report)
-    else:
-        options = tier.options
-        if tier.cpu_bound:
-            options = (*options, f"--timeout={CPU_WAIT_MINUTES * 60}")
-        command = [PYTHON, "-m", "pytest", "-q", *options, f"--junitxml={report}", *tier.paths]
+    timeout = [f"--timeout={CPU_WAIT_MINUTES * 60}"] if tier.cpu_bound else []
+    command = tier.command(["-q", *tier.options, *timeout, *tier.paths, f"--junitxml={report}"])
     began = time.monotonic()
     log = LOGS / f"{tier.name}.log"
     code, result.processor_seconds = execute(command, log, limit_minutes * 60, low_priority=tier.cpu_bound)
@@ -268,6 +262,14 @@ def current_name(tier: str) -> str:
     return "operator" if tier == "planner" else tier
 
 
+def choose(names: Collection[str]) -> list[Tier]:
+    """Returns the named tiers. If `quick` is among them, the others do not repeat its tests on the same Python."""
+    chosen = [tier for tier in TIERS if tier.name in names or "all" in names]
+    if not any(tier.name == "quick" for tier in chosen):
+        return chosen
+    return [replace(t, options=(*t.options, "--without-quick")) if t.command is pytest else t for t in chosen]
+
+
 def main() -> int:
     names = [t.name for t in TIERS]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -290,12 +292,10 @@ def main() -> int:
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # or hundreds of processes would each compile the same sources
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background job inherits it ignored
-    chosen = [t for t in TIERS if t.name in arguments.tiers or "all" in arguments.tiers]
+    chosen = choose(arguments.tiers)
     if forgotten := set(must) - {t.name for t in chosen}:
         parser.error(f"--must names tiers that are not to run: {', '.join(sorted(forgotten))}")
     skip_reasons = {tier.name: skip_reason(tier) for tier in chosen}
-    os.environ["OARLOCK_ROTATION"] = str(rotation.number())  # a commit during the run must not change the choice
-    print(rotation.describe(rotation.number()))
     print_plan(chosen, skip_reasons)
     try:
         results = run_all(chosen, skip_reasons)

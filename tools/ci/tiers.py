@@ -1,7 +1,7 @@
 """The tiers of tests: what each runs, how long that takes, and what it needs. Standard library only.
 
 A tier's requirements (Debian packages, a compiled Kubernetes, images) are prepared before its time is measured. Each
-tier passes paths to pytest, and therefore runs at the level `ci` (see tests/conftest.py).
+tier passes paths to pytest, and therefore runs at the level `ci` (see tests/support/levels.py).
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import contextlib
 import hashlib
 import os
 import pathlib
+import shlex
 import shutil
 import subprocess
 import sys
@@ -18,7 +19,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from tools.cache import CACHE
-from tools.ci import host_capabilities, rotation
+from tools.ci import host_capabilities
 from tools.ci.host_capabilities import CannotRun
 from tools.versions import NEXT_VERSION
 
@@ -43,6 +44,10 @@ class NotPrepared(Exception):
     """Something could be had and was not: a failure of the tier."""
 
 
+def pytest(arguments: list[str]) -> list[str]:
+    return [PYTHON, "-m", "pytest", *arguments]
+
+
 @dataclass(frozen=True)
 class Tier:
     name: str
@@ -50,7 +55,7 @@ class Tier:
     paths: tuple[str, ...]
     cpu_bound: bool = False  # and hardly waits for anything, so it runs beside the others
     options: tuple[str, ...] = ()
-    command: Callable[[pathlib.Path], list[str]] | None = None  # in place of pytest; given where the JUnit report goes
+    command: Callable[[list[str]], list[str]] = pytest  # It turns pytest's arguments into the command to run.
     first_time: str = ""  # what preparations add then
     packages: tuple[str, ...] = ()  # of Debian; without them it cannot run
     optional_packages: tuple[str, ...] = ()  # of Debian; without them some tests are skipped
@@ -225,27 +230,24 @@ def python_313() -> list[str]:
 # -- the tiers ---------------------------------------------------------------------------------------------------------
 
 
-def console(report: pathlib.Path) -> list[str]:
+def console(arguments: list[str]) -> list[str]:
     """Runs the browser tests in their own network. `console_tools` has already installed the npm packages."""
-    isolated = [PYTHON, "-m", "tests.console.network"]
-    return [*isolated, PYTHON, "-m", "pytest", "-q", f"--junitxml={report}", "tests/console"]
+    return [PYTHON, "-m", "tests.console.network", *pytest(arguments)]
 
 
-def long_scenario(report: pathlib.Path) -> list[str]:
-    """Runs this rotation's Kubernetes scenario as `make test-long` would, without overwriting the e2e tier's logs."""
-    variables = {**rotation.SLOW_DNS, "OARLOCK_DUMP": LOGS / "e2e-long", "OARLOCK_AUDIT": LOGS / "e2e-long.audit"}
-    environment = ["env", *(f"{name}={value}" for name, value in variables.items())]
-    chosen = rotation.SCENARIOS[rotation.scenario(rotation.number())]
-    return [*environment, PYTHON, "-m", "pytest", "-q", "-s", f"--junitxml={report}", *chosen]
+def check(arguments: list[str]) -> list[str]:
+    (report,) = (argument.removeprefix("--junitxml=") for argument in arguments if argument.startswith("--junitxml="))
+    return [PYTHON, "tools/check.py", report]
 
 
-def check(report: pathlib.Path) -> list[str]:
-    return [PYTHON, "tools/check.py", str(report)]
+def make_test(arguments: list[str]) -> list[str]:
+    """Runs the README's command, without the variables of the `make` that started the runner."""
+    variables = ("-u", "MAKEFLAGS", "-u", "TIERS", "-u", "MUST", f"PYTEST_OPTIONS={shlex.join(arguments)}")
+    return ["env", *variables, "make", "test"]
 
 
-def pytest_313(report: pathlib.Path) -> list[str]:
-    pytest = ["-m", "pytest", "-q", "-n", CORES, "-p", "no:cacheprovider", f"--junitxml={report}"]
-    return [*python_313(), *pytest, "tests/unit", "tests/golden"]
+def pytest_313(arguments: list[str]) -> list[str]:
+    return [*python_313(), "-m", "pytest", "-p", "no:cacheprovider", *arguments]
 
 
 PARALLEL = ("-n", CORES, "--dist", "worksteal")  # tests of one process each, on all cores
@@ -254,6 +256,7 @@ COMPILE_NOTICE = "up to 25 min more, to compile a Kubernetes"
 ISOLATED = (host_capabilities.root, host_capabilities.isolation)
 TIERS = (
     Tier("check", 1, ("tools/check.py",), cpu_bound=True, command=check),
+    Tier("quick", 2, (), command=make_test),
     Tier("unit", 1, ("tests/unit", "tests/golden"), options=PARALLEL),
     Tier("property", 3, ("tests/property",), cpu_bound=True, options=PARALLEL),
     Tier("simulation", 4, ("tests/simulation",), cpu_bound=True, options=("-s",)),
@@ -263,6 +266,7 @@ TIERS = (
         name="unit-3.13",
         minutes=1.5,
         paths=("tests/unit", "tests/golden"),
+        options=PARALLEL,
         command=pytest_313,
         requirements=(python313_obtainable,),
         preparations=(python313,),
@@ -318,16 +322,6 @@ TIERS = (
         packages=(*E2E, *BROWSER),  # `make test-long PART=e2e` prepares this tier for all scenarios.
         requirements=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
         preparations=(kubernetes, images, restart_workload),
-        first_time=COMPILE_NOTICE,
-    ),
-    Tier(
-        name="e2e-long",
-        minutes=5,
-        paths=("tests/e2e/scenarios",),
-        command=long_scenario,
-        packages=(*E2E, *BROWSER),
-        requirements=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
-        preparations=(kubernetes, images, restart_workload, next_images),
         first_time=COMPILE_NOTICE,
     ),
 )

@@ -6,6 +6,7 @@ random_requests.py lists the requests that are left out, and normalization.py li
 from __future__ import annotations
 
 import copy
+import secrets
 from collections.abc import Iterator
 from typing import Any
 
@@ -14,11 +15,11 @@ from tests.etcd.differential.comparison import Comparison
 from tests.etcd.real_etcd import running
 from tests.integration.support.shared_cluster import SharedCluster, shared_cluster
 from tests.support.etcd_client import EtcdClient
-from tools.ci import rotation
 
 STEPS = 400
-QUICK_SEEDS = range(4)
+QUICK_SEEDS = (0, 1, 2, 3)  # A seed that has ever failed stays in this list.
 MORE_SEEDS = range(4, 200)
+NEW_SEEDS = 20
 
 EXPECTED_OUTCOMES = {
     *((method, "") for method in ("Range", "Put", "DeleteRange", "Txn", "Compact", "Watch", "events")),
@@ -65,9 +66,11 @@ def test_random_requests_have_equal_results(etcd: EtcdClient, cluster: SharedClu
     assert EXPECTED_OUTCOMES - outcomes == set()
 
 
-@pytest.mark.parametrize("seed", rotation.etcd_seeds(rotation.number()))
-def test_rotating_random_requests_have_equal_results(etcd: EtcdClient, cluster: SharedCluster, seed: int) -> None:
-    compare(etcd, cluster, seed)
+@pytest.mark.long
+@pytest.mark.parametrize("attempt", range(NEW_SEEDS))
+def test_new_random_requests_have_equal_results(etcd: EtcdClient, cluster: SharedCluster, attempt: int) -> None:
+    """Uses a new seed in every run. If it fails, fix the cause and add the seed to `QUICK_SEEDS`."""
+    compare(etcd, cluster, 2 * secrets.randbits(32) + attempt % 2)
 
 
 @pytest.mark.long

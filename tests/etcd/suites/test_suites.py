@@ -8,19 +8,15 @@ from typing import Any
 
 import pytest
 from tests.etcd.suites import catalog, programs, runner
-from tests.etcd.suites.catalog import GoTest, Use
-from tools.ci import rotation
+from tests.etcd.suites.catalog import GoTest
 
 PACKAGES = (*programs.KUBERNETES_PACKAGES, *programs.ETCD_PACKAGES)
 
 
 def go_tests() -> Iterator[Any]:
-    """CI runs the quick tests, and a rotating share of the other tests that start a server."""
-    tests = [test for package in PACKAGES for test in catalog.read(package).tests]
-    rotating = [test for test in tests if not test.quick and test.use is not Use.WITHOUT_SERVER]
-    share = rotation.etcd_share(rotating, rotation.number())
-    for test in tests:
-        marks = [] if test.quick or test in share else [pytest.mark.long]
+    """CI runs the tests that the lists name as quick."""
+    for test in (test for package in PACKAGES for test in catalog.read(package).tests):
+        marks = [] if test.quick else [pytest.mark.long]
         # These tests allow ten seconds for starting a cluster and for many logins, each of which computes a hash.
         if test.package == "common" and "Auth" in test.name:
             marks.append(pytest.mark.alone)

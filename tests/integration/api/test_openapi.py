@@ -24,7 +24,7 @@ expected-statuses = [400, 401, 403, 404, 405, 406, 409, 413, 415, 422, 428, 429,
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_member_conforms_to_its_openapi_description(tmp_path: pathlib.Path) -> None:
     program = pathlib.Path(sys.executable).parent / "schemathesis"
     async with cluster(tmp_path, "a") as running:

@@ -111,7 +111,7 @@ async def test_top_prefers_a_current_member_to_a_removed_member(tmp_path: pathli
         assert "as seen by a" in (await top("-e", f"{b.client_url},{a.client_url}")).stdout
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_overview_includes_members_of_the_first_release(tmp_path: pathlib.Path) -> None:
     old = releases.python(releases.RELEASED[0], tmp_path / "old")
     async with cluster(tmp_path, "a", python=old) as running:

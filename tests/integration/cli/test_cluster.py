@@ -21,7 +21,7 @@ BOOTSTRAP = "create one with `oarlock cluster bootstrap`, or point --peer at a m
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.long
 def test_cluster_scales_from_three_to_five_and_back_with_the_cli_alone(tmp_path: pathlib.Path) -> None:
     with running(tmp_path, 6) as members:
         oarlock = Shell(tmp_path, members[:3])
@@ -183,7 +183,7 @@ def test_dev_forms_a_cluster_reuses_its_data_and_leaves_no_process_behind(tmp_pa
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.long
 def test_dev_starts_members_again_that_die_while_the_cluster_forms(tmp_path: pathlib.Path) -> None:
     home, port = tmp_path / "dev", _port_for_dev()
     log = tmp_path / "log"

@@ -11,7 +11,7 @@ from tests.support.process_cluster import pause
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.long
 def test_commands_work_while_the_first_member_is_stopped(tmp_path: pathlib.Path) -> None:
     """The stopped member was the leader, and every command names it first."""
     with running(tmp_path, "m1", "m2", "m3") as members:

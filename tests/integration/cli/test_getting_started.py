@@ -213,7 +213,7 @@ def test_local_cluster_tutorial_works_as_shown(reader: Reader) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.long
 def test_secure_cluster_tutorial_works_as_shown(reader: Reader) -> None:
     assert "\n.venv/member:" in MAKEFILE.read_text()
     reader.follow("getting-started/secure-cluster.md")

@@ -145,7 +145,7 @@ def test_argument_templates_cover_every_command() -> None:
     [pytest.param(one, marks=[pytest.mark.slow] * (n > 1)) for n, one in enumerate(ARGUMENTS)],
     ids=lambda one: repr(one[:8]),
 )
-@pytest.mark.sampled
+@pytest.mark.long
 def test_awkward_argument_gives_a_result_or_a_message(shell: Shell, argument: bytes) -> None:
     for place in PLACES:
         result = shell.run(*(word.replace(b"{}", argument) for word in place.encode().split()))

@@ -101,7 +101,7 @@ async def test_complete_copy_on_other_ports_becomes_an_independent_cluster(
         assert original.complaints() == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_a_duplicate_that_runs_a_release_is_rejected(tmp_path: pathlib.Path) -> None:
     """A release does not look for its own id, so only the other members can stop it."""
     released = python("c3a9aec", tmp_path / "released")
@@ -132,7 +132,7 @@ async def test_a_duplicate_that_runs_a_release_is_rejected(tmp_path: pathlib.Pat
         assert original.complaints() == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_a_release_opens_a_bound_directory_and_the_scope_survives_the_rollback(tmp_path: pathlib.Path) -> None:
     """The release rewrites the identity file without the scope, because it gets a new pod uid."""
     released, current = python("c3a9aec", tmp_path / "released"), [sys.executable]
@@ -152,7 +152,7 @@ async def test_a_release_opens_a_bound_directory_and_the_scope_survives_the_roll
         assert (await restart(running, "b", "--scope=staging"))["copied_from"] == "prod"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_a_scope_is_set_by_a_rolling_restart_and_then_binds_the_directory(tmp_path: pathlib.Path) -> None:
     async with cluster(tmp_path, *NAMES) as running:
         async with writing(running) as writes:

@@ -50,7 +50,7 @@ async def restart_and_check(members: ProcessCluster, keys: range) -> None:
         assert values == [f"value {key}" for key in keys]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_cluster_keeps_its_data_through_kill_and_power_loss(tmp_path: Path, drive: Path) -> None:
     async with cluster(tmp_path, *NAMES, python=macos.python(drive)) as members:
         await put(members, range(10))
@@ -96,7 +96,7 @@ async def test_write_is_not_acknowledged_before_full_sync_returns(tmp_path: Path
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.long
 def test_storage_unit_tests_pass(tmp_path: Path) -> None:
     files = [f"tests/unit/{name}" for name in STORAGE_TESTS]
     command = [*macos.python(), "-m", "pytest", "-q", "-p", "no:cacheprovider", f"--basetemp={tmp_path}", *files]

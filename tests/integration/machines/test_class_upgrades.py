@@ -68,7 +68,7 @@ async def test_acknowledged_results_survive_crashes_of_the_leader_and_of_all_mem
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_acknowledged_results_survive_three_rolling_updates(tmp_path: Path) -> None:
     placed: dict[str, Any] = {}
     async with machine_cluster(tmp_path, "versioned_orders.py:V1") as cluster:

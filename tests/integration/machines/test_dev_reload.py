@@ -136,7 +136,7 @@ def test_reload_follows_imports_and_survives_broken_files(tmp_path: Path) -> Non
         assert running.output.count(RESTARTED) == 2
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_schema_change_discards_temporary_data_unless_the_version_is_raised(tmp_path: Path) -> None:
     (tmp_path / "counter.py").write_text(COUNTER)
     with dev(tmp_path, "counter.py:Counter", "--reload") as running:
@@ -161,7 +161,7 @@ def test_a_schema_change_discards_temporary_data_unless_the_version_is_raised(tm
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_chosen_directory_keeps_its_data_through_schema_changes_and_failures(tmp_path: Path) -> None:
     (tmp_path / "counter.py").write_text(COUNTER)
     with dev(tmp_path, "counter.py:Counter", "--reload", "--dir", "data") as running:
@@ -194,7 +194,7 @@ def test_a_chosen_directory_keeps_its_data_through_schema_changes_and_failures(t
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_rejected_class_disables_only_one_of_three_members(tmp_path: Path) -> None:
     (tmp_path / "counter.py").write_text(COUNTER)
     with dev(tmp_path, "counter.py:Counter", "--reload", members=3) as running:

@@ -70,7 +70,7 @@ def _fits(said: str, expected: str) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("example", sorted(path.name for path in (ROOT / "examples").glob("*.py")))
-@pytest.mark.sampled
+@pytest.mark.long
 def test_example_prints_the_output_that_its_header_shows(example: str, tmp_path: pathlib.Path) -> None:
     assert len((ROOT / "examples" / example).read_text().splitlines()) < 125
     port = free_ports(1)[0]

@@ -79,7 +79,7 @@ async def test_command_that_never_returns_can_be_skipped(tmp_path: pathlib.Path,
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.long
 def test_dev_restarts_its_members_when_the_file_changes(tmp_path: pathlib.Path) -> None:
     file, log, port = tmp_path / "word.py", tmp_path / "log", free_ports(1)[0]
     text = (

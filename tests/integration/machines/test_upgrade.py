@@ -191,7 +191,7 @@ async def test_changed_command_after_a_crash_is_reported_until_the_old_calls_are
         assert await show(running, "ann") == "3 EUR"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_oarlock_and_the_class_are_upgraded_together_and_old_rows_keep_their_defaults(
     tmp_path: pathlib.Path, released: list[str]
 ) -> None:
@@ -213,7 +213,7 @@ async def test_oarlock_and_the_class_are_upgraded_together_and_old_rows_keep_the
         assert running.complaints() == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_diverged_cluster_activates_version_3_only_after_its_repair(
     tmp_path: pathlib.Path, released: list[str]
 ) -> None:

@@ -132,7 +132,7 @@ async def test_backup_gets_a_manifest_only_if_it_is_complete(
 
 
 @pytest.mark.parametrize("kind", ["claim", pytest.param("s3", marks=pytest.mark.slow)])
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_an_etcd_snapshot_is_restored_without_a_manifest(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:

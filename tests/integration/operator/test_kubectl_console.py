@@ -133,7 +133,7 @@ async def test_tls_is_verified_and_a_client_certificate_is_presented(tmp_path: p
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_the_command_explains_why_there_is_no_console(tmp_path: pathlib.Path) -> None:
     async with cluster(tmp_path, "demo-0", options=["--no-console"]) as running:
         assert "remove spec.console" in await Plugin(tmp_path, running, {"console": False}).failure()

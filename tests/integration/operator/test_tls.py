@@ -51,7 +51,7 @@ async def writing(sim: Town) -> AsyncIterator[list[int]]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_running_cluster_switches_to_tls_rotates_its_ca_and_switches_back(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

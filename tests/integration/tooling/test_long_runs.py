@@ -97,6 +97,21 @@ def test_row_lists_exactly_the_commits_of_the_current_results(project: Project) 
     assert row().commits == (fix,)
 
 
+def test_run_without_a_part_continues_through_all_parts(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    ran: list[str] = []
+
+    def scenario(part: str) -> long_results.Result:
+        ran.append(part)
+        return {"passed": part != "e2e", "seconds": 60, "counts": {}}
+
+    monkeypatch.setattr(long, "scenarios", lambda part, *_: {"a": partial(scenario, part)})
+    assert long.main(["--minutes=2.5"], lambda: 60 * len(ran)) == 1
+    assert ran == ["tiers", "e2e", "chaos"]
+    project.clone()
+    assert long.main([]) == 1, "the failure of the first piece still counts"
+    assert ran == list(evidence.PARTS)
+
+
 def test_unknown_scenarios_and_uncommitted_sources_are_rejected(project: Project) -> None:
     with pytest.raises(SystemExit, match="no scenario 'd'; ONLY accepts these names: a;b;c"):
         project.run("--only=a;d")

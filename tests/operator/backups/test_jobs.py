@@ -344,7 +344,7 @@ def test_a_restore_without_a_result_starts_the_loop_after_a_restart() -> None:
     assert woken == ["RestoreFailed"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_an_unexpected_exception_shows_in_the_status_and_stops_no_other_object(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

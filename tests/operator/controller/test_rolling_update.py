@@ -225,7 +225,7 @@ async def test_a_crash_after_any_side_effect_of_an_update_ends_in_the_same_state
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_crash_during_a_rollback_ends_in_the_same_state() -> None:
     whole, reconciler = await running(3)
     whole.edit(image="bad:1")

@@ -62,7 +62,7 @@ async def test_each_member_gets_a_new_volume_without_reducing_the_voter_count(re
 
 
 @pytest.mark.parametrize("after", [2, 7, 12, 17, 22, 27, 32, 37])
-@pytest.mark.sampled
+@pytest.mark.long
 async def test_storage_class_change_completes_after_an_operator_crash(after: int) -> None:
     """And a person who changes their mind."""
     sim = await running(3)

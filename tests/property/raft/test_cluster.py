@@ -494,7 +494,7 @@ def copied(cluster: CoreCluster) -> CoreCluster:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.long
 def test_any_majority_elects_a_leader() -> None:
     """One of them has a log that all others vote for, whichever they are and whatever came before. A whole
     cluster does not show it: who won the last election wins again by the same votes."""

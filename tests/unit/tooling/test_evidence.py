@@ -35,16 +35,6 @@ def test_run_replaces_only_its_own_section_of_the_page(page: pathlib.Path) -> No
     assert page.read_text() == before.replace("0123456789ab", "0" * 12).replace("-02 ", "-04 ").replace("7 sc", "8 sc")
 
 
-def test_commit_is_returned_only_if_the_run_passed_and_git_has_the_commit(page: pathlib.Path, monkeypatch) -> None:
-    assert evidence.commit_of("soak") is None, "nothing ran"
-    evidence.write(CHAOS)
-    evidence.write(SOAK)
-    assert evidence.commit_of("soak") is None, "no clone has this commit"
-    monkeypatch.setattr(evidence, "git", lambda *arguments: "the whole hash")
-    assert evidence.commit_of("soak") == "the whole hash"
-    assert evidence.commit_of("chaos") is None, "it failed"
-
-
 def test_every_mutant_is_in_exactly_one_scenario() -> None:
     grouped = [name for group in long.mutant_groups().values() for name in group]
     assert sorted(grouped) == sorted(mutant.name for mutant in all_mutants())

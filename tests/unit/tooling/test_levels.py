@@ -1,9 +1,9 @@
-"""Runs pytest with the real tests/conftest.py on a small project, to check which tests each level selects."""
+"""Runs pytest with tests/support/levels.py on a small project, to check which tests each level selects."""
 
 from __future__ import annotations
 
 import os
-import shutil
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -12,23 +12,24 @@ import pytest
 
 ROOT = Path(__file__).parents[3]
 MARKERS = {"unit": ("plain", "slow"), "chaos": ("long", "long"), "etcd": ("long",)}
+CASES = "import pytest\n@pytest.mark.ci_cases('{}')\n@pytest.mark.parametrize('n', 'abc')\ndef test_costly(n): pass"
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
 def project(tmp_path: Path) -> Path:
-    (tmp_path / "pytest.ini").write_text("[pytest]\ntestpaths = tests/unit\nmarkers =\n plain\n slow\n long\n")
+    (tmp_path / "pytest.ini").write_text("[pytest]\ntestpaths = tests/unit\nmarkers = plain\n")
     for tier, markers in MARKERS.items():
         tests = [f"@pytest.mark.{marker}\ndef test_{tier}{number}(): pass" for number, marker in enumerate(markers)]
         (tmp_path / "tests" / tier).mkdir(parents=True)
         (tmp_path / "tests" / tier / f"test_{tier}.py").write_text("\n".join(["import pytest", *tests]))
-    shutil.copy(ROOT / "tests/conftest.py", tmp_path / "tests")
+    (tmp_path / "conftest.py").write_text('pytest_plugins = ["tests.support.levels"]')
     return tmp_path
 
 
 def collect(directory: Path, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
-    variables |= {"OARLOCK_ROTATION": "3", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    variables |= {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     command = [sys.executable, "-m", "pytest", "-q", "--collect-only", "-o", f"pythonpath='{ROOT}'", *arguments]
     return subprocess.run(command, cwd=directory, env=os.environ | variables, capture_output=True, text=True)
 
@@ -37,7 +38,8 @@ def collect(directory: Path, *arguments: str, **variables: str) -> subprocess.Co
     ("arguments", "selected"),
     [
         ("", "unit0"),
-        ("tests", "chaos1 unit0 unit1"),
+        ("tests", "unit0 unit1"),
+        ("tests --without-quick", "unit1"),
         ("tests --level=quick", "unit0"),
         ("tests --level=long", "chaos0 chaos1 etcd0 unit0 unit1"),
         ("tests/etcd/test_etcd.py::test_etcd0", "etcd0"),
@@ -48,19 +50,27 @@ def test_the_level_selects_tests_by_their_markers(project: Path, arguments: str,
     assert [line.partition("::test_")[2] for line in lines if "::" in line] == selected.split()
 
 
-@pytest.mark.parametrize(("sample", "count"), [("0", 8), ("1", 2)])
-def test_sampled_cases_are_omitted_only_on_request(project: Path, sample: str, count: int) -> None:
-    source = "import pytest\n@pytest.mark.sampled\n@pytest.mark.parametrize('n', range(8))\ndef test_costly(n): pass"
-    (project / "tests/unit/test_sample.py").write_text(source)
-    output = collect(project, "tests/unit", OARLOCK_SAMPLE=sample).stdout
-    assert (output.count("::test_costly["), output.count("::test_unit")) == (count, 2)
+@pytest.mark.parametrize(
+    ("arguments", "selected"), [("", "b"), ("--level=long", "abc"), ("--level=long -m long", "ac")]
+)
+def test_cases_that_ci_does_not_run_are_long(project: Path, arguments: str, selected: str) -> None:
+    (project / "test_cases.py").write_text(CASES.format("b"))
+    output = collect(project, "test_cases.py", *arguments.split()).stdout
+    assert re.findall(r"::test_costly\[(.)\]", output) == list(selected)
 
 
-def test_a_long_test_that_nothing_would_run_is_rejected(project: Path) -> None:
-    shutil.move(project / "tests/etcd/test_etcd.py", project / "tests/unit")
-    done = collect(project)
+def test_a_case_that_does_not_exist_is_rejected(project: Path) -> None:
+    (project / "test_cases.py").write_text(CASES.format("renamed"))
+    done = collect(project, "test_cases.py")
     assert done.returncode == pytest.ExitCode.USAGE_ERROR
-    assert "test_etcd0 would never run" in done.stderr
+    assert "test_costly[renamed]" in done.stderr
+
+
+def test_a_usage_error_is_plain_text_with_the_variables_of_github() -> None:
+    test = "tests/unit/cli/test_commands.py::test_misspelled_option_is_not_taken_as_a_value"
+    variables = os.environ | {"CI": "true", "GITHUB_ACTIONS": "true", "FORCE_COLOR": "1"}
+    done = subprocess.run([sys.executable, "-m", "pytest", test], cwd=ROOT, env=variables, capture_output=True)
+    assert done.returncode == 0, done.stdout.decode()
 
 
 def test_collecting_the_console_tests_needs_no_program_and_installs_nothing(tmp_path: Path) -> None:

@@ -25,15 +25,13 @@ def logs(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> pathlib.Pat
 
 
 def tier(*command: str, preparations=(), **others) -> Tier:
-    return Tier("t", 1, (), preparations=preparations, command=lambda report: [*command, str(report)], **others)
+    return Tier("t", 1, (), preparations=preparations, command=lambda _: list(command), **others)
 
 
 def pytest_of(path: pathlib.Path, text: str, name: str = "t", **others) -> Tier:
     file = path / f"test_{name}.py"
     file.write_text(text)
-    options = ["-q", "-p", "no:cacheprovider", str(file)]
-    command = [sys.executable, "-m", "pytest", *options]
-    return Tier(name, 1, (), command=lambda report: [*command, f"--junitxml={report}"], **others)
+    return Tier(name, 1, (str(file),), options=("-p", "no:cacheprovider"), **others)
 
 
 def test_passed_failed_and_skipped_are_counted_separately(tmp_path: pathlib.Path) -> None:
