@@ -90,7 +90,6 @@ def test_only_wrong_members_are_declared_diverged_in_every_cluster_of_three() ->
     assert some > 1000
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_only_wrong_members_are_declared_diverged_in_clusters_of_other_sizes() -> None:
     rng, some = random.Random(26), 0

@@ -6,6 +6,8 @@ import ast
 import re
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
 SOURCES = [*(ROOT / "node").rglob("*.py"), *(ROOT / "operator").rglob("*.py")]
 NAMES = set(re.findall(r"`([\w./]+)`", (ROOT / "docs/architecture.md").read_text()))
@@ -17,6 +19,7 @@ def test_files_named_on_the_architecture_page_exist() -> None:
     assert [name for name in files if not any(path.as_posix().endswith(f"/{name}") for path in SOURCES)] == []
 
 
+@pytest.mark.slow
 def test_classes_and_methods_named_on_the_architecture_page_exist() -> None:
     classes = [node for path in SOURCES for node in ast.parse(path.read_text()).body if isinstance(node, ast.ClassDef)]
     defined = {one.name for one in classes}

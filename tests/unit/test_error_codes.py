@@ -39,6 +39,7 @@ def codes_in_sources() -> set[str]:
     return found
 
 
+@pytest.mark.slow
 def test_the_table_has_exactly_the_codes_that_members_return() -> None:
     computed = {code for code, _, _ in STATUS_ERRORS.values()} | {disk_error("", OSError()).code, "rejected"}
     computed |= {Disabled(state, "").rejection.code for state in ("Corrupt", "Outdated", "Frozen", "Copied")}

@@ -28,6 +28,7 @@ print(theirs.FromString(etcdserverpb.PutRequest(key=b"a").SerializeToString()).o
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", ["before", "after"])
 def test_a_host_program_can_register_the_same_names_in_the_default_pool(order: str) -> None:
     done = subprocess.run([sys.executable, "-c", HOST_PROGRAM, order], capture_output=True, text=True)

@@ -31,6 +31,7 @@ serve("-".join(["a", "token", "that", "nobody", "may", "see"]), "a\\x1b[2J\\r\\n
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format_", ["json", "console"])
 @pytest.mark.parametrize("configure", [NODE, OPERATOR], ids=["node", "operator"])
 def test_logs_omit_local_variables_and_escape_control_characters(configure: str, format_: str) -> None:

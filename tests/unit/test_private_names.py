@@ -58,6 +58,7 @@ def pairs(names: dict[type, str]) -> list[object]:
     return [pytest.param(cls, name, id=f"{cls.__name__}.{name}") for cls in names for name in names[cls].split()]
 
 
+@pytest.mark.slow
 def test_names_imported_from_uvicorn_exist() -> None:
     imported = [
         (node.module, alias.name)

@@ -82,6 +82,7 @@ def retry_advice(source: str) -> Iterator[tuple[int, bool]]:
                     yield call.lineno, can_be_retryable(call)
 
 
+@pytest.mark.slow
 def test_every_error_that_asks_for_a_retry_is_retryable() -> None:
     found = {
         f"{path}:{line}": retryable

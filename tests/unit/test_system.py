@@ -241,6 +241,7 @@ def platform_dependent(source: str) -> list[int]:
     return [node.lineno for node in ast.walk(ast.parse(source)) if depends(node)]
 
 
+@pytest.mark.slow
 def test_no_other_module_detects_the_platform_or_reads_proc() -> None:
     assert sorted(platform_dependent('f"/proc/{pid}"\nhasattr(os, "x")\nsys.platform\nos.getpid()')) == [1, 2, 3]
     sources = {*(ROOT / "node").rglob("*.py"), *(ROOT / "operator").rglob("*.py")} - {ROOT / "node/oarlock/system.py"}

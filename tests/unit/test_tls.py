@@ -82,6 +82,7 @@ def test_pem_files_with_comments_and_crlf_are_accepted(files: TlsFiles, tmp_path
     assert read_credentials(saved).certificate == read_credentials(files).certificate
 
 
+@pytest.mark.slow
 def test_damaged_certificate_raises_nothing_but_value_error(files: TlsFiles) -> None:
     """Wherever a bit of it is wrong: some that are read have parts that make no sense."""
     sound, key, authority = (path.read_bytes() for path in files)

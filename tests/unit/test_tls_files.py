@@ -175,6 +175,7 @@ def test_one_file_may_hold_the_key_and_the_certificate(files: TlsFiles) -> None:
     assert read_credentials(files._replace(certificate=files.key)).certificate == read_certificate(files.certificate)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("copies", [1, 500])
 def test_the_trust_settings_of_a_ca_apply(files: TlsFiles, tmp_path: Path, copies: int) -> None:
     """500 copies do not fit into a pipe."""
@@ -249,6 +250,7 @@ def assert_rejected(certificates: CertificateReloader, files: TlsFiles, good: Tl
     return str(caught.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("which", range(3), ids=TlsFiles._fields)
 @pytest.mark.parametrize("cause", DAMAGES)
 def test_an_error_names_the_file_and_the_cause(files: TlsFiles, second: TlsFiles, which: int, cause: str) -> None:
@@ -260,6 +262,7 @@ def test_an_error_names_the_file_and_the_cause(files: TlsFiles, second: TlsFiles
     assert [path for path in files if str(path) in message] == [files[which]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["", "-traditional"])
 def test_an_encrypted_key_is_rejected_without_a_prompt(files: TlsFiles, second: TlsFiles, form: str) -> None:
     certificates = CertificateReloader(files)
@@ -283,6 +286,7 @@ def test_files_that_do_not_fit_together_are_named(first: TlsFiles, second: TlsFi
             read_credentials(wrong)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("extensions", "cause"),
     [
@@ -302,6 +306,7 @@ def test_a_reload_rejects_wrong_usages_and_names(
     assert_rejected(certificates, files, second, cause)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("days", "cause"),
     [
@@ -317,6 +322,7 @@ def test_a_reload_rejects_wrong_dates(files: TlsFiles, second: TlsFiles, days: d
     assert_rejected(certificates, files, second, cause)
 
 
+@pytest.mark.slow
 def test_a_reload_rejects_a_chain_that_does_not_reach_the_ca(files: TlsFiles, second: TlsFiles, tmp_path: Path) -> None:
     certificates = CertificateReloader(files, *HOSTS)
     shutil.copy(plain_ca(tmp_path, "other"), files.authority)
@@ -338,6 +344,7 @@ def test_a_reload_rejects_a_ca_that_is_for_servers_only(files: TlsFiles, second:
     assert_rejected(certificates, files, second, "as a client certificate")
 
 
+@pytest.mark.slow
 def test_a_problem_that_does_not_matter_or_is_not_new_does_not_block_a_renewal(files: TlsFiles, ca: Path) -> None:
     without_peer_tls = CertificateReloader(files, None, "m1.example")
     install(signed(ca, "server", NAMES, "extendedKeyUsage = serverAuth"), files)

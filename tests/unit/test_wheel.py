@@ -8,6 +8,8 @@ import sys
 import zipfile
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
 USE = """
 import oarlock.client, pathlib
@@ -34,6 +36,7 @@ print(pathlib.Path(oarlock.__file__).parents[1])
 """
 
 
+@pytest.mark.slow
 def test_wheel_contains_everything_that_users_import(tmp_path: Path) -> None:
     build = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", str(tmp_path)]
     subprocess.run(build, cwd=ROOT, check=True, capture_output=True)

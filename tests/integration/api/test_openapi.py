@@ -23,7 +23,6 @@ expected-statuses = [400, 401, 403, 404, 405, 406, 409, 413, 415, 422, 428, 429,
 """This is the default list with 413 added, because a string that exceeds `maxLength` can also exceed the body limit."""
 
 
-@pytest.mark.slow
 @pytest.mark.long
 async def test_member_conforms_to_its_openapi_description(tmp_path: pathlib.Path) -> None:
     program = pathlib.Path(sys.executable).parent / "schemathesis"

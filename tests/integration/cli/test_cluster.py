@@ -20,7 +20,6 @@ from tests.support.process_cluster import OARLOCK, free_ports
 BOOTSTRAP = "create one with `oarlock cluster bootstrap`, or point --peer at a member of an existing cluster"
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_cluster_scales_from_three_to_five_and_back_with_the_cli_alone(tmp_path: pathlib.Path) -> None:
     with running(tmp_path, 6) as members:
@@ -182,7 +181,6 @@ def test_dev_forms_a_cluster_reuses_its_data_and_leaves_no_process_behind(tmp_pa
             time.sleep(0.05)
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_dev_starts_members_again_that_die_while_the_cluster_forms(tmp_path: pathlib.Path) -> None:
     home, port = tmp_path / "dev", _port_for_dev()

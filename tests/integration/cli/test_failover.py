@@ -10,7 +10,6 @@ from tests.integration.support.commands import Shell, running
 from tests.support.process_cluster import pause
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_commands_work_while_the_first_member_is_stopped(tmp_path: pathlib.Path) -> None:
     """The stopped member was the leader, and every command names it first."""

@@ -212,7 +212,6 @@ def test_local_cluster_tutorial_works_as_shown(reader: Reader) -> None:
     reader.follow("getting-started/local-cluster.md")
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_secure_cluster_tutorial_works_as_shown(reader: Reader) -> None:
     assert "\n.venv/member:" in MAKEFILE.read_text()

@@ -189,7 +189,6 @@ def test_waiters_and_watches_outlast_an_outage_and_log_it(tmp_path, pool, caplog
         assert (change.result(30).text, waiter.result(30) > 0) == ("after", True)
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_the_client_waits_and_watches_on_a_released_member_without_heartbeats(tmp_path, pool):
     with shared_cluster(tmp_path, "m1", python=python(V0_2_0, tmp_path / "released")) as one, Client(one.urls) as store:

@@ -93,7 +93,6 @@ async def test_member_without_free_file_descriptors_resumes_when_some_are_availa
         assert made.complaints() == []
 
 
-@pytest.mark.slow
 @pytest.mark.long
 async def test_exhausted_address_space_stops_only_puts(tmp_path: pathlib.Path) -> None:
     """Rule 5. `ulimit -v` refuses a map as kernels do that have 39 bits of addresses."""

@@ -60,9 +60,8 @@ async def slow(member: MemberProcess) -> AsyncIterator[None]:
         resume(member)
 
 
-@pytest.mark.slow
-@pytest.mark.alone
 @pytest.mark.long
+@pytest.mark.alone
 async def test_probes_do_not_fail_during_a_long_replay(tmp_path: pathlib.Path) -> None:
     waits = time_outs()
     async with cluster(tmp_path, "a") as running:

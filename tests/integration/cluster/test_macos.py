@@ -95,7 +95,6 @@ async def test_write_is_not_acknowledged_before_full_sync_returns(tmp_path: Path
         assert (await write).status_code == 201
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_storage_unit_tests_pass(tmp_path: Path) -> None:
     files = [f"tests/unit/{name}" for name in STORAGE_TESTS]

@@ -67,7 +67,6 @@ async def test_acknowledged_results_survive_crashes_of_the_leader_and_of_all_mem
         await check_orders(cluster, placed)
 
 
-@pytest.mark.slow
 @pytest.mark.long
 async def test_acknowledged_results_survive_three_rolling_updates(tmp_path: Path) -> None:
     placed: dict[str, Any] = {}

@@ -160,7 +160,6 @@ def test_a_schema_change_discards_temporary_data_unless_the_version_is_raised(tm
         assert (running.result("commands/divide", by=2), running.result("queries/read")) == (0.5, 0)
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_a_chosen_directory_keeps_its_data_through_schema_changes_and_failures(tmp_path: Path) -> None:
     (tmp_path / "counter.py").write_text(COUNTER)
@@ -193,7 +192,6 @@ def test_a_chosen_directory_keeps_its_data_through_schema_changes_and_failures(t
     assert re.search(r"m1 cannot use the data in .*divide.*version.*The data is intact", ended.stderr), ended.stderr
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_a_rejected_class_disables_only_one_of_three_members(tmp_path: Path) -> None:
     (tmp_path / "counter.py").write_text(COUNTER)

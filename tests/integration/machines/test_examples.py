@@ -68,9 +68,8 @@ def _fits(said: str, expected: str) -> bool:
     return re.fullmatch(".*".join(map(re.escape, expected.split(ELLIPSIS))), said) is not None
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("example", sorted(path.name for path in (ROOT / "examples").glob("*.py")))
 @pytest.mark.long
+@pytest.mark.parametrize("example", sorted(path.name for path in (ROOT / "examples").glob("*.py")))
 def test_example_prints_the_output_that_its_header_shows(example: str, tmp_path: pathlib.Path) -> None:
     assert len((ROOT / "examples" / example).read_text().splitlines()) < 125
     port = free_ports(1)[0]

@@ -78,7 +78,6 @@ async def test_command_that_never_returns_can_be_skipped(tmp_path: pathlib.Path,
         assert (await running.http.post(f"{commands}/add")).json()["result"] == 2
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_dev_restarts_its_members_when_the_file_changes(tmp_path: pathlib.Path) -> None:
     file, log, port = tmp_path / "word.py", tmp_path / "log", free_ports(1)[0]

@@ -132,7 +132,6 @@ async def test_tls_is_verified_and_a_client_certificate_is_presented(tmp_path: p
         assert not (tmp_path / "opened").exists()
 
 
-@pytest.mark.slow
 @pytest.mark.long
 async def test_the_command_explains_why_there_is_no_console(tmp_path: pathlib.Path) -> None:
     async with cluster(tmp_path, "demo-0", options=["--no-console"]) as running:

@@ -49,9 +49,8 @@ async def writing(sim: Town) -> AsyncIterator[list[int]]:
             await writer
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(600)
 @pytest.mark.long
+@pytest.mark.timeout(600)
 async def test_running_cluster_switches_to_tls_rotates_its_ca_and_switches_back(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -224,7 +224,6 @@ async def test_a_crash_after_any_side_effect_of_an_update_ends_in_the_same_state
         assert status(sim).operation is None, f"cut after {cut}"
 
 
-@pytest.mark.slow
 @pytest.mark.long
 async def test_crash_during_a_rollback_ends_in_the_same_state() -> None:
     whole, reconciler = await running(3)

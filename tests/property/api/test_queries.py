@@ -167,11 +167,10 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
             runner.run(context.__aexit__(None, None, None))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("name", CALLS)
 @settings(max_examples=200, deadline=None)
 @given(query=strings)
-@pytest.mark.long
 def test_any_query_string_gets_a_result_or_a_documented_error(world: World, name: str, query: bytes) -> None:
     """Rule 31: 400 with a code, never a 500, nor an exception that leaves the application."""
     assert world.ask(name, query) in ANSWERED | REFUSED | LATE

@@ -493,7 +493,6 @@ def copied(cluster: CoreCluster) -> CoreCluster:
     return pickle.loads(pickle.dumps(cluster))  # noqa: S301
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_any_majority_elects_a_leader() -> None:
     """One of them has a log that all others vote for, whichever they are and whatever came before. A whole

@@ -143,6 +143,7 @@ async def test_unused_backup_is_deleted_after_bootstrap(tmp_path: Path) -> None:
         await until(member.node, lambda: not (tmp_path / "data" / "restore").exists())
 
 
+@pytest.mark.slow
 async def test_crash_at_any_step_leaves_the_member_idle_or_fully_restored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

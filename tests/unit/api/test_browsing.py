@@ -87,6 +87,7 @@ async def test_levels_match_a_model_for_random_keys(member: RunningMember) -> No
             assert found == sorted(expected)
 
 
+@pytest.mark.slow
 async def test_level_skips_groups_and_limits_the_search_through_deleted_keys(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -13,6 +13,7 @@ from oarlock.api.rpc import RpcError
 from oarlock.service.long_operations import complete
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operation", [put_txn(b"k", nest(b"")), b"\x0a\x00"], ids=["put", "comparison"])
 def test_nested_operations_are_counted_before_parsing(operation: bytes) -> None:
     largest = nest(operation * (MAX_TOTAL_OPERATIONS - 1))

@@ -12,6 +12,7 @@ from oarlock.api.framework.lazy_app import LazyApp
 from oarlock.api.http.asgi import App, Receive, Scope, Send, respond
 
 
+@pytest.mark.slow
 def test_startup_does_not_import_fastapi() -> None:
     """That would double its time."""
     program = "import sys, oarlock.cli.commands.serve, oarlock.api.server; print('fastapi' in sys.modules)"

@@ -170,6 +170,7 @@ async def use_status_and_tokens(client: ValidatingClient, member: RunningMember)
     await send("DELETE /v1/tokens/reader")
 
 
+@pytest.mark.slow
 async def test_responses_of_the_store_match_their_schemas(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data") as member, validating_client(member) as client:
         await use_keys_and_leases(client)
@@ -220,6 +221,7 @@ class Tracker(Machine):
         return self.problems.get(number)
 
 
+@pytest.mark.slow
 async def test_responses_of_a_state_machine_match_their_schemas(tmp_path: Path) -> None:
     async def has_failed_timer() -> bool:
         return member.node.environment.failed_timers > 0

@@ -39,6 +39,7 @@ async def outcome(request):
     return body["result"]["number"] if response.is_success else (response.status_code, body["code"])
 
 
+@pytest.mark.slow
 async def test_one_job_executes_only_the_oldest_of_many_waiters(member):
     before = member.node.environment.applied.index
     oldest = take(member, "oldest")

@@ -49,6 +49,7 @@ def test_inspect_explains_why_a_file_is_not_a_valid_backup(tmp_path: Path, backu
     assert "damaged" in json.loads(run("snapshot", "inspect", "-", stdin=damaged).stderr)["detail"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("upload", "keys", "code", "says"),
     [

@@ -100,6 +100,7 @@ def test_cli_has_exactly_the_expected_commands() -> None:
     assert set(COMMANDS) == WANTED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(WANTED))
 def test_every_command_has_help_with_an_example(name: str) -> None:
     code, output = run(*name.split(), "--help")
@@ -119,6 +120,7 @@ LIST = ["member", "list", "--token-file", "{tmp}/token"]
 SERVE = ["serve", "--data-dir", "{tmp}/data", "--cluster-token-file", "{tmp}/token"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "code", "sentence"),
     [
@@ -181,6 +183,7 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str, bytes]]:
     return seen
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value", ["-1", "-0.5", "-1e5", "-----BEGIN KEY-----\nf", "--- a", "- item", "-hello", "-"])
 def test_value_may_begin_with_a_dash(value: str, sent: list[tuple[str, str, bytes]]) -> None:
     stdin = value if value == "-" else ""
@@ -204,6 +207,7 @@ def test_misspelled_option_is_not_taken_as_a_value(sent: list[tuple[str, str, by
     assert sent == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wish", [["-o", "json"], ["--output=json"], ["--json"]])
 def test_json_output_prints_results_to_stdout_and_errors_to_stderr(
     wish: list[str], sent: list[tuple[str, str, bytes]]

@@ -35,6 +35,7 @@ def status(state: str = "Participating", role: str = "leader", **fields: object)
     return httpx.Response(200, json=json.loads(says(state, role).content) | {"cluster_id": "c"} | fields)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [("member", "status"), ("member", "add", "http://b", "--learner")])
 @pytest.mark.parametrize("scope", [None, "production"])
 def test_a_member_without_the_clusters_scope_is_reported(run, arguments, scope):

@@ -18,6 +18,7 @@ def write(project: Path, files: dict[str, str]) -> None:
         (project / name).write_text(text)
 
 
+@pytest.mark.slow
 def test_exactly_the_imported_project_files_are_watched(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     imports = "import colorsys, importlib, installed, threading\nimportlib.import_module('dynamic')\n"
     thread = "threading.Thread(target=threading.Event().wait).start()\nprint('loading')\n"
@@ -36,6 +37,7 @@ def test_exactly_the_imported_project_files_are_watched(tmp_path: Path, monkeypa
     assert not changed_paths(found.files)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bank", "helper", "error"),
     [
@@ -51,6 +53,7 @@ def test_a_broken_module_is_reported_and_watched(tmp_path: Path, bank: str, help
     assert changed_paths(found.files) == [str(tmp_path / "helper.py")]
 
 
+@pytest.mark.slow
 def test_an_endless_import_is_abandoned_when_its_file_is_fixed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("oarlock.cli.dev.inspection.START_SECONDS", float("inf"))
     started = tmp_path / "started"

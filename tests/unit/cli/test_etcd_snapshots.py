@@ -93,6 +93,7 @@ def test_keep_revision_requires_a_file(tmp_path: Path) -> None:
     assert (result.exit_code, "applies only to a restore" in result.stderr) == (USAGE, True)
 
 
+@pytest.mark.slow
 def test_a_lack_of_temporary_space_is_reported_with_the_remedy(tmp_path: Path, temporary: Path) -> None:
     (tmp_path / "etcd").write_bytes(etcd_snapshot([put(2, b"a", bytes(1 << 20))]))
     result = subprocess.run(
@@ -118,6 +119,7 @@ def test_sigterm_deletes_the_converted_file(tmp_path: Path) -> None:
         signal.signal(signal.SIGTERM, previous)
 
 
+@pytest.mark.slow
 def test_inspect_names_the_limits_that_must_be_raised() -> None:
     changes = [put(2, b"%d" % sub, sub=sub) for sub in range(129)] + [put(3, b"k", bytes(10 << 20))]
     result = run("snapshot", "inspect", "-", stdin=etcd_snapshot(changes))

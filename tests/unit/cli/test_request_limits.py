@@ -9,6 +9,7 @@ from oarlock.cli.app import build_app
 from oarlock.cli.output import USAGE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "message"),
     [

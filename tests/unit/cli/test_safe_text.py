@@ -20,6 +20,7 @@ from oarlock.wire.token import generate_client_token
 TEXTS = st.lists(st.sampled_from([*"\\ntx41 '\"\n\t\x1b\x85\u2028é", "base64:", "[b]"])).map("".join) | st.text()
 
 
+@pytest.mark.slow
 @given(TEXTS.map(str.encode) | st.binary())
 @example(b"a\\nb")
 @example(b"\\\n")

@@ -73,6 +73,7 @@ def restored(backup, keys):
         return {key: item.value for key in keys if (item := kv.get(trees, key)) is not None}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("held", [False, True])
 async def test_every_key_is_restored_or_listed_as_lost(tmp_path, held) -> None:
     directory, revision = await crashed_directory(tmp_path, held=held)

@@ -116,6 +116,7 @@ def terminated() -> Iterator[bytes]:
     yield intact_backup()[1000:]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("chunks", "code", "sentence"),
     [
@@ -201,6 +202,7 @@ def test_stdout_contains_only_the_snapshot(
     assert "unchecked" not in result.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "code", "sentence"),
     [

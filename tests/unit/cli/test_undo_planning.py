@@ -37,6 +37,7 @@ def test_a_time_before_the_history_points_to_the_archive(times: list[tuple[int, 
         revision_at(times, 99)
 
 
+@pytest.mark.slow
 def test_a_plan_is_not_kept_in_memory() -> None:
     earlier = (Version(b"%09d" % number, bytes(500), 1, 0) for number in range(20_000))
     with open_plan("large") as plan:

@@ -7,6 +7,7 @@ import json
 from contextlib import closing
 from pathlib import Path
 
+import pytest
 from examples.seats import Seats
 from tests.support.backup_files import damaged_backup, newer_backup
 from tests.support.etcd_snapshot_files import delete, etcd_snapshot, put
@@ -61,6 +62,7 @@ def test_backup_of_the_first_release_is_measured() -> None:
     assert (usage["keys"], usage["live_bytes"], usage["changes"], usage["revision"]) == (3, 20, 6, 6)
 
 
+@pytest.mark.slow
 def test_unusable_file_is_explained(tmp_path: Path) -> None:
     with closing(Driver(tmp_path / "state", TypedMachine(Seats))) as driver:
         driver.noop()

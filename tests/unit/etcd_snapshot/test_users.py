@@ -49,6 +49,7 @@ def test_an_import_never_grants_more_than_etcd_did(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("reason", "accounts", "roles"),
     [

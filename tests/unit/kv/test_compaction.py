@@ -169,6 +169,7 @@ def test_maintenance_on_a_full_disk_fails_and_can_be_retried(kv: Driver, monkeyp
     assert sizes(kv.environment) == (1, 1)
 
 
+@pytest.mark.slow
 def test_crash_during_a_sweep_keeps_revision_hash_and_reads_unchanged(tmp_path: Path) -> None:
     """Killed at each step of a sweep and right after it, the store opens at the same revision, floor and
     hash, reads the same, and the next sweep comes to its end."""

@@ -85,6 +85,7 @@ async def grant(member: RunningMember) -> int:
     return int((await member.client.post("/v1/leases", json={"ttl_seconds": 60})).json()["lease"], 16)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("new_term", [False, True])
 async def test_keepalives_are_acknowledged_while_an_entry_is_being_applied(
     member: RunningMember, heavy: Heavy, new_term: bool

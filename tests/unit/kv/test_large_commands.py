@@ -14,6 +14,7 @@ from oarlock.machine import Status
 from oarlock.machine.command import Command
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("version", "limit"), [(4, 1536 << 10), (5, 16 << 20)])
 def test_size_of_a_value(tmp_path: Path, version: int, limit: int) -> None:
     with closing(Driver(tmp_path / "state.mdb", KvMachine())) as kv:

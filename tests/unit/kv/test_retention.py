@@ -48,6 +48,7 @@ def test_five_minutes_are_kept_beyond_both_limits(kv: Driver) -> None:
     assert settled_floor(kv, 18, after_ms=retention.RETAIN_MS - 1) == 0
 
 
+@pytest.mark.slow
 def test_large_superseded_values_shorten_the_extended_history(kv: Driver) -> None:
     assert retention.extended_history_limit(100) == 16 * MIB
     kv.commands(*[encode_put(b"a", bytes(MIB))] * 40)

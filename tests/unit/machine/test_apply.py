@@ -240,6 +240,7 @@ def test_cluster_time_comes_from_the_entries_and_never_goes_back(counter: Driver
     assert counter.environment.applied == Applied(3, 1, 9000)
 
 
+@pytest.mark.slow
 def test_apply_deterministic_under_hash_seeds(tmp_path: Path) -> None:
     """Another process with another hash seed gets the same results and the same state hash."""
     script = (

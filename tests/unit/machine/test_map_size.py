@@ -28,6 +28,7 @@ print(map_bytes())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("addresses", "map_bytes"),
     [(512 * GIB, 128 * GIB), (4 * GIB, GIB), (-1, 1024 * GIB)],

@@ -125,6 +125,7 @@ def test_quorum_index_matches_bruteforce(new: list[str], old: list[str], values:
     assert quorum.agreed_value(groups, match) == expected
 
 
+@pytest.mark.slow
 @given(
     voters,
     st.lists(st.sampled_from("abcdefg"), max_size=7, unique=True),

@@ -43,6 +43,7 @@ def files(directory):
     return [path.name for path in sorted(directory.glob("snapshots/[0-9]*/state.*"))]
 
 
+@pytest.mark.slow
 async def test_older_snapshot_is_compressed_and_its_space_stays_reserved(tmp_path):
     async with running_member(tmp_path) as member:
         older, _ = await two_snapshots(member)
@@ -53,6 +54,7 @@ async def test_older_snapshot_is_compressed_and_its_space_stays_reserved(tmp_pat
         assert FREE - older.size_bytes < member.node.disk.free_bytes < FREE - len(VALUE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("why", ["an old version", "a transfer", "a transfer that begins meanwhile", "no room"])
 async def test_compression_is_skipped_for_old_versions_transfers_or_low_space(tmp_path, monkeypatch, why):
     if why == "an old version":
@@ -69,6 +71,7 @@ async def test_compression_is_skipped_for_old_versions_transfers_or_low_space(tm
         assert files(tmp_path) == ["state.mdb", "state.mdb"]
 
 
+@pytest.mark.slow
 async def test_space_planning_uses_the_compressed_size_of_the_older_snapshot(tmp_path, monkeypatch):
     async with running_member(tmp_path) as member:
         await two_snapshots(member)
@@ -83,6 +86,7 @@ async def test_space_planning_uses_the_compressed_size_of_the_older_snapshot(tmp
         assert member.node.status().storage.free_bytes == 0
 
 
+@pytest.mark.slow
 async def test_compression_does_not_touch_the_newest_snapshot(tmp_path):
     async with running_member(tmp_path) as member:
         _, newest = await two_snapshots(member)
@@ -101,6 +105,7 @@ async def test_snapshot_found_damaged_during_compression_is_quarantined(tmp_path
         assert files(tmp_path) == ["state.mdb"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("then", ["housekeeping", "a full disk", "a backup"])
 async def test_member_starts_from_a_compressed_snapshot_and_takes_a_new_one(tmp_path, monkeypatch, then):
     async with running_member(tmp_path) as member:
@@ -123,6 +128,7 @@ async def test_member_starts_from_a_compressed_snapshot_and_takes_a_new_one(tmp_
         assert files(tmp_path) == ["state.mdb.zst", "state.mdb"]
 
 
+@pytest.mark.slow
 async def test_copy_of_a_snapshot_is_flushed_to_disk_in_steps(tmp_path, monkeypatch):
     async with running_member(tmp_path) as member:
         _, newest = await two_snapshots(member)

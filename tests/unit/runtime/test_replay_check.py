@@ -144,6 +144,7 @@ def test_state_file_with_the_position_of_an_earlier_transaction_does_not_prevent
     member.start(bank())
 
 
+@pytest.mark.slow
 def test_damaged_state_file_never_prevents_a_start(member: Crashed) -> None:
     member.crash()
     intact, chance = member.state.read_bytes(), random.Random(0)

@@ -139,6 +139,7 @@ READS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", READS)
 async def test_cold_read_has_the_same_result_and_does_not_block_the_loop(client, disk, name):
     expected = await READS[name](client)

@@ -19,6 +19,7 @@ from pathlib import Path
 from random import Random
 from urllib.parse import urlencode
 
+import pytest
 from tests.support.in_process_member import running_member
 
 from oarlock.kv.commands import GrantLease, encode
@@ -109,6 +110,7 @@ async def exchanges(directory):
     return results
 
 
+@pytest.mark.slow
 async def test_commands_and_responses_equal_those_of_the_release(tmp_path):
     results = await exchanges(tmp_path)
     for (arguments, response, digest), recorded in zip(results, RECORDING.read_text().split(), strict=True):

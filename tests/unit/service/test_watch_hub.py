@@ -62,6 +62,7 @@ async def test_watch_filters_by_key_and_event_type_and_includes_previous_values(
     assert [[e["key"] for e in m["events"]] for m in gone.messages if "events" in m] == [["a", "ab"]]
 
 
+@pytest.mark.slow
 async def test_paused_watcher_receives_every_event_after_resuming(member: RunningMember) -> None:
     hub = WatchHub(member.node)
     client, _ = await watch(member, hub)

@@ -90,6 +90,7 @@ def puts(count):
     return encode(Txn((), tuple(PutKey(b"k/%04d" % number, b"") for number in range(count))))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_distinct", [False, True])
 @pytest.mark.parametrize(
     ("shared", "connections", "streams"), [("nothing", 200, 1), ("caller", 1, 200), ("connection", 1, 1)]
@@ -117,6 +118,7 @@ async def test_heavy_fan_out_does_not_delay_other_watchers(node, hub, shared, co
     assert sent() == 2000
 
 
+@pytest.mark.slow
 async def test_long_catch_up_does_not_delay_a_short_one(node, hub):
     await asyncio.gather(*[node.propose(puts(20)) for _ in range(200)])
     heavy = [Client(hub, node.memory.account("same")) for _ in range(20)]

@@ -58,6 +58,7 @@ def test_new_directory_is_created_and_reopened_on_the_real_file_system(tmp_path:
     again.close()
 
 
+@pytest.mark.slow
 def test_second_process_cannot_open_a_directory_in_use(tmp_path: Path) -> None:
     directory = DataDirectory.open(tmp_path / "data", "a")
     program = (
@@ -196,6 +197,7 @@ def test_quarantine_moves_all_data_and_assigns_a_new_node_id(disk: SimulatedFile
     assert open_directory(disk).identity == directory.identity
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("survives", [0.0, 0.5, 1.0])
 def test_quarantine_is_atomic_under_a_crash_at_any_operation(survives: float) -> None:
     """The old id is never there without all of its data, the new one never with any of it; and nothing is

@@ -157,6 +157,7 @@ registers = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", registers)
 def test_checker_agrees_with_brute_force_on_register_histories(shape: str) -> None:
     answers: Counter[Answer] = Counter()
@@ -253,6 +254,7 @@ def compare_loads(seeds: int) -> Counter[Answer]:
     return answers
 
 
+@pytest.mark.slow
 def test_checker_agrees_with_brute_force_on_load_histories() -> None:
     """The model that leaves revisions open allows exactly what some choice of revisions would."""
     answers = compare_loads(4000)

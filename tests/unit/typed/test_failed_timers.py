@@ -79,6 +79,7 @@ def test_setting_or_canceling_the_key_supersedes_a_failed_timer(member):
     assert member.query(Billing.payments) == {"b": [5], "c": [0]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("repaired_at", "paid_at"), [(1, 2), (2, 6), (6, 11), (11, 16)])
 def test_the_pause_between_attempts_doubles_up_to_its_maximum(member, repaired_at, paid_at):
     member.do(Billing.schedule, ["a"], attempts=5)

@@ -111,6 +111,7 @@ def test_an_index_function_must_accept_only_the_final_value_of_a_row():
         run(lambda state: body(state, 0), key=lambda job: 1 / job.rank)
 
 
+@pytest.mark.slow
 def test_the_checks_of_a_large_batch_grow_linearly(monkeypatch):
     monkeypatch.setattr(indexes, "MAX_ROW_CHECKS", 100)
     calls = []

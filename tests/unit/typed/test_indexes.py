@@ -94,6 +94,7 @@ def test_a_value_that_is_modified_after_its_assignment_is_indexed_with_its_final
     assert (jobs.query(Jobs.next, "before"), jobs.query(Jobs.next, "after")) == (None, Job("after", 0))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_indexes_match_a_model_under_random_commands(jobs, seed):
     rng, model = random.Random(seed), {}

@@ -23,6 +23,7 @@ from oarlock.raft.types import EntryKind
 from oarlock.typed import TypedMachine
 
 
+@pytest.mark.slow
 def test_recursion_limit_is_independent_of_the_callers_stack_depth() -> None:
     def from_below(frames: int) -> int:
         if frames:

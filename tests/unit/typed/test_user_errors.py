@@ -36,6 +36,7 @@ def test_a_timer_is_removed(name):
         assert raised_by(member.advance, 1) is None
 
 
+@pytest.mark.slow
 def test_a_migration_leaves_the_previous_version_active(name):
     class Next(Raising):
         version = 2

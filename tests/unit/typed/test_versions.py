@@ -159,6 +159,7 @@ def test_a_failed_migration_changes_nothing_and_can_be_fixed_under_the_same_vers
         assert rows(member) == {0: "fixed"}
 
 
+@pytest.mark.slow
 def test_changes_and_results_that_exceed_one_log_entry_are_applied_completely():
     @dataclass
     class Blob:

@@ -15,6 +15,7 @@ from oarlock.runtime.errors import RequestError
 PATH = "/v3/maintenance/snapshot"
 
 
+@pytest.mark.slow
 async def test_call_is_rejected_without_space_for_a_snapshot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with running_member(tmp_path / "data") as member:
         await member.client.put("/v1/kv/a", content=bytes(1_000_000))

@@ -245,6 +245,7 @@ async def test_response_is_aborted_if_the_sweep_removes_previous_versions_from_i
     assert call.error.code == Code.UNAVAILABLE
 
 
+@pytest.mark.slow
 async def test_huge_revision_is_encoded_over_many_loop_iterations(member, call, monkeypatch):
     await write(member, encode(Txn((), tuple(PutKey(b"k%d" % n, b"") for n in range(12_000)))))
     encoded, per_iteration = [], []
