@@ -18,7 +18,7 @@ from tests.e2e.raftcluster import Found
 from tests.e2e.scenarios.downgrades import load, load_under_former_names
 from tests.e2e.scenarios.helm import Helm
 from tests.e2e.scenarios.rolling_update import images, rolled
-from tests.support.releases import NEWEST, V0_2_0
+from tests.support.releases import NEWEST, V0_2_0, V0_3_0
 
 from oarlock.kv.machine import KvMachine
 
@@ -26,7 +26,7 @@ NOW = IMAGES["node"].rpartition(":")[2]
 RELEASE = "oarlock-operator"  # Helm's, and the Deployment's name either way
 
 
-@pytest.fixture(scope="module", params=[V0_2_0, NEWEST], ids=["from-0.2.0", "from-newest"])
+@pytest.fixture(scope="module", params=[V0_2_0, V0_3_0, NEWEST], ids=["from-0.2.0", "from-0.3.0", "from-newest"])
 def release(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 

@@ -22,7 +22,7 @@ CALLS = {
 TOLERANCE = 1.1
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_function_calls_per_put_stay_within_the_budget(tmp_path: pathlib.Path) -> None:
     found = {name: calls for name, (calls, _) in (await calls_per_request(tmp_path, CALLS)).items()}
     print(found)

@@ -288,7 +288,7 @@ def test_unusable_client_ca_prevents_the_start(tmp_path: pathlib.Path) -> None:
         assert message in result.stderr, result
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_released_member_accepts_no_secret_for_a_certificate_token(tmp_path: pathlib.Path) -> None:
     async with cluster(tmp_path, "a", python=python(V0_2_0, tmp_path / "released")) as running:
         running.python = (sys.executable,)

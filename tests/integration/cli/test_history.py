@@ -99,7 +99,7 @@ def test_only_an_administrator_sees_the_names_of_other_tokens(tmp_path: Path) ->
         assert callers(anonymous) == ["(another token)"] * 2
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_changes_are_unknown_until_the_upgrade_is_final(tmp_path: Path) -> None:
     """Rule 34 (mixed versions). While the version is held, the member can return to release 0.3.0."""
     with support.running(tmp_path, 1) as (member,):

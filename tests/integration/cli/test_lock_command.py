@@ -290,7 +290,7 @@ def test_a_lost_lock_terminates_the_process_group(bench: Bench) -> None:
     assert f"the lock {bench.lock} was lost".encode() in stderr
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_process_that_survives_sigterm_is_killed_even_if_stderr_is_broken(bench: Bench) -> None:
     process = bench.start(bench.wrapped("sh", "-c", "probe stubborn TERM; true", ttl=3))
     stubborn = bench.pid("stubborn")
@@ -323,7 +323,7 @@ def test_the_command_of_a_suspended_wrapper_is_terminated_when_the_lock_expires(
     assert f"the leadership of {bench.lock} was lost".encode() in stderr
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_failed_release_is_a_warning_that_keeps_the_exit_code(bench: Bench) -> None:
     with one_member(bench.directory) as member:
         bench.environment["OARLOCK_ENDPOINTS"] = member.client_url

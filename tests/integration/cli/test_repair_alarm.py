@@ -50,7 +50,7 @@ def restart(member: MemberProcess) -> None:
     )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_archive_and_the_previous_release_follow_the_jump_and_a_command_clears_the_alarm(tmp_path: Path) -> None:
     with support.running(tmp_path, 2) as (member, learner), httpx.Client(trust_env=False, timeout=60) as http:
         shell, old, archive = support.Shell(tmp_path, [member]), python(V0_4_0, tmp_path / "old"), tmp_path / "archive"

@@ -67,7 +67,7 @@ def test_new_cluster_is_restored_from_a_backup(tmp_path: pathlib.Path) -> None:
         assert shell("list", "--count", "-e", members[0].client_url) == "10"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_revision_options_are_applied_or_rejected_but_never_ignored(tmp_path: pathlib.Path) -> None:
     (tmp_path / "backup").write_bytes(intact_backup())
     restore = ("cluster", "bootstrap", "--from", str(tmp_path / "backup"), "--request-id", "r", "--json")

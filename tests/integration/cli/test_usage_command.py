@@ -31,7 +31,7 @@ def test_cluster_and_backup_agree_and_a_token_sees_only_its_prefix(tmp_path: Pat
         assert (b"/a/pods/" in shown, b"secret" in shown) == (True, False)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_member_of_release_0_3_is_measured_through_a_backup(tmp_path: Path) -> None:
     def check(shell: Shell) -> None:
         shell.output("put", "a", "x" * 9000)

@@ -52,7 +52,7 @@ async def test_cluster_recovers_when_two_of_three_members_change_address_togethe
         assert await stored(running) == {member.peer_url for member in running.members.values()}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_cluster_recovers_with_the_peers_option_after_all_addresses_change(tmp_path: pathlib.Path) -> None:
     async with cluster(tmp_path, "a", "b", "c") as running:
         for member in running.members.values():

@@ -104,7 +104,7 @@ def test_storage_unit_tests_pass(tmp_path: Path) -> None:
     assert re.search(r"^\d{3,} passed(, \d+ warnings?)? in ", done.stdout, re.M), done.stdout[-2000:]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_leader_contact_age_does_not_mix_clocks(tmp_path: Path) -> None:
     """A member that has not found a leader since its start reports the time since its start."""
     options = ["--election-timeout-ms=300"]

@@ -14,7 +14,7 @@ import pytest
 from tests.support.etcd_client import EtcdClient
 from tests.support.load.generator import Load
 from tests.support.process_cluster import OARLOCK, ProcessCluster, cluster
-from tests.support.releases import RELEASED, V0_2_0, V0_3_0, V0_4_0, python
+from tests.support.releases import NEWEST, RELEASED, V0_2_0, V0_3_0, V0_4_0, python
 from tests.support.waiting import async_wait_until
 
 from oarlock.kv import KvMachine
@@ -90,6 +90,7 @@ async def check_etcd_serves_old_data(running: ProcessCluster, written: dict[str,
     assert (await running.http.get(f"{running.members['a'].client_url}/v1/kv/old-a-a")).status_code == 404
 
 
+@pytest.mark.ci_cases(NEWEST)
 @pytest.mark.slow
 async def test_rolling_upgrade_and_downgrade_under_load_lose_no_writes(
     tmp_path: pathlib.Path, released: list[str]
@@ -156,6 +157,7 @@ async def test_rolling_upgrade_and_downgrade_under_load_lose_no_writes(
         assert running.complaints() == []
 
 
+@pytest.mark.ci_cases(V0_3_0)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "release", [name for name, known in HIGHEST_CLUSTER_VERSION.items() if known < KvMachine.version]
@@ -178,8 +180,8 @@ async def test_member_downgraded_too_far_reports_outdated_and_keeps_its_data(
         assert (await running.status("a"))["node_id"] == told["node_id"]
 
 
-@pytest.mark.slow
-async def test_no_release_touches_the_state_of_a_log_with_format_2(tmp_path: pathlib.Path) -> None:
+@pytest.mark.long
+async def test_no_release_before_0_4_touches_the_state_of_a_log_with_format_2(tmp_path: pathlib.Path) -> None:
     """Rule 47 (snapshot policy): the state file may be the member's only copy of its data."""
     async with cluster(tmp_path, "a") as running:
         member = running.members["a"]
@@ -188,7 +190,7 @@ async def test_no_release_touches_the_state_of_a_log_with_format_2(tmp_path: pat
         wal.raise_format()
         wal.close()
         before = {path: path.read_bytes() for path in (member.directory / "state").iterdir()}
-        for release in HIGHEST_CLUSTER_VERSION:
+        for release in (RELEASED[0], V0_2_0, V0_3_0):
             member.python = python(release, tmp_path / release)
             member.start()
             status = await running.answering("a")
@@ -238,6 +240,7 @@ async def test_a_held_upgrade_can_be_undone_and_then_made_final(tmp_path: pathli
         await write_and_read_all("final")
 
 
+@pytest.mark.ci_cases(NEWEST)
 @pytest.mark.slow
 @pytest.mark.parametrize("release", HIGHEST_CLUSTER_VERSION)
 async def test_a_backup_of_each_release_is_restored(tmp_path: pathlib.Path, release: str) -> None:

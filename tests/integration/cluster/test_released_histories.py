@@ -19,12 +19,13 @@ def histories() -> list[History]:
     return [run_history(seed) for seed in range(len(SCHEDULES))]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_recording_is_the_output_of_the_release(tmp_path: Path) -> None:
     command = [*releases.python(releases.V0_3_0, tmp_path), "-m", "tests.golden.kv.histories"]
     assert subprocess.check_output(command, cwd=releases.ROOT, text=True) == RECORDING.read_text()
 
 
+@pytest.mark.ci_cases(releases.NEWEST)
 @pytest.mark.slow
 @pytest.mark.parametrize("release", releases.RELEASED)
 def test_each_release_has_the_same_results_and_state_hashes(

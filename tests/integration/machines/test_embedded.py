@@ -145,7 +145,7 @@ def test_members_embedded_in_three_programs_form_a_cluster(programs: Programs) -
     programs.until(lambda: len(programs.voters(other)) == 2, "one has left")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_wrong_token_and_second_worker_process_are_reported(programs: Programs) -> None:
     programs.start(0)
     programs.start(1)

@@ -41,7 +41,7 @@ async def settled(cluster):
     await async_wait_until(is_done, seconds=90)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_failed_timers_survive_a_crash_and_a_restore(tmp_path):
     backup, new, invoices = tmp_path / "backup", tmp_path / "new", ["\x1b[2J\n", *map(str, range(1010))]
     async with machine_cluster(tmp_path, MACHINE) as cluster:
@@ -82,7 +82,7 @@ async def test_failed_timers_survive_a_crash_and_a_restore(tmp_path):
         await running.close()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_beside_the_previous_release_a_failed_timer_is_logged_and_removed(tmp_path):
     release = releases.python(releases.V0_3_0, tmp_path / "release")
     async with process_cluster.cluster(tmp_path, "a", options=machine_option(MACHINE), python=release) as running:

@@ -22,7 +22,7 @@ async def kill_leader_after(cluster: MachineCluster, index: int) -> str:
     return leader
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_large_command_is_atomic_when_the_leader_is_killed(tmp_path: Path) -> None:
     async with machine_cluster(tmp_path, MACHINE, *LONG_REQUESTS) as cluster:
         await cluster.do("fill", letter="a", rows=ROWS)
@@ -44,7 +44,7 @@ async def test_large_command_is_atomic_when_the_leader_is_killed(tmp_path: Path)
         assert cluster.running.complaints() == []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_large_migration_is_atomic_when_the_leader_is_killed(tmp_path: Path) -> None:
     async with machine_cluster(tmp_path, MACHINE, *LONG_REQUESTS) as cluster:
         await cluster.do("fill", letter="a", rows=ROWS)

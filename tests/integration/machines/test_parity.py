@@ -126,7 +126,7 @@ def test_an_unknown_time_zone_is_a_bad_request(url):
     assert (response.status_code, "Mars/Olympus" in response.text) == (400, True)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_results_are_those_of_0_3_0_if_the_client_or_the_member_runs_that_release(url, tmp_path):
     released = releases.python(releases.V0_3_0, tmp_path / "sources")
 

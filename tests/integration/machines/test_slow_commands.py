@@ -64,7 +64,7 @@ async def test_member_stops_while_a_command_hangs(tmp_path: Path, how: str) -> N
         assert await cluster.do("add") in totals[(await command).status_code]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_member_that_a_regular_expression_freezes_is_replaced_and_exits(tmp_path: Path) -> None:
     async with machine_cluster(tmp_path, MACHINE, "--command-timeout", "4") as cluster:
         leader = await cluster.running.leader()
@@ -82,7 +82,7 @@ async def test_member_that_a_regular_expression_freezes_is_replaced_and_exits(tm
         await cluster.converge()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_retried_regular_expression_cannot_freeze_the_members_indefinitely(tmp_path: Path) -> None:
     async with machine_cluster(tmp_path, MACHINE, "--command-timeout", "1") as cluster:
         command, exits = asyncio.create_task(cluster.submit("stall", how="regex")), 0
@@ -98,7 +98,7 @@ async def test_retried_regular_expression_cannot_freeze_the_members_indefinitely
         assert {one["command"] for one in cluster.events("command_timeout")} == {"stall"}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_retried_call_that_holds_the_gil_causes_a_bounded_number_of_elections(tmp_path: Path) -> None:
     async with machine_cluster(tmp_path, MACHINE, "--command-timeout", "120") as cluster:
         response = await cluster.submit("stall", how="c_call", seconds=3)

@@ -46,7 +46,7 @@ async def test_timers_fire_once_and_never_early_across_a_crash(tmp_path: Path, c
         await cluster.converge()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_pending_timer_fires_once_after_a_restore(tmp_path: Path) -> None:
     backup, new = tmp_path / "backup", tmp_path / "new"
     async with machine_cluster(tmp_path, MACHINE) as cluster:

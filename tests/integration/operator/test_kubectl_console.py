@@ -112,7 +112,7 @@ async def test_the_address_stays_valid_when_the_member_stops(tmp_path: pathlib.P
         assert status["node_id"].startswith("demo-1")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_tls_is_verified_and_a_client_certificate_is_presented(tmp_path: pathlib.Path) -> None:
     members, clients = new_ca(tmp_path / "members"), new_ca(tmp_path / "clients")
     own = members.issue("member", ["127.0.0.1", "*.demo-peers.prod.svc"])

@@ -11,7 +11,7 @@ from tests.integration.support.operator_harness import NAME, town
 from oarlock_operator import names
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(400)
 async def test_operator_recovers_a_cluster_of_three_from_the_last_disk(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch

@@ -111,7 +111,7 @@ class Etcdctl:
         return output.decode().strip()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(shutil.which("etcdctl") is None, reason="needs the Debian package etcd-client")
 async def test_etcdctl_needs_only_the_secret_and_loses_access_with_the_user(

@@ -216,7 +216,7 @@ async def test_concurrent_snapshot_fetches_are_limited(tmp_path: Path) -> None:
         assert a.transport.counters.snapshot_bytes_sent < 2 * meta.size_bytes  # the first was not read to its end
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.alone
 async def test_heartbeats_unaffected_by_bulk(tmp_path: Path) -> None:
     """F1, rule 11: appended data by the window and a snapshot at once, and every heartbeat's echo within the election
