@@ -7,7 +7,7 @@ MUST ?=
 OPTIONAL_TIERS ?=
 SHELL := /bin/bash
 
-.PHONY: help venv lock format format-console screenshots check docs test test-long sim mutants demo kube kube-plan kube-clean bench bench-large image dist release clean
+.PHONY: help venv lock format format-console screenshots check docs test test-long sim mutants demo kube test-existing kube-plan kube-clean bench bench-large image dist release clean
 .DEFAULT_GOAL := help
 
 help: ## List the targets
@@ -83,6 +83,10 @@ demo: .venv/member ## Run a local three-member cluster and print the URL of its 
 STORE := etcd
 kube: kube-plan .venv/ready ## Run a local three-node Kubernetes cluster with the operator until Ctrl-C (requires root and Go; STORE=oarlock replaces its etcd)
 	@$(BIN)/python -m tools.kube.playground $(STORE)
+
+KUBECTL ?= kubectl
+test-existing: .venv/ready ## Run the basic Kubernetes scenario on an existing cluster without Oarlock: KUBE_FILE=KUBECONFIG_FILE KUBE_CONTEXT=NAME
+	@$(BIN)/python -m pytest -s tests/e2e/test_smoke.py --kubeconfig="$(KUBE_FILE)" --context="$(KUBE_CONTEXT)" --kubectl="$(KUBECTL)"
 
 kube-plan:
 	@$(PYTHON) -m tools.kube.footprint plan

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import pathlib
+import shlex
 import shutil
 import time
 from collections.abc import Iterator
@@ -12,11 +13,20 @@ from collections.abc import Iterator
 import pytest
 from tests.e2e import audit, operators
 from tests.e2e.cluster import IMAGES, NEXT, ROOT, Kubernetes, next_images, prepared
+from tests.e2e.existing import ExistingKubernetes, FetchedLogs, Refused
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster, manifest
 
 KEPT = pathlib.Path(os.environ.get("OARLOCK_DUMP") or ROOT / "build/test-logs/e2e")
 AUDIT = pathlib.Path(os.environ.get("OARLOCK_AUDIT") or ROOT / "build/audit.log")
+SMOKE = pathlib.Path(__file__).with_name("test_smoke.py")
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    group = parser.getgroup("existing", "running test_smoke.py on an existing Kubernetes cluster")
+    group.addoption("--kubeconfig", metavar="FILE", help="the kubeconfig file, which has no default")
+    group.addoption("--context", metavar="NAME", help="the context in that file, which has no default")
+    group.addoption("--kubectl", metavar="COMMAND", default="kubectl", help="the command that runs kubectl")
 
 
 @pytest.fixture(scope="session")
@@ -26,7 +36,27 @@ def ip_families() -> str:
 
 
 @pytest.fixture(scope="session")
-def kube(ip_families: str) -> Iterator[Kubernetes]:
+def kube(request: pytest.FixtureRequest, ip_families: str) -> Iterator[Kubernetes]:
+    """The existing cluster that the options name, or else a new local cluster."""
+    kubeconfig, context = (request.config.getoption(name, None) for name in ("--kubeconfig", "--context"))
+    if kubeconfig is None and context is None:
+        yield from start_local(ip_families)
+        return
+    with contextlib.ExitStack() as stack:
+        try:
+            if any(item.path != SMOKE for item in request.session.items):
+                raise Refused(f"Only {SMOKE.name} may run on an existing cluster. Select only that file.")
+            program = shlex.split(request.config.getoption("--kubectl"))
+            state = request.getfixturevalue("tmp_path_factory").mktemp("existing")
+            cluster = ExistingKubernetes(kubeconfig or "", context or "", program, state)
+            stack.enter_context(cluster.reserved())
+        except (Refused, RuntimeError) as why:
+            pytest.exit(str(why), pytest.ExitCode.USAGE_ERROR)
+        yield cluster
+        dump(cluster, KEPT)
+
+
+def start_local(ip_families: str) -> Iterator[Kubernetes]:
     """Three nodes, both images loaded, nothing applied. OARLOCK_KUBE_STORE=oarlock replaces the cluster's etcd."""
     began = time.monotonic()
     binaries, archives = prepared()
@@ -43,7 +73,12 @@ def kube(ip_families: str) -> Iterator[Kubernetes]:
 
 
 @pytest.fixture(scope="session")
-def logs(kube: Kubernetes) -> Iterator[LogKeeper]:
+def logs(kube: Kubernetes) -> Iterator[LogKeeper | FetchedLogs]:
+    if isinstance(kube, ExistingKubernetes):
+        fetched = FetchedLogs(kube)
+        yield fetched
+        fetched.keep()
+        return
     keeper = LogKeeper(kube.state)
     keeper.start()
     yield keeper
@@ -53,7 +88,7 @@ def logs(kube: Kubernetes) -> Iterator[LogKeeper]:
 @pytest.fixture(scope="session")
 def installed(kube: Kubernetes, logs: LogKeeper) -> Kubernetes:
     """`kubectl apply` of the operator; Pod Security is restricted where the clusters will be."""
-    kube.kubectl("label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted", "--overwrite")
+    kube.kubectl("label", "namespace", kube.namespace, "pod-security.kubernetes.io/enforce=restricted", "--overwrite")
     operators.install(kube)
     return kube
 
@@ -62,7 +97,7 @@ def installed(kube: Kubernetes, logs: LogKeeper) -> Kubernetes:
 def newer(kube: Kubernetes) -> dict[str, str]:
     """Names of images whose programs report the version NEXT, by what they are; loaded on every node."""
     kube.load(*next_images())
-    return {what: f"{name.removeprefix('docker.io/').rpartition(':')[0]}:{NEXT}" for what, name in IMAGES.items()}
+    return {what: f"{name.rpartition(':')[0]}:{NEXT}" for what, name in IMAGES.items()}
 
 
 @pytest.fixture
@@ -87,8 +122,8 @@ def found(installed: Kubernetes) -> Iterator[Found]:
 def three(installed: Kubernetes) -> RaftCluster:
     """The sample of three."""
     kube = installed
-    kube.kubectl("apply", "-f", ROOT / "manifests/samples/three.yaml")
-    return RaftCluster(kube, "three")
+    kube.kubectl("apply", "-n", kube.namespace, "-f", ROOT / "manifests/samples/three.yaml")
+    return RaftCluster(kube, "three", kube.namespace)
 
 
 def keep_audit(kube: Kubernetes) -> None:
@@ -103,11 +138,12 @@ def dump(kube: Kubernetes, directory: pathlib.Path) -> None:
     """What a person would look at first."""
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
+    where = ("-n", kube.namespace) if isinstance(kube, ExistingKubernetes) else ("-A",)  # Others' objects are private.
     for name, arguments in {
-        "objects": ("get", "nodes,pods,raftclusters,statefulsets,pvc,pdb,services,leases", "-A", "-o", "wide"),
-        "clusters": ("get", "raftclusters", "-A", "-o", "yaml"),
-        "pods": ("describe", "pods", "-A"),
-        "events": ("get", "events", "-A", "--sort-by=.lastTimestamp"),
+        "objects": ("get", "nodes,pods,raftclusters,statefulsets,pvc,pdb,services,leases", *where, "-o", "wide"),
+        "clusters": ("get", "raftclusters", *where, "-o", "yaml"),
+        "pods": ("describe", "pods", *where),
+        "events": ("get", "events", *where, "--sort-by=.lastTimestamp"),
     }.items():
         with contextlib.suppress(RuntimeError):
             (directory / f"{name}.txt").write_text(kube.kubectl(*arguments))

@@ -39,8 +39,8 @@ class LogKeeper(threading.Thread):
                 name = self.directory / f"{pod}_{container}_{node}_{path.stat().st_ino}.log"
                 if not name.exists():
                     os.link(path, name)
-            except FileNotFoundError:
-                continue  # gone between the two calls, and with a name of ours if it had a line
+            except (FileNotFoundError, FileExistsError):
+                continue  # The kubelet deleted the log, or another thread has just kept it.
 
     def stop(self) -> None:
         self._stopping.set()

@@ -20,12 +20,13 @@ from tests.e2e.cluster import ROOT, Kubernetes, Object
 from tests.e2e.status_history import Watch
 
 NAMESPACE = "oarlock-system"
+MANIFEST = ROOT / "manifests/install.yaml"
 LABEL = "app.kubernetes.io/name=oarlock-operator"
 
 
 def install(kube: Kubernetes) -> None:
     """By `kubectl apply`, as the tutorial describes; returns when its resource is served and it runs."""
-    kube.kubectl("apply", "-f", ROOT / "manifests/install.yaml")
+    kube.kubectl("apply", "-f", MANIFEST)
     kube.kubectl("wait", "--for=condition=established", "crd/raftclusters.oarlock.dev", "--timeout=60s")
     kube.kubectl("rollout", "status", "deployment/oarlock-operator", "-n", NAMESPACE, "--timeout=60s")
 
@@ -41,7 +42,7 @@ def apply_replicas(kube: Kubernetes, replicas: int) -> None:
 def another(name: str, image: str) -> list[Object]:
     """The objects of a second operator beside the first: its own deployment, account and binding; the same rights."""
     objects = []
-    for one in yaml.safe_load_all((ROOT / "manifests/install.yaml").read_text()):
+    for one in yaml.safe_load_all(MANIFEST.read_text()):
         if one is None or one["kind"] in ("CustomResourceDefinition", "Namespace", "ClusterRole"):
             continue
         one["metadata"]["name"] = one["metadata"]["name"].replace("oarlock-operator", name)

@@ -17,6 +17,7 @@ from pathlib import Path
 
 import httpx
 from tests.e2e.cluster import Kubernetes, Object, until
+from tests.e2e.existing import ExistingKubernetes
 from tests.e2e.logs import elected_by_wal
 from tests.support.load.generator import Load
 from tools.kube.network import host_port
@@ -152,7 +153,14 @@ class RaftCluster:
             self.admin(leader, "POST", "/admin/transfer", {"target": members[pod]})
 
     def elected_by_wals(self) -> Iterator[tuple[int, str]]:
-        """(term, node id) of the no-op entries on every volume that this cluster ever had."""
+        """(term, node id) of the no-op entries on every volume that this cluster ever had.
+
+        On an existing Kubernetes cluster, only the volumes of the running members can be read.
+        """
+        if isinstance(self.kube, ExistingKubernetes):
+            for pod in self.ready_pods():
+                yield from self.kube.elected_by_wal(pod)
+            return
         volumes = [
             claim["spec"]["volumeName"]
             for claim in self.kube.get("pvc", "-n", self.namespace)["items"]

@@ -1,14 +1,18 @@
 """The product's main job on a real Kubernetes: a RaftCluster is applied, written to, disturbed, and loses nothing.
 
-The tests of this file run in order on one cluster, as a person would go on with it.
+The tests of this file run in order on one cluster, as a person would go on with it. They also run on an existing
+Kubernetes cluster (existing.py), where they do not power off a Node.
 """
 
 from __future__ import annotations
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 
+import httpx
 import pytest
 from tests.e2e.cluster import until
+from tests.e2e.existing import ExistingKubernetes, FetchedLogs
 from tests.e2e.logs import LogKeeper, elected_by_logs
 from tests.e2e.pod_support import run_pod
 from tests.e2e.raftcluster import RaftCluster, is_ready
@@ -23,46 +27,44 @@ def test_a_sample_of_three_is_available_within_a_minute(three: RaftCluster) -> N
     took = three.wait_available(AVAILABLE_SECONDS)
     three.wait_members(3, 30)
     print(f"Available {took:.1f} s after kubectl apply")
-    print(three.kube.kubectl("get", "raftcluster", "three"))
+    print(three.kube.kubectl("get", "raftcluster", "three", "-n", three.namespace))
 
 
 def test_a_write_through_the_service_is_read_from_each_member(three: RaftCluster) -> None:
     """From pods, by the names that DNS gives."""
-    service = "http://three.default.svc:2379"
-    run_pod(three.kube, "writer", three.namespace, "oarlock", "put", "greeting", "hello", "--endpoint", service)
-    for n in range(3):
-        member = f"http://three-{n}.three-peers.default.svc:2379"
-        said = run_pod(three.kube, f"reader-{n}", three.namespace, "oarlock", "get", "greeting", "--endpoint", member)
-        assert said.strip() == "hello"
+    kube, namespace = three.kube, three.namespace
+    service = f"http://three.{namespace}.svc:2379"
+    run_pod(kube, "writer", namespace, "oarlock", "put", "greeting", "hello", "--endpoint", service)
+
+    def read(n: int) -> str:
+        member = f"http://three-{n}.three-peers.{namespace}.svc:2379"
+        return run_pod(kube, f"reader-{n}", namespace, "oarlock", "get", "greeting", "--endpoint", member).strip()
+
+    with ThreadPoolExecutor() as pool:
+        assert list(pool.map(read, range(3))) == ["hello"] * 3
 
 
 @pytest.mark.timeout(900)
 async def test_scaling_and_loss_of_pods_and_a_node_under_load_lose_no_writes(
-    three: RaftCluster, logs: LogKeeper
+    three: RaftCluster, logs: LogKeeper | FetchedLogs
 ) -> None:
     """3 to 5 to 3, each pod deleted once, a node powered off and on, all under a steady load."""
-    kube = three.kube
     three.wait_members(3, 60)
+    check_routes(three)
     load = Load([three.service()], members=three.members())
     async with load.running(), three.tracked_by(load):
         for replicas in (5, 3):
             async with load.disturb(f"kubectl scale --replicas={replicas}"):
-                await asyncio.to_thread(kube.kubectl, "scale", "raftcluster/three", f"--replicas={replicas}")
+                await asyncio.to_thread(three.scale, replicas)
                 await asyncio.to_thread(three.wait_members, replicas, SCALE_SECONDS)
+            await asyncio.to_thread(logs.keep)
 
         for n in range(3):
             async with load.disturb(f"kubectl delete pod three-{n}"):
                 await asyncio.to_thread(delete_and_wait, three, f"three-{n}")
 
-        node, n = await asyncio.to_thread(lead_from_a_node_to_stop, three)
-        async with load.disturb(f"power loss of the leader's node {node}"):
-            await asyncio.to_thread(kube.stop_node, n)
-            await asyncio.to_thread(until, f"{node} NotReady", lambda: not is_ready(kube.get("node", node)), 60.0)
-            await asyncio.sleep(5)  # the operator and the Service see it, and act or leave it be
-        async with load.disturb(f"power and boot of node {node}"):
-            await asyncio.to_thread(kube.start_node, n)
-            await asyncio.to_thread(until, f"{node} Ready", lambda: is_ready(kube.get("node", node)), 60.0)
-            await asyncio.to_thread(three.wait_members, 3, POD_SECONDS)
+        if not isinstance(three.kube, ExistingKubernetes):
+            await power_cycle_the_leaders_node(three, load)
         await load.steady()
 
     await asyncio.to_thread(three.wait_members, 3, 60)
@@ -70,13 +72,39 @@ async def test_scaling_and_loss_of_pods_and_a_node_under_load_lose_no_writes(
     final = await load.final_reads()
     assert len(final) == 3
     by_wal = set(await asyncio.to_thread(lambda: list(three.elected_by_wals())))
-    by_logs = set(elected_by_logs(logs.lines("default_three-")))
+    await asyncio.to_thread(logs.keep)
+    by_logs = set(elected_by_logs(logs.lines(f"{three.namespace}_three-")))
     print(f"\nleaders by the no-op entries of every WAL: {sorted(by_wal)}\nby the logs: {sorted(by_logs)}")
     assert by_wal, "no WAL names a leader"
     assert by_logs, "no log names a leader"
     verdict = load.judge(final, elected=by_wal | by_logs)
     print(verdict.table())
     verdict.check()
+
+
+def check_routes(three: RaftCluster) -> None:
+    """Fails before any write is sent, unless the addresses of the Service and the Pods lead to this cluster."""
+    expected = three.get()["status"]["clusterID"]
+    advice = "This host needs routes to the Pod and Service networks. See CONTRIBUTING.md."
+    for url in (three.service(), *three.members().values()):
+        try:
+            found = httpx.get(f"{url}/v1/status", trust_env=False, timeout=10).json()["cluster_id"]
+        except (httpx.HTTPError, ValueError, KeyError) as error:
+            pytest.fail(f"No member responds at {url}: {error!r}. {advice}")
+        assert found == expected, f"{url} belongs to another cluster. {advice}"
+
+
+async def power_cycle_the_leaders_node(three: RaftCluster, load: Load) -> None:
+    kube = three.kube
+    node, n = await asyncio.to_thread(lead_from_a_node_to_stop, three)
+    async with load.disturb(f"power loss of the leader's node {node}"):
+        await asyncio.to_thread(kube.stop_node, n)
+        await asyncio.to_thread(until, f"{node} NotReady", lambda: not is_ready(kube.get("node", node)), 60.0)
+        await asyncio.sleep(5)  # the operator and the Service see it, and act or leave it be
+    async with load.disturb(f"power and boot of node {node}"):
+        await asyncio.to_thread(kube.start_node, n)
+        await asyncio.to_thread(until, f"{node} Ready", lambda: is_ready(kube.get("node", node)), 60.0)
+        await asyncio.to_thread(three.wait_members, 3, POD_SECONDS)
 
 
 def delete_and_wait(cluster: RaftCluster, pod: str) -> None:
