@@ -18,6 +18,9 @@ from oarlock_operator.backups.observed_state import BackupRecord
 from oarlock_operator.backups.reconcile import BackupReconciler
 from oarlock_operator.metrics import Metrics
 
+pytestmark = pytest.mark.long
+
+
 DIRECTORY = "demo/20260101T000000Z-1a2b3c4d"
 
 

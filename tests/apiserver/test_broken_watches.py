@@ -18,6 +18,8 @@ from oarlock_operator.k8s import cache_watches, kubeconfig
 from oarlock_operator.k8s.caching_client import CachingClient, has_used_cache, poll
 from oarlock_operator.k8s.namespaces import NamespaceAccess
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("fault", ["silent", "closed"])
 async def test_cache_recovers_from_a_broken_watch(real: Port, monkeypatch: pytest.MonkeyPatch, fault: str) -> None:

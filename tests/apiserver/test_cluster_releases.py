@@ -14,6 +14,9 @@ from tests.support.waiting import wait_until
 
 from oarlock_operator import names
 
+pytestmark = pytest.mark.long
+
+
 MERGE = {"content-type": "application/merge-patch+json"}
 
 

@@ -26,6 +26,8 @@ from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller.unserved_users import UnservedUsersReconciler
 
+pytestmark = pytest.mark.long
+
 
 async def store_status(real: Port, simulated: Manifest) -> Manifest:
     patch = manifest(

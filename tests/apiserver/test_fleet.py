@@ -31,6 +31,8 @@ from oarlock_operator.k8s import cache_watches
 from oarlock_operator.k8s.caching_client import CachingClient, has_used_cache, poll
 from oarlock_operator.k8s.namespaces import NamespaceAccess
 
+pytestmark = pytest.mark.long
+
 
 @dataclass(frozen=True)
 class Operator:

@@ -17,6 +17,9 @@ from tests.e2e.shell import Shell
 
 from oarlock_operator import names
 
+pytestmark = pytest.mark.long
+
+
 CHANGES = re.compile(r"kubectl (?:patch|annotate|scale) raft/.*")
 
 

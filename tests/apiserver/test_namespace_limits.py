@@ -16,6 +16,8 @@ from oarlock_operator.controller.namespace_limits import choose_defaults
 from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.state.observed import ObservedState
 
+pytestmark = pytest.mark.long
+
 
 def add_quota(server: ApiServer, port: Port, hard: Manifest, *, counted: bool = True) -> None:
     """Writes the status too, as the quota controller would. `counted` is false until the usage is known."""

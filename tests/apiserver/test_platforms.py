@@ -23,6 +23,9 @@ from oarlock_operator.controller import observe
 from oarlock_operator.resources import services
 from oarlock_operator.resources.common import covers
 
+pytestmark = pytest.mark.long
+
+
 OPENSHIFT = ("--api-versions", "security.openshift.io/v1")
 
 

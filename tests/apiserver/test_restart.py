@@ -7,6 +7,7 @@ import pathlib
 from typing import Any
 
 import httpx
+import pytest
 from tests.apiserver.process_support import DEFINITIONS, install, until
 from tests.apiserver.server import ApiServer
 from tests.operator.manager.support import ends, operator
@@ -14,6 +15,9 @@ from tests.support.process_cluster import free_ports
 from tools.kube.prepare import kubeconfig
 
 from oarlock_operator import names
+
+pytestmark = pytest.mark.long
+
 
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 

@@ -40,7 +40,7 @@ from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner.children import plan_children
 from oarlock_operator.state.observed import ObservedState
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 IMAGE = "--operator-image operator:given"
 

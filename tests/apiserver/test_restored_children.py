@@ -16,6 +16,9 @@ from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.k8s.client import Kube
 from oarlock_operator.planner import children
 
+pytestmark = pytest.mark.long
+
+
 KINDS = {"StatefulSet": "apps/v1", "Service": "v1", "NetworkPolicy": "networking.k8s.io/v1"}
 
 

@@ -12,6 +12,8 @@ from tests.apiserver.server import ApiServer
 from tests.apiserver.support import cluster
 from tests.operator.manager.support import ends, operator
 
+pytestmark = pytest.mark.long
+
 
 async def holder(port: Port) -> Any:
     lease = await port.kube.get("coordination.k8s.io/v1", "Lease", port.namespace, "oarlock-demo")

@@ -10,6 +10,7 @@ from collections import Counter
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
+import pytest
 from tests.chaos.oracles import Observation
 from tests.chaos.scenario import Trial, trial
 
@@ -108,6 +109,7 @@ async def refused(t: Trial, name: str, port: str, url: str, sent: list[Message],
         seen.measured(f"{kind} at {port} of {name}, {sample}", grown[sample], count)
 
 
+@pytest.mark.long
 async def test_garbage_on_every_port_is_rejected_without_disturbing_clients(tmp_path: pathlib.Path) -> None:
     """It is refused and counted, kind by kind; nothing of it is written, no term passes, and clients see nothing."""
     choice = random.Random(4)

@@ -123,6 +123,7 @@ async def test_leader_steps_down_in_a_one_way_partition(tmp_path: pathlib.Path, 
             await t.acknowledged()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "sides", [("a", "b", "c"), pytest.param(("ab", "cd", "e"), marks=pytest.mark.long)], ids="-".join
 )

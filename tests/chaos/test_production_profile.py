@@ -9,9 +9,13 @@ import subprocess
 import sys
 import time
 
+import pytest
 from benchmarks.harness import delayed_network, limited_disk
 from benchmarks.harness.processes import cpu_seconds, main_thread_cpu_seconds
 from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.long
+
 
 HOLD_EMULATION = """
 from benchmarks.harness import delayed_network, limited_disk, production

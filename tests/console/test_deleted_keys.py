@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
 from playwright.async_api import expect
 from tests.console.browser import Console
 from tests.console.clusters import Served
 from tests.console.data_support import MARKUP, button, check_no_markup, column, get, lose_next_response, put
+
+pytestmark = pytest.mark.long
 
 
 async def delete(store: Served, prefix: str) -> int:

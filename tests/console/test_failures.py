@@ -13,6 +13,9 @@ from tests.console.clusters import Served
 from tests.console.data_support import button, column, get, lose_next_response, put, save
 from tests.console.faulty_proxy import FaultyProxy, faulty_proxy
 
+pytestmark = pytest.mark.long
+
+
 OUTDATED = "The data on this page may be out of date."
 PROBLEM = json.dumps({"code": "no_leader", "detail": "there is no leader", "outcome": "not_applied"}).encode()
 NO_LEADER = b"HTTP/1.1 503 Unavailable\r\nconnection: close\r\ncontent-length: %d\r\n\r\n%s" % (len(PROBLEM), PROBLEM)

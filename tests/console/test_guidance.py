@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from playwright.async_api import expect
 from tests.console.browser import Console
 from tests.console.clusters import Served, serve
 from tests.console.data_support import button
 from tests.support.dev_cluster import dev_cluster
 from tests.support.process_cluster import cluster
+
+pytestmark = pytest.mark.long
+
 
 PAGER = """
 from datetime import date, timedelta

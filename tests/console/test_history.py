@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta, timezone
 
+import pytest
 from playwright.async_api import Browser, expect
 from tests.console.browser import Console, console_tab
 from tests.console.clusters import Served
 from tests.console.data_support import column, put
+
+pytestmark = pytest.mark.long
 
 
 async def test_a_deletion_has_its_time_and_its_caller(browser: Browser, secured_store: Served) -> None:

@@ -6,12 +6,15 @@ import asyncio
 import pathlib
 from collections.abc import AsyncIterator
 
+import pytest
 from playwright.async_api import expect
 from tests.console.browser import Console
 from tests.console.clusters import Served, serve
 from tests.console.data_support import MARKUP, button, check_no_markup, column, key_path, put
 
 from oarlock.runtime.sharing.load import SLOW_LOG_SECONDS, SLOW_SECONDS
+
+pytestmark = pytest.mark.long
 
 
 async def slow_upload() -> AsyncIterator[bytes]:

@@ -15,6 +15,9 @@ from tests.support.client_certificates import certifying_member
 from tests.support.mounted_member import mounted_member
 from tests.support.waiting import async_wait_until
 
+pytestmark = pytest.mark.long
+
+
 LARGE = 2**64 + 1
 
 

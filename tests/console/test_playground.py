@@ -11,6 +11,8 @@ from tests.console.browser import Console
 from tests.console.data_support import column
 from tests.support.dev_cluster import DevCluster, dev_cluster
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def dev(tmp_path: Path) -> Iterator[DevCluster]:

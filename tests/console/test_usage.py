@@ -13,6 +13,8 @@ from tests.console.clusters import Served
 from tests.console.data_support import MARKUP, address, button, check_no_markup, column, put
 from tests.console.faulty_proxy import faulty_proxy
 
+pytestmark = pytest.mark.long
+
 
 async def put_kib(served: Served, key: str, kib: int) -> None:
     await put(served, key, "x" * (1024 * kib - len(key)))

@@ -14,6 +14,9 @@ import pytest
 from tests.e2e.cluster import ROOT, Kubernetes, Object, until
 from tests.e2e.raftcluster import RaftCluster
 
+pytestmark = pytest.mark.long
+
+
 NAMESPACE = "bad"
 SMALL: Object = {"replicas": 1, "storage": {"size": "1Gi"}}
 IMPOSSIBLE_CPU: Object = {"requests": {"cpu": "-1"}}

@@ -11,6 +11,9 @@ from tests.charts.matrix import MATRIX
 from tests.charts.rendering import CLUSTER, template
 from tests.e2e.cluster import Kubernetes
 
+pytestmark = pytest.mark.long
+
+
 UNSERVED = {"metrics__serviceMonitor": "Never", "metrics__podMonitor": "Never"}
 """There is no Prometheus operator here. The charts' tier decodes monitors into its types."""
 

@@ -8,11 +8,15 @@ import ssl
 
 import grpc
 import httpx
+import pytest
 from tests.e2e.cluster import Kubernetes, until
 from tests.e2e.raftcluster import Found
 from tests.support.etcd_client import EtcdClient, status_of
 
 from oarlock.cli.commands.dev_ca import DevCa
+
+pytestmark = pytest.mark.long
+
 
 NAME = "certified"
 HOST = f"{NAME}.default.svc"

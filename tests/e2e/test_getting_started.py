@@ -14,6 +14,9 @@ from tests.e2e.cluster import Kubernetes
 from tests.e2e.shell import Shell
 from tests.support import manual
 
+pytestmark = pytest.mark.long
+
+
 SECTIONS = manual.sections(manual.page("getting-started/kubernetes.md"))
 NAMESPACE = "tutorial"  # The other tests share a cluster with the same name in the namespace `default`.
 

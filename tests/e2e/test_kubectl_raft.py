@@ -14,6 +14,8 @@ from tests.e2e.raftcluster import Found, RaftCluster
 from tests.e2e.shell import Shell
 from tests.support import manual
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def shell(installed: Kubernetes, tmp_path: pathlib.Path) -> Shell:

@@ -15,6 +15,9 @@ from tests.e2e.prometheus import Prometheus, scraping
 from tests.e2e.raftcluster import RaftCluster
 from tests.support import grafana
 
+pytestmark = pytest.mark.long
+
+
 OF_A_MEMBER = {
     *("oarlock_raft_term", "oarlock_raft_role", "oarlock_raft_leader_changes_total"),
     *("oarlock_raft_elections_started_total", "oarlock_raft_elections_won_total"),

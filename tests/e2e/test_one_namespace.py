@@ -12,6 +12,9 @@ from tests.e2e import audit
 from tests.e2e.cluster import ROOT, Kubernetes, until
 from tests.e2e.raftcluster import RaftCluster
 
+pytestmark = pytest.mark.long
+
+
 HOME, WATCHED = "one-home", "one"
 ACCOUNT = f"system:serviceaccount:{HOME}:op-oarlock-operator"
 

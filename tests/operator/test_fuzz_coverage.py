@@ -58,7 +58,12 @@ def _tell(seeds: range) -> tuple[Counter[str], list[str]]:
     return counts, wrong
 
 
-@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + 20))
+def test_first_scenarios_keep_every_invariant(seed: int) -> None:
+    assert fuzzer.steps(fuzzer.run_scenario(seed).counts)
+
+
+@pytest.mark.long
 def test_a_hundred_thousand_steps_keep_every_invariant(capsys: pytest.CaptureFixture[str]) -> None:
     """I1 to I24 and every "never" of `oracles`, under all weathers; a crash may follow each side effect (I11)."""
     seeds = [range(FIRST_SEED * (1 + worker), FIRST_SEED * (1 + worker) + 5000) for worker in range(WORKERS)]

@@ -224,11 +224,12 @@ class MemberState(RuleBasedStateMachine):
         self.move(job=job)
         self.begins_anew("the process")
 
-    def begins_anew(self, what: str) -> None:
+    def begins_anew(self, what: str, lost_checkpoint: int = 0) -> None:
+        """A rebuild replays the log up to a lost checkpoint, to compare the results."""
         checkpoint = self.checkpoint
         self.start()
         assert self.found.reused_state == bool(checkpoint), f"the wrong state was trusted after a crash of {what}"
-        assert self.applied == (checkpoint or self.snapshot)
+        assert self.applied == (checkpoint or max(self.snapshot, lost_checkpoint))
         self.seen["rolled back"] += checkpoint > 0
         self.seen["rebuilt from a snapshot"] += self.snapshot > 0 and not checkpoint
 
@@ -255,9 +256,10 @@ class MemberState(RuleBasedStateMachine):
             elif garbage == "random":
                 pages = [(data[at : at + PAGE], self.synced[at : at + PAGE]) for at in range(0, len(data), PAGE)]
                 path.write_bytes(b"".join(new if new == old else self.rng.randbytes(PAGE) for new, old in pages))
+        lost_checkpoint = 0
         if garbage in ("gone", "truncated"):
-            self.checkpoint = 0
-        self.begins_anew("the machine")
+            lost_checkpoint, self.checkpoint = self.checkpoint, 0
+        self.begins_anew("the machine", lost_checkpoint)
 
     @rule(of_old_release=st.booleans())
     def clean_stop(self, of_old_release: bool) -> None:

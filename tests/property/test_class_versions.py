@@ -183,6 +183,7 @@ class Rollout:
             assert {key: {name: getattr(row, name) for name in names} for key, row in state.rows.items()} == self.model
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["dataclass", "struct", "pydantic"])
 @pytest.mark.parametrize("seed", range(3))
 def test_a_version_that_is_not_active_leaves_no_trace(seed: int, kind: str) -> None:

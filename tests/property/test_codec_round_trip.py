@@ -84,6 +84,7 @@ def outcome(function: Callable[..., Any], *arguments: Any) -> Any:
         return type(error), str(error)
 
 
+@pytest.mark.long
 @examples
 @given(declared_types(), st.data())
 def test_values_arguments_and_results_read_back_unchanged(declared: Declared, data: st.DataObject) -> None:

@@ -85,6 +85,7 @@ def check(lives: tuple[Life, ...], voters: int) -> int:
     return count
 
 
+@pytest.mark.long
 def test_only_wrong_members_are_declared_diverged_in_every_cluster_of_three() -> None:
     some = sum(check(lives, 3) for lives in product(*(every_life(me, 3) for me in range(3))))
     assert some > 1000

@@ -60,6 +60,7 @@ def damaged(rng: random.Random) -> bytes:
     return with_checksum(data)
 
 
+@pytest.mark.long
 def test_damage_under_a_valid_checksum_is_rejected_or_harmless(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     outcomes = collections.Counter[str]()
     real_pread, read_bytes = os.pread, 0

@@ -40,6 +40,7 @@ async def random_command(board: LiveBoard, rng: random.Random) -> None:
         await board.do("set", player=player, points=rng.choice([points, None]))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 async def test_live_result_converges_to_the_ordinary_result(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int

@@ -314,7 +314,7 @@ PARSERS: dict[str, tuple[bytes, Callable[[bytes], object], tuple[type[Exception]
 }
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("name", PARSERS)
 @settings(max_examples=400, deadline=None)
 @given(how=bends, noise=st.one_of(st.none(), st.binary(max_size=200)))

@@ -120,6 +120,7 @@ def machine_of(layer: Layer, leaf: Leaf) -> Any:
     return Nested
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("member_of", [LocalMember, LegacyMember])
 def test_a_change_in_place_is_stored_however_the_value_is_nested(member_of: Any) -> None:
     rng = random.Random(0)

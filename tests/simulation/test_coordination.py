@@ -19,12 +19,14 @@ POINTS = (
 )
 
 
+@pytest.mark.ci_cases("0")
 @pytest.mark.parametrize("first", range(0, 24, 4))
 def test_txn_lease_lock_and_watch_invariants_hold_under_faults(first: int) -> None:
     for seed in range(first, first + 4):
         run_scenario(seed, EVENTS, kind=CoordinationScenario)
 
 
+@pytest.mark.long
 def test_runs_reach_the_expected_coverage() -> None:
     reached: Counter[str] = Counter()
     for seed in range(100, 112):

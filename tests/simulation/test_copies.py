@@ -23,6 +23,7 @@ from oarlock.storage.segment import SEGMENT_HEADER_BYTES, list_segments, segment
 EVENTS = 10_000
 
 
+@pytest.mark.ci_cases("0")
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 12, 4))
 def test_a_copy_never_affects_its_original(first: int) -> None:

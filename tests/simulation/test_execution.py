@@ -17,7 +17,6 @@ from oarlock.raft.types import EntryKind
 
 EVENTS = 8_000
 SEEDS = range(16)
-QUICK_SEEDS = range(4)
 RESERVE_SEEDS = range(16, 100)  # These run only while a coverage point has not been reached.
 POINTS = (
     *(f"execution: {kind} took effect" for kind in ("put", "take", "fill", "arm", "disarm", "ring", "migrate")),
@@ -36,16 +35,15 @@ def reached() -> Counter[str]:
     return Counter()
 
 
-@pytest.mark.parametrize(
-    "seed", [seed if seed in QUICK_SEEDS else pytest.param(seed, marks=pytest.mark.slow) for seed in SEEDS]
-)
+@pytest.mark.ci_cases("0", "1", "2", "3")
+@pytest.mark.parametrize("seed", SEEDS)
 def test_nondeterministic_commands_form_one_serial_history(seed: int, reached: Counter[str]) -> None:
     scenario = run_scenario(seed, EVENTS, kind=ChainScenario)
     assert scenario.clients.acknowledged
     reached += scenario.world.reached
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_every_coverage_point_is_reached(reached: Counter[str]) -> None:
     missing = set(POINTS) - set(reached)

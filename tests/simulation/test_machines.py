@@ -15,12 +15,14 @@ from oarlock.runtime.replica.replica import Replica
 EVENTS = 8_000
 
 
+@pytest.mark.ci_cases("0", "1", "2", "3")
 @pytest.mark.parametrize("seed", range(16))
 def test_no_money_is_made_or_lost(seed: int) -> None:
     scenario = run_scenario(seed, EVENTS, kind=SavingsScenario)
     assert scenario.clients.acknowledged
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", range(0, 12, 6))
 def test_diverged_members_agree_after_the_state_machine_is_corrected(first: int) -> None:
     scenarios = [run_scenario(seed, EVENTS, kind=DriftingScenario) for seed in range(first, first + 6)]

@@ -12,6 +12,7 @@ from tests.simulation.scenarios.recoveries import Acknowledged, Recoveries, chec
 EVENTS = 15_000
 
 
+@pytest.mark.ci_cases("8")
 @pytest.mark.parametrize("first", range(0, 16, 8))
 def test_two_clusters_never_both_accept_writes(first: int) -> None:
     """Keep seed 15 in this range: it failed once, when an interrupted recovery left a learner frozen."""

@@ -20,7 +20,7 @@ from tests.simulation.soak import KEPT
 
 ROOT = Path(__file__).resolve().parents[2]
 EVENTS = 20_000
-CI_SEEDS = 40  # CI runs this many of the fixed seeds.
+CI_SEEDS = 30  # CI runs this many of the fixed seeds.
 
 
 @pytest.fixture(scope="module")

@@ -251,7 +251,9 @@ def pytest(part: str, name: str, *arguments: str, **environment: str) -> Result:
 def complete_tier(tier: tiers.Tier) -> Result:
     """Runs a tier at the level `long`. A skipped test is a failure."""
     options = (*tier.options, "--level=long", f"--ignore={POWER_CUTS}")
-    result = runner.run(replace(tier, options=options, cpu_bound=False, limit_minutes=120))
+    result = runner.run(
+        replace(tier, paths=tier.long_paths or tier.paths, options=options, cpu_bound=False, limit_minutes=120)
+    )
     runner.print_result(result)
     passed = result.state == "ran" and not result.skipped
     return {"passed": passed, "seconds": result.seconds, "counts": {"tests passed": result.passed}}

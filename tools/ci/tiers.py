@@ -53,6 +53,7 @@ class Tier:
     name: str
     minutes: float  # on two cores, once everything is prepared
     paths: tuple[str, ...]
+    long_paths: tuple[str, ...] = ()  # If given, the long tests run these paths instead.
     cpu_bound: bool = False  # and hardly waits for anything, so it runs beside the others
     options: tuple[str, ...] = ()
     command: Callable[[list[str]], list[str]] = pytest  # It turns pytest's arguments into the command to run.
@@ -264,8 +265,9 @@ TIERS = (
     Tier("operator", 4, ("tests/operator",), cpu_bound=True, options=PARALLEL),
     Tier(
         name="unit-3.13",
-        minutes=1.5,
-        paths=("tests/unit", "tests/golden"),
+        minutes=1,
+        paths=("tests/golden", "tests/unit/codec", "tests/unit/typed", "tests/unit/test_private_names.py"),
+        long_paths=("tests/golden", "tests/unit"),
         options=PARALLEL,
         command=pytest_313,
         requirements=(python313_obtainable,),

@@ -18,6 +18,9 @@ from tests.integration.support.commands import Shell
 from tests.support.etcd_client import EtcdClient
 from tests.support.process_cluster import ProcessCluster
 
+pytestmark = pytest.mark.long
+
+
 STEPS = 300
 
 

@@ -7,8 +7,12 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
 from tests.etcd.gateway import programs
 from tests.support.process_cluster import cluster
+
+pytestmark = pytest.mark.long
+
 
 TESTS = """
     client_keys_with_metadata_and_no_value client_keys_with_metadata_and_value client_lease client_lease_with_keys

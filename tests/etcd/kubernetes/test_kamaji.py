@@ -24,6 +24,8 @@ from tests.support.etcd_client import EtcdClient, status_of
 from tests.support.etcd_users import DENIED, serving_users
 from tests.support.waiting import async_wait_until
 
+pytestmark = pytest.mark.long
+
 
 def connect(store: OarlockStore) -> EtcdClient:
     files = (store.server_ca, store.client.key, store.client.certificate)

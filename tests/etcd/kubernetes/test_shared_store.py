@@ -19,6 +19,9 @@ from tests.etcd.kubernetes.control_plane import (
 from tests.support.process_cluster import OARLOCK
 from tests.support.waiting import async_wait_until
 
+pytestmark = pytest.mark.long
+
+
 WRITERS, LISTERS = 64, 32
 WRITES_EACH, LISTS_EACH = 15, 6
 VALUE_BYTES = 50_000

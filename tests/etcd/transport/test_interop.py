@@ -21,6 +21,9 @@ from oarlock.api.http.acceptor import TlsPolicy
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.tls import Mode
 
+pytestmark = pytest.mark.long
+
+
 CASES = (
     "empty_unary",
     "large_unary",

@@ -31,6 +31,9 @@ from tests.support.process_cluster import ProcessCluster, free_ports
 from oarlock.client import Client
 from oarlock.tls import TlsFiles
 
+pytestmark = pytest.mark.long
+
+
 GUIDE = manual.sections(manual.page("guides/reverse-proxies.md"))
 LANGUAGES = {"nginx": "nginx", "haproxy": "text", "traefik": "yaml"}
 LARGE = bytes(range(256)) * 5000

@@ -20,7 +20,7 @@ from tests.integration.support.lock_harness import (  # noqa: F401
     until,
 )
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 CTRL_C, CTRL_Z, CTRL_BACKSLASH = "\x03", "\x1a", "\x1c"
 ASK = "sh -c 'echo asking >/dev/tty; read line </dev/tty; echo got-$line'"

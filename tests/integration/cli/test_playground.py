@@ -17,7 +17,7 @@ import pytest
 from tests.support.clean_stops import has_stopped_cleanly
 from tests.support.dev_cluster import PATIENCE_SECONDS, DevCluster, dev_cluster, free_dev_port
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 COUNTER = """
 from oarlock import Machine, Value, command

@@ -14,7 +14,7 @@ from tests.support.process_cluster import ProcessCluster, free_ports
 
 from oarlock.cli.output import FAILED, UNKNOWN
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("kind", PROXIES)]
+pytestmark = [pytest.mark.long, pytest.mark.parametrize("kind", PROXIES)]
 
 
 @pytest.fixture(scope="module")

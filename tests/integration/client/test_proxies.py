@@ -14,7 +14,7 @@ from tests.support.process_cluster import free_ports
 
 from oarlock.client import Client, Conflict, Error, Held
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 NAMES = ["a", "a/b", "/a", "a/", "a//b", "x/../a", ".", "..", "a/keepalive", "a b", "a+b", "a%2Fb", "a%", "a?b", "a#b"]
 NAMES += ["a;b", "a\\b", "a\0b", "a\r\nb", "Grüße", "caf\udce9", "é" * 700]

@@ -27,7 +27,7 @@ from oarlock_operator.backups.worker.run_backup import take_backup
 from oarlock_operator.backups.worker.stores import open_store
 from oarlock_operator.state.observed import Endpoint
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 DIRECTORY = "demo/20260101T000000Z-01234567"
 OWNER = BackupOwner(namespace="prod", cluster="demo", backup="one")

@@ -299,6 +299,7 @@ async def test_retention_keeps_a_backup_until_the_restore_from_it_has_finished()
     assert not files, "it has had its time"
 
 
+@pytest.mark.ci_cases("0", "1", "2")
 @pytest.mark.parametrize("seed", range(16))
 async def test_schedule_invariants_hold_under_random_faults(seed: int) -> None:
     """Failing Jobs, lost answers, an operator that dies anywhere: `BackupSim` objects to what may never be."""

@@ -59,6 +59,7 @@ async def test_deadline_of_the_final_backup_grows_with_the_volume(size: str, sec
     assert last(sim)[0]["spec"]["activeDeadlineSeconds"] == seconds
 
 
+@pytest.mark.long
 async def test_failing_final_backup_is_retried_until_it_is_turned_off() -> None:
     sim = BackupSim(seed=1, trouble=1.0)
     settled(sim)

@@ -463,6 +463,7 @@ async def test_a_restored_job_does_not_back_up_a_new_cluster_and_a_copy_finds_th
     assert taken.kubernetes == "k"
 
 
+@pytest.mark.long
 async def test_an_unexpected_exception_shows_on_a_cluster_that_waits_for_its_last_backup(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

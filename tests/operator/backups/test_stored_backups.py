@@ -42,6 +42,7 @@ def as_earlier_release(directory: Path) -> None:
     (directory / MANIFEST).write_text(json.dumps(written | {"file": "0123456789abcdef.snapshot"}))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("action", ["take", "delete"])
 @pytest.mark.parametrize("state", ["complete", "earlier release", "no manifest yet"])
 async def test_only_the_owner_changes_a_directory(tmp_path: Path, action: str, state: str) -> None:
@@ -79,6 +80,7 @@ async def test_find_by_directory_reads_any_owners_backup(tmp_path: Path) -> None
         await run(tmp_path, order("find", PROD))
 
 
+@pytest.mark.long
 async def test_find_returns_the_newest_backup_of_an_owner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stored_backups, "CONCURRENT_READS", 2)
     other = PROD.model_copy(update={"backup": "manual"})

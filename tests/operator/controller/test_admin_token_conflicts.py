@@ -183,6 +183,7 @@ async def test_snapshots_continue_while_a_token_rotation_waits_for_a_down_member
     assert any(call.startswith("snapshot") for call in sim.calls), said(sim)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step", [1, 2])
 async def test_token_rotation_that_another_tool_reverts_still_replaces_the_token(step: int) -> None:
     """What owns the Secret (GitOps, External Secrets) writes its own `token` again, once, in the middle."""

@@ -162,6 +162,7 @@ async def test_owner_survives_a_rotation_of_the_kubernetes_ca_but_not_a_copy() -
     assert sim.option("owner") == [f"default/demo@{identify_kubernetes('another CA')}"] != owner
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("namespace", "ca", "runs"), [("prod", "a", True), ("copy", "a", False), ("prod", "b", False)])
 def test_copied_pod_does_not_start_the_archiver(namespace: str, ca: str, runs: bool) -> None:
     variables = {HOME_VARIABLE: f"prod@{identify_kubernetes('a')}", NAMESPACE_VARIABLE: namespace, ROOT_CA_VARIABLE: ca}

@@ -63,6 +63,7 @@ async def test_new_cluster_uses_tls_from_the_start() -> None:
     assert (len(pods(sim)), urls(sim)) == (5, {"https"})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", ["Permissive", "Required"])
 async def test_running_cluster_switches_to_tls_and_back(mode: str) -> None:
     sim = Sim(3)
@@ -107,6 +108,7 @@ async def test_a_certificate_is_renewed_without_a_restart() -> None:
     assert {"db.example.com", "fd00::1", "localhost"} <= set(certificate_infos(files.certificate)[0].names)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("told", [True, False], ids=["by word", "after a day"])
 async def test_new_ca_is_trusted_before_it_signs(told: bool) -> None:
     sim = Sim(3, spec={"tls": {}})
@@ -135,6 +137,7 @@ async def test_new_ca_is_trusted_before_it_signs(told: bool) -> None:
     assert believed(sim) == [new]
 
 
+@pytest.mark.long
 async def test_new_ca_does_not_sign_immediately_after_a_rotation_request() -> None:
     sim = Sim(3, spec={"tls": {}})
     reconciler = await sim.run(40)
@@ -145,6 +148,7 @@ async def test_new_ca_does_not_sign_immediately_after_a_rotation_request() -> No
     assert tls(sim).next_authority
 
 
+@pytest.mark.long
 async def test_ca_is_replaced_a_year_before_it_expires() -> None:
     sim = Sim(1, spec={"tls": {}})
     reconciler = await sim.run(40)
@@ -160,6 +164,7 @@ async def test_ca_is_replaced_a_year_before_it_expires() -> None:
     assert tls(sim).authority != old
 
 
+@pytest.mark.long
 async def test_cert_manager_certificate_is_validated_and_follows_a_ca_change() -> None:
     """It replaces the authority and the certificate together: members see the one before the other."""
     sim = Sim(3, spec={"tls": {"secretName": "mine"}})
@@ -210,6 +215,7 @@ async def test_deleted_tls_objects_are_recreated() -> None:
         assert said(sim, "Available").startswith("True")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("naming", [names.certificate_secret, names.ca_secret])
 @pytest.mark.parametrize("spoilt", ["tls.crt", "tls.key", "ca.crt", "annotations"])
 async def test_corrupted_tls_secrets_are_regenerated(naming: Callable[[str], str], spoilt: str) -> None:
@@ -228,6 +234,7 @@ async def test_corrupted_tls_secrets_are_regenerated(naming: Callable[[str], str
         assert read_key_pair(sim.objects[("Secret", secret(NAME))]) is not None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "naming"),
     [
@@ -264,6 +271,7 @@ async def test_keys_that_were_orphaned_get_an_owner_again() -> None:
         assert owner["uid"] == sim.objects[(names.KIND, NAME)]["metadata"]["uid"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lost", ["RaftCluster", "StatefulSet"])
 async def test_members_with_stored_https_urls_recover_without_spec_tls(
     lost: str, monkeypatch: pytest.MonkeyPatch
@@ -333,6 +341,7 @@ async def test_ca_that_was_dropped_from_the_bundle_does_not_sign_again() -> None
     assert pods(sim) == there
 
 
+@pytest.mark.long
 async def test_rollback_keeps_tls_once_the_peer_urls_are_https() -> None:
     """They became https, then nobody led, and a bad image came: the last good template spoke plain HTTP."""
     sim = Sim(3)

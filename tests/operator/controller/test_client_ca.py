@@ -31,6 +31,7 @@ def enforcing(sim: Sim) -> list[bool]:
     return [has_client_ca(pod) for pod, _ in sim.running()]
 
 
+@pytest.mark.long
 async def test_client_ca_is_rolled_out_and_then_replaced_without_a_restart() -> None:
     sim = Sim(3, spec={"tls": {}})
     reconciler = await sim.run(40)
@@ -49,6 +50,7 @@ async def test_client_ca_is_rolled_out_and_then_replaced_without_a_restart() -> 
     assert pods(sim) == before
 
 
+@pytest.mark.long
 async def test_unusable_client_ca_is_reported_and_restarts_no_member() -> None:
     sim = Sim(3, spec={"tls": {}})
     reconciler = await sim.run(40)
@@ -73,6 +75,7 @@ async def test_unusable_client_ca_is_reported_and_restarts_no_member() -> None:
     assert enforcing(sim) == [True] * 3
 
 
+@pytest.mark.long
 async def test_members_with_an_old_image_are_not_restarted_for_a_client_ca() -> None:
     sim = Sim(3, spec={"tls": {}, "image": "node:old"})
     sim.old_images.add("node:old")

@@ -79,6 +79,7 @@ async def test_a_copy_is_isolated_until_it_is_detached(
     assert data(sim, names.client_admin(NAME), "token") != data(prod, names.client_admin(NAME), "token")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["one-volume", "one-member", "with-status", "scaled-in"])
 async def test_unusual_copies_can_be_detached(how: str, monkeypatch: pytest.MonkeyPatch) -> None:
     replicas = 1 if how == "one-member" else 3
@@ -118,6 +119,7 @@ async def test_a_copy_without_volumes_is_a_new_cluster_with_its_own_credentials(
     assert ca(prod) not in ca(sim)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("effects", range(1, 9))
 async def test_operator_crash_does_not_leave_a_copy_with_the_original_credentials(
     effects: int, monkeypatch: pytest.MonkeyPatch

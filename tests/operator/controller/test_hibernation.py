@@ -136,6 +136,7 @@ async def test_broken_image_can_be_corrected_during_hibernation() -> None:
     healthy(sim)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("after", [1, 3, 5, 8])
 async def test_scale_out_completes_after_an_operator_crash_and_hibernation(after: int) -> None:
     """After each side effect of going from three to five."""
@@ -199,6 +200,7 @@ async def test_cluster_created_in_hibernation_is_bootstrapped_when_it_resumes() 
     healthy(sim)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("operated", [True, False])
 async def test_certificates_that_expire_during_hibernation_are_renewed(operated: bool) -> None:
     """While it hibernates; or, where there was no operator either, before the first member starts."""

@@ -110,6 +110,7 @@ def test_conflict_is_found_in_both_directions() -> None:
         assert bool(describe_conflict(first, [second])) is bool(describe_conflict(second, [first])) is conflicts
 
 
+@pytest.mark.long
 async def test_large_timing_change_takes_two_steps() -> None:
     def timings() -> list[Timing]:
         return [timing_of_pod(manifest) for manifest, _ in sim.running()]

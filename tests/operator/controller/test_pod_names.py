@@ -38,6 +38,7 @@ async def measure_outage(size, changes, dns_cache_seconds, relearn_seconds) -> i
     return outage_seconds
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("size", "changes"), [(2, UPDATES), (3, UPDATES), (5, UPDATES), (3, NEW_CLASS)])
 async def test_one_pod_name_is_always_reachable(size, changes) -> None:
     assert await measure_outage(size, changes, None, 60) == 0
@@ -47,6 +48,7 @@ async def test_zero_skips_the_wait() -> None:
     assert await measure_outage(3, UPDATES, 0, 60) > 0
 
 
+@pytest.mark.long
 async def test_wait_for_a_long_dns_cache_is_not_reported_as_stuck() -> None:
     assert await measure_outage(2, UPDATES[:1], 200, 230) == 0
 

@@ -148,6 +148,7 @@ async def recovered(sim: Sim, operator: Reconciler) -> None:
         await sim.run(1, operator)
 
 
+@pytest.mark.long
 async def test_recovery_completes_after_an_operator_crash_at_any_step() -> None:
     steps, (before, _) = 0, await lost(4, 2, 3)
     ask(before)
@@ -178,6 +179,7 @@ DEED = st.one_of(
 REMOVED_THEN_LOST = [("corrupt", 1), ("corrupt", 0), ("passes", 8), ("ask", None)]
 
 
+@pytest.mark.long
 @settings(max_examples=8, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
 @given(replicas=st.sampled_from([3, 5]), deeds=st.lists(DEED, min_size=4, max_size=14), seed=st.integers(0, 2**16))
 @example(replicas=3, deeds=REMOVED_THEN_LOST, seed=24)

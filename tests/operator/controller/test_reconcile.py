@@ -388,7 +388,7 @@ async def scenario(sim: Sim) -> None:
     await sim.run(20)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_crash_after_any_side_effect_ends_in_the_same_state() -> None:
     """Invariant 11: the operator dies right after each single write or call, once each, and another one goes on."""
     whole = Sim(3)
@@ -413,6 +413,7 @@ async def test_a_crash_after_any_side_effect_ends_in_the_same_state() -> None:
         assert condition(sim, "Available")[0] == "True", f"cut after {cut}"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("nth", range(1, 12))
 async def test_lost_response_does_not_cause_a_repeated_action(nth: int) -> None:
     """The call took effect, its answer did not arrive: the next pass looks instead of asking again."""

@@ -45,6 +45,7 @@ def forget_disks(sim: Sim) -> None:
     sim.disks = {uid: disk for uid, disk in sim.disks.items() if uid in there}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("passes", [1, 2, 3])
 async def test_a_cluster_that_is_being_collected_is_not_adopted(passes: int) -> None:
     """`kubectl replace --force`, retention Delete: the new object is there before garbage collection has begun.

@@ -25,6 +25,7 @@ def stored(sim: BackupSim) -> list[str]:
     return [directory for directory, files in sim.stored.items() if "manifest" in files]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("survivors", [(0, 0, 0, 0), (2, 1, 0, 2)])
 async def test_a_cluster_is_recovered_four_times(survivors: tuple[int, ...]) -> None:
     sim, operator = await running(3)

@@ -30,6 +30,7 @@ def images(sim: Sim) -> list[str]:
     return [pod["spec"]["containers"][0]["image"] for pod in pods]
 
 
+@pytest.mark.long
 async def test_draining_the_first_member_after_a_later_one_crashed_causes_no_rollback(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -59,6 +60,7 @@ async def test_draining_the_first_member_after_a_later_one_crashed_causes_no_rol
     assert images(sim) == ["a:2"] * 3, said(sim)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("reason", ["Evicted", "Terminated"])
 async def test_kubelet_eviction_does_not_count_as_a_crash(reason: str) -> None:
     """Pressure on the Node, or its graceful shutdown: the pod has failed, and the StatefulSet makes it anew."""
@@ -116,6 +118,7 @@ async def test_restart_event_is_emitted_once_with_an_older_crd(monkeypatch: pyte
     assert told == 1, (told, len(sim.writes))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("image", ["crash:1", "bad:1", "late:1"])
 async def test_bad_template_is_rolled_back_even_if_its_first_member_lost_its_disk(image: str) -> None:
     """Replace takes the slot of RollingUpdate, and the new member comes up on the bad template."""

@@ -20,6 +20,7 @@ def events(sim: Sim) -> list[str]:
     return [event["reason"] for (kind, _), event in sim.objects.items() if kind == "Event"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [1, 2, 3, 5])
 async def test_rolling_update_brings_every_pod_to_the_new_image(size: int) -> None:
     sim, reconciler = await running(size)
@@ -66,6 +67,7 @@ async def test_image_that_crashes_late_is_rolled_back_after_one_member(size: int
     assert "MemberRestarted" in events(sim)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bad", ["bad:1", "crash:1"])
 @pytest.mark.parametrize("size", [1, 2, 3])
 async def test_bad_image_is_rolled_back_and_a_corrected_image_is_rolled_out(size: int, bad: str) -> None:
@@ -90,6 +92,7 @@ async def test_bad_image_is_rolled_back_and_a_corrected_image_is_rolled_out(size
     assert (recorded_intent.good_image, recorded_intent.failed_hash) == ("a:1", "")
 
 
+@pytest.mark.long
 async def test_bad_image_is_tried_again_after_a_manual_revert() -> None:
     """It may be there by now: the registry was filled meanwhile."""
     sim, reconciler = await running(3)
@@ -116,6 +119,7 @@ async def test_cluster_created_with_a_bad_image_is_bootstrapped_with_a_corrected
     assert progressing(sim) == ("False", "Idle")
 
 
+@pytest.mark.long
 async def test_rollback_restores_the_exact_template_of_the_older_operator(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its default image fails, and it cannot render the template of before: Kubernetes has kept it."""
     sim = Sim(3)
@@ -257,6 +261,7 @@ async def test_update_continues_after_a_lost_disk_and_a_scale_out() -> None:
     assert status(sim).operation is None
 
 
+@pytest.mark.long
 async def test_status_operation_records_each_operation_while_it_is_in_progress() -> None:
     """Invariant 19: it stands before the first act, and is cleared at the end."""
     sim = Sim(3)

@@ -75,6 +75,7 @@ async def until_updated(sims: list[Neighbour], reconcilers: list[Reconciler], im
     raise AssertionError(f"not all are updated: {[sim.image() for sim in sims]}")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 async def test_no_more_clusters_than_allowed_are_in_a_rolling_update_at_once(seed: int) -> None:
     sims = await street(random.Random(seed))
@@ -83,6 +84,7 @@ async def test_no_more_clusters_than_allowed_are_in_a_rolling_update_at_once(see
     assert await until_updated(sims, await operator(sims), "a:2") == MOST
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 async def test_restarted_operator_still_enforces_the_limit_on_concurrent_updates(seed: int) -> None:
     """Those that were in an update when it ended hold their turns, also before it has looked at them."""

@@ -58,6 +58,7 @@ async def start(**spec: object) -> tuple[Sim, Reconciler]:
     return sim, await sim.run(30)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("image", "seconds", "cause"),
     [
@@ -81,6 +82,7 @@ async def test_broken_sidecar_is_rolled_back_after_one_pod(image: str, seconds: 
     assert (sidecar_images(sim), len(disruptions(sim))) == (["agent:1"] * 3, 2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ordinals", [[0], [1], [0, 1, 2]], ids=["leader", "follower", "all"])
 async def test_broken_sidecar_is_reported_and_can_be_replaced(broken: set[str], ordinals: list[int]) -> None:
     sim, reconciler = await start(dnsCacheSeconds=30)

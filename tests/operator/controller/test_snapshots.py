@@ -226,6 +226,7 @@ def test_overlong_request_is_truncated() -> None:
     assert len(snapshots.read_request(found.cluster)) == snapshots.REQUEST_LENGTH
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("effects", range(1, 9))
 async def test_a_request_is_carried_out_though_the_operator_dies(effects: int) -> None:
     """After any of its side effects; whoever comes next asks again at most the one whose answer was not written."""

@@ -80,6 +80,7 @@ async def test_storage_class_change_completes_after_an_operator_crash(after: int
     assert voters(sim) == 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("back", ["standard", None])
 async def test_nonexistent_storage_class_is_reported_and_changes_nothing(back: str | None) -> None:
     sim = await running(3)
@@ -98,6 +99,7 @@ async def test_nonexistent_storage_class_is_reported_and_changes_nothing(back: s
     assert classes(sim) == ["standard"] * 4
 
 
+@pytest.mark.long
 async def test_retained_volume_survives_a_storage_class_change() -> None:
     """That of a member which was scaled in lends its place to the further one."""
     sim = await running(4)
@@ -111,6 +113,7 @@ async def test_retained_volume_survives_a_storage_class_change() -> None:
     assert sim.objects[("PersistentVolumeClaim", names.claim(NAME, 3))]["metadata"]["uid"] == kept
 
 
+@pytest.mark.long
 async def test_new_size_is_applied_only_to_the_volumes_of_the_new_class() -> None:
     sim = await running(3)
     old = [one for (_, name), one in sim.objects.items() if name.startswith("data-")]
@@ -125,6 +128,7 @@ async def test_new_size_is_applied_only_to_the_volumes_of_the_new_class() -> Non
     assert (classes(sim), sizes) == (["fast"] * 3, {"2Gi"})
 
 
+@pytest.mark.long
 async def test_class_overridden_by_an_admission_policy_causes_no_endless_replacement(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -117,6 +117,7 @@ async def test_certificate_survives_unreadable_objects_and_a_restore_of_the_data
     assert works(sim, old)
 
 
+@pytest.mark.long
 async def test_certificate_and_ca_are_renewed_without_a_gap() -> None:
     sim, operator, first = await issued()
     first_ca, started = sim.secret(CA[1])["tls.crt"], pods(sim)
@@ -205,6 +206,7 @@ async def test_unrelated_secret_with_the_name_of_the_ca_restarts_no_pod() -> Non
     assert CA[1] in sim.ready("web")[2]
 
 
+@pytest.mark.long
 async def test_certificate_is_not_pending_after_the_rolling_update_has_failed() -> None:
     sim = new_sim(3, tls={})
     operator = await sim.run(40)

@@ -38,6 +38,7 @@ async def test_admin_secret_is_created_before_authentication_is_enabled() -> Non
     assert sim.writes + sim.calls == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("after", range(1, 7))
 async def test_token_issuance_completes_after_an_operator_crash(after: int) -> None:
     """After each of the steps that make an administrator's token, and a user's."""
@@ -363,6 +364,7 @@ async def test_token_issuance_is_retried_after_a_lost_response() -> None:
     assert sim.ready("web")[0] == "True"
 
 
+@pytest.mark.long
 async def test_many_users_are_checked_in_limited_batches() -> None:
     sim = AuthSim(1)
     reconciler = await sim.run()
@@ -428,6 +430,7 @@ async def test_missing_raftuser_crd_is_logged_once_and_does_not_block_startup(
     assert [line["event"] for line in logged] == ["raftusers_not_watched"] * (not served)
 
 
+@pytest.mark.long
 async def test_user_secret_gets_the_https_endpoint_once_every_pod_serves_tls() -> None:
     sim = Sim(3, spec={"auth": {}})
     reconciler = await sim.run(60)

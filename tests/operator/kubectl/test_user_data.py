@@ -27,6 +27,7 @@ PLACES = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["--all-namespaces", "secret/x", "a,b=c", "three\r", "[/b]", "caf\udce9"])
 def test_name_is_never_passed_as_an_option_a_kind_or_a_selector(name: str, kubectl: Path) -> None:
     for place in PLACES:

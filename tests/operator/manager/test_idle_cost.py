@@ -25,6 +25,7 @@ def production_cluster(users: int = 10, schedule: str = "0 3 * * *") -> AuthSim:
     return sim
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("state", ["healthy", "unschedulable", "one member down", "all members down", "hibernated"])
 def test_idle_cluster_costs_at_most_15_requests_a_minute(state: str) -> None:
     sim = production_cluster()
@@ -49,7 +50,7 @@ def test_idle_cluster_costs_at_most_15_requests_a_minute(state: str) -> None:
     run_in_virtual_time(sim, test())
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("unwatched", [(), ("Secret", "Service")], ids=["watched", "forbidden watches"])
 def test_deleted_children_are_restored_by_the_next_poll(unwatched: tuple[str, ...]) -> None:
     sim = production_cluster(users=1)
@@ -87,7 +88,7 @@ def test_failures_without_a_watch_event_are_found_by_polling_the_members() -> No
     run_in_virtual_time(sim, test())
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_direct_reads_check_the_batch_of_users_in_which_the_poll_found_a_fault() -> None:
     sim = production_cluster(users=2 * MAX_SECRET_READS)
 

@@ -43,6 +43,7 @@ def noted(answer: Callable[[web.Request], Awaitable[web.StreamResponse]], path: 
     return noting, asked
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 async def test_operator_exits_cleanly_while_the_api_server_does_not_respond(tmp_path: Path, number: int) -> None:
     answer, asked = noted(silence)
@@ -51,6 +52,7 @@ async def test_operator_exits_cleanly_while_the_api_server_does_not_respond(tmp_
         await ends(process, number)
 
 
+@pytest.mark.long
 async def test_operator_is_unready_until_the_crd_is_served_and_then_exits_cleanly(tmp_path: Path) -> None:
     """It is not ready then, and goes on once the resource is there."""
     status, (port,) = [404], free_ports(1)
@@ -78,6 +80,7 @@ async def test_operator_is_unready_until_the_crd_is_served_and_then_exits_cleanl
             await ends(process)
 
 
+@pytest.mark.long
 async def test_operator_exits_cleanly_while_it_waits_for_credentials(tmp_path: Path) -> None:
     plugin, runs = tmp_path / "plugin", tmp_path / "pid"
     plugin.write_text(f"#!/bin/sh\necho $$ > {runs}.new; mv {runs}.new {runs}; exec sleep 600\n")
@@ -91,6 +94,7 @@ async def test_operator_exits_cleanly_while_it_waits_for_credentials(tmp_path: P
     assert not running(int(runs.read_text()))
 
 
+@pytest.mark.long
 async def test_operator_exits_cleanly_when_the_api_server_hangs_during_a_watch(tmp_path: Path) -> None:
     clusters, silent, watched = Clusters(), asyncio.Event(), asyncio.Event()
 

@@ -42,6 +42,7 @@ def said(capsys: pytest.CaptureFixture[str], code: int) -> str:
     return capsys.readouterr().err
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("missing", ["kopf", "kubernetes"])
 def test_missing_operator_extra_is_explained(missing: str) -> None:
     program = f"import sys; sys.modules[{missing!r}] = None; from oarlock_operator.__main__ import main; main()"

@@ -33,6 +33,7 @@ def handshake(pem: TlsPem, host: str) -> None:
     client.do_handshake()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("namespace", "name"),
     [("a", "b"), ("payments-platform-production-eu-west-1", "coordination-store"), ("2" * 63, "n" * 52)],

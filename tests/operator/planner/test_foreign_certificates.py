@@ -50,6 +50,7 @@ KEYS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "encoding"),
     [*((kind, "PKCS8") for kind in KEYS), ("RSA", "TraditionalOpenSSL"), ("P-384", "TraditionalOpenSSL")],
@@ -105,6 +106,7 @@ async def test_a_certificate_that_lists_pods_must_list_all_of_them() -> None:
     assert f"members need *.{NAME}-peers.default.svc" in (find_problem(await world(sim)) or ("", ""))[1]
 
 
+@pytest.mark.slow
 async def test_a_single_member_is_not_given_a_renewal_that_it_would_not_load() -> None:
     sim = new_sim(1)
     ca = authority(sim)
@@ -116,6 +118,7 @@ async def test_a_single_member_is_not_given_a_renewal_that_it_would_not_load() -
     assert shown(sim) == {first}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("days", [90, 1], ids=["90 days", "one day"])
 async def test_a_self_signed_renewal_is_trusted_before_it_is_presented(days: float) -> None:
     sim = new_sim()
@@ -132,6 +135,7 @@ async def test_a_self_signed_renewal_is_trusted_before_it_is_presented(days: flo
     assert shown(sim) == {after}
 
 
+@pytest.mark.slow
 async def test_a_ca_that_expires_before_its_certificate_is_reported_and_can_be_replaced(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

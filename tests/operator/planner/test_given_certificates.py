@@ -19,6 +19,7 @@ from oarlock_operator.k8s import kubeconfig as access
 ENCRYPT = "pkey -in m1.key -aes128 -passout pass:secret"
 
 
+@pytest.mark.slow
 async def test_an_unusable_secret_is_reported_and_members_keep_their_certificate(tmp_path: Path) -> None:
     sim = Sim(3, spec={"tls": {"secretName": "mine"}})
     mine = authority(sim)
@@ -41,6 +42,7 @@ async def test_an_unusable_secret_is_reported_and_members_keep_their_certificate
     assert shown(sim) == {second}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("replicas", "usable"), [(1, True), (3, False)])
 async def test_only_a_single_member_can_use_a_server_only_certificate(replicas: int, usable: bool) -> None:
     sim = Sim(replicas, spec={"tls": {"secretName": "mine"}})

@@ -378,6 +378,7 @@ def worlds(draw: st.DrawFn) -> ObservedState:
     )
 
 
+@pytest.mark.slow
 @given(worlds())
 def test_planner_invariants_hold_for_random_observed_states(found: ObservedState) -> None:
     """Invariants 1, 3, 5, 6 and 9 of one decision, whatever it was made from."""

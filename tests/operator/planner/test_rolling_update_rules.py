@@ -486,6 +486,7 @@ def worlds(draw: st.DrawFn) -> ObservedState:
     )
 
 
+@pytest.mark.slow
 @given(worlds())
 def test_pod_that_the_quorum_depends_on_is_never_removed(found: ObservedState) -> None:
     """Invariants 4, 16, 17 and 19 of one decision, whatever it was made from."""

@@ -267,6 +267,7 @@ async def founded() -> Sim:
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("which", [0, 1, 2])
 @pytest.mark.parametrize("how", ["node deleted", "out of service", "claim deleted", "annotation"])
 async def test_a_lost_disk_is_replaced(how: str, which: int) -> None:
@@ -301,6 +302,7 @@ async def test_a_lost_disk_is_replaced(how: str, which: int) -> None:
     assert len(sim.writes) == writes, sim.writes[writes:]
 
 
+@pytest.mark.slow
 async def test_foreign_finalizer_blocks_replacement_until_it_is_removed() -> None:
     sim = await founded()
     before = ids(sim)
@@ -317,6 +319,7 @@ async def test_foreign_finalizer_blocks_replacement_until_it_is_removed() -> Non
     assert sim.objects[("PodDisruptionBudget", NAME)]["spec"]["minAvailable"] == 2
 
 
+@pytest.mark.slow
 async def test_claims_deleted_all_at_once_lose_nothing() -> None:
     sim = await founded()
     for ordinal in range(3):
@@ -325,6 +328,7 @@ async def test_claims_deleted_all_at_once_lose_nothing() -> None:
     healthy(sim)
 
 
+@pytest.mark.slow
 async def test_cluster_recreated_without_pvc_0_is_adopted() -> None:
     sim = await founded()
     group = sim.group()
@@ -340,6 +344,7 @@ async def test_cluster_recreated_without_pvc_0_is_adopted() -> None:
     healthy(sim)
 
 
+@pytest.mark.slow
 async def test_orphans_are_taken_over_without_a_restart() -> None:
     sim = await founded()
     pods = {key: pod["metadata"]["uid"] for key, pod in sim.objects.items() if key[0] == "Pod"}
@@ -358,6 +363,7 @@ async def test_orphans_are_taken_over_without_a_restart() -> None:
     assert len(sim.writes) == writes, sim.writes[writes:]
 
 
+@pytest.mark.slow
 async def test_volume_expansion_recreates_the_statefulset_without_restarting_pods() -> None:
     sim = await founded()
     pods = {key: pod["metadata"]["uid"] for key, pod in sim.objects.items() if key[0] == "Pod"}
@@ -377,6 +383,7 @@ async def test_volume_expansion_recreates_the_statefulset_without_restarting_pod
     assert sizes == ["2Gi"] * 3
 
 
+@pytest.mark.slow
 async def test_full_disks_grow_without_a_leader() -> None:
     """No member is ready, and none leads: the disks are what stops them."""
     sim = await founded()

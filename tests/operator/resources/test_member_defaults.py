@@ -79,7 +79,7 @@ async def test_an_upgrade_restarts_each_member_once_and_adds_no_requests(release
     assert (resources(sim), progressing(sim)) == ([None] * 3, ("False", "Idle"))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("new", [True, False], ids=["new", "existing"])
 async def test_objects_that_are_created_again_keep_the_resources(released_template: Template, new: bool) -> None:
     sim = Sim(3, spec={"image": "a:1"}) if new else await created_by_the_release(released_template)

@@ -92,6 +92,7 @@ async def test_disabling_deletes_only_the_operators_policy() -> None:
     assert (sim.objects[POLICY]["spec"], disruptions(sim)) == ({}, [])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("verb", "settings"), [("apply", {"clientsFrom": []}), ("delete", {"enabled": False})])
 async def test_rejected_policy_change_is_reported_and_blocks_nothing(verb: str, settings: dict[str, Any]) -> None:
     sim = AuthSim()

@@ -137,6 +137,7 @@ async def test_service_changes_restart_no_pod() -> None:
     assert pods(sim) == before
 
 
+@pytest.mark.long
 async def test_per_pod_services_follow_scaling_and_survive_hibernation() -> None:
     sim = Sim(3, spec={"service": {"perPod": {}}})
     reconciler = await sim.run(30)

@@ -37,7 +37,7 @@ async def installed(sim: Sim, limiter: RolloutLimiter | None = None) -> Reconcil
     return operator
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 async def test_random_changes_become_current_only_when_in_effect(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The StatefulSet controller lags, and some changes arrive before the previous change has finished."""

@@ -147,6 +147,7 @@ def test_power_loss_around_a_clean_stop_never_yields_a_wrong_state(home: Path, m
     assert indices == {0, FIRST_STOP, CHECKPOINT, REPLACEMENT, LAST}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", [crash_at, error_at])
 def test_power_loss_at_any_step_of_the_recovery_from_any_exit_keeps_the_checkpoint(
     home: Path, model: list[str], fault: Callable[[int], Hook]

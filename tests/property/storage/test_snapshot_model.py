@@ -245,6 +245,7 @@ WANTED = {
 }
 
 
+@pytest.mark.long
 def test_store_matches_the_model() -> None:
     StoreOnBadDisk.seen.clear()
     run_state_machine_as_test(StoreOnBadDisk, settings=LIMITS)
