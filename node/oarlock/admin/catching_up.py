@@ -6,6 +6,7 @@ See safety rule 13 (unique peer URLs and promotion).
 
 from __future__ import annotations
 
+import time
 from typing import Final
 
 from oarlock.admin.client import NON_VOTING_STATES, SEARCH_SECONDS, AdminClient
@@ -67,9 +68,11 @@ def _explain_delay(admin: AdminClient, node_id: str, url: str, target_index: int
 def wait_for_remaining_voters(admin: AdminClient, leaving_id: str) -> list[str]:
     """Before a working voter is removed, waits until a majority of the other voters can serve. Raises CallError.
 
-    A voter that does not respond to this client cannot be checked, so it delays nothing. Returns the node IDs of such
-    voters if the majority depends on them. The leader still rejects a removal that would lose the quorum.
+    A voter that does not respond to this client counts only once the leader has received a message from it during this
+    call. The leader's own check is not enough, because it counts a failed voter for another election timeout. Returns
+    the node IDs of such voters if the majority depends on them, because their state could not be checked.
     """
+    started_at = time.monotonic()
     leader_url, leader = admin.leader()
     urls = dict(leader.peer_urls()) | {leader.node_id: leader_url}
     voters = [member.id for member in leader.configuration.voters] if leader.configuration else []
@@ -77,6 +80,11 @@ def wait_for_remaining_voters(admin: AdminClient, leaving_id: str) -> list[str]:
     def status_of(node_id: str) -> StatusResponse | None:
         status = admin.try_status(urls[node_id], SEARCH_SECONDS) if node_id in urls else None
         return status if status is not None and status.node_id == node_id else None
+
+    def has_reached_leader(node_id: str) -> bool:
+        elapsed_seconds = time.monotonic() - started_at
+        peer = admin.leader()[1].peers.get(node_id)
+        return peer is not None and peer.contact_age_seconds is not None and peer.contact_age_seconds < elapsed_seconds
 
     leaving = status_of(leaving_id) if leaving_id in voters else None
     if leaving is None or leaving.state is not State.PARTICIPATING:
@@ -87,7 +95,10 @@ def wait_for_remaining_voters(admin: AdminClient, leaving_id: str) -> list[str]:
         unchecked, problems = [], []
         for node_id in remaining:
             if (status := status_of(node_id)) is None:
-                unchecked.append(node_id)
+                if has_reached_leader(node_id):
+                    unchecked.append(node_id)
+                else:
+                    problems.append(f"{node_id} responds neither to this command nor to the leader")
             elif why := explain_unable_to_serve(status, leader.commit_index, may_be_damaged=not is_intact(leaving)):
                 problems.append(why)
         if len(problems) <= spare:

@@ -33,7 +33,7 @@ class BusyCluster(AdminClient):
 
     def __init__(self, **changes: dict[str, Any] | None) -> None:
         super().__init__([ONE.peer_url], httpx.Client(transport=httpx.MockTransport(self._respond)), 1e6)
-        self.changes, self.pauses = changes, 0
+        self.changes, self.pauses, self.contact_age_seconds = changes, 0, 0.0
 
     def pause(self) -> bool:
         self.pauses += 1
@@ -44,7 +44,7 @@ class BusyCluster(AdminClient):
         if (changes := self.changes.get(request.url.host, {})) is None:
             raise httpx.ReadTimeout("slow", request=request)
         commit = 1000 + 100 * self.pauses
-        peer = {"match_index": commit - 50, "contact_age_seconds": 0.0, "progress": "replicate"}
+        peer = {"match_index": commit - 50, "contact_age_seconds": self.contact_age_seconds, "progress": "replicate"}
         fields = {"node_id": member.id, "commit_index": commit, "applied_index": commit - 250, "peers": {TWO.id: peer}}
         return httpx.Response(200, text=_status(now([ONE, TWO, THREE]), **fields | changes))
 
@@ -77,6 +77,14 @@ def test_learner_that_cannot_serve_is_reported(changes: dict[str, Any] | None, c
 def test_working_voter_is_not_removed_while_too_few_others_can_serve(changes: dict[str, Any]) -> None:
     with pytest.raises(CallError, match=f"{THREE.id} was not removed.*{TWO.id}"):
         wait_for_remaining_voters(BusyCluster(m2=changes), THREE.id)
+
+
+def test_working_voter_is_not_removed_just_after_another_voter_has_failed() -> None:
+    """The leader still counts that voter, until an election timeout has passed."""
+    cluster = BusyCluster(m2=None)
+    cluster.contact_age_seconds = 600.0
+    with pytest.raises(CallError, match=f"{THREE.id} was not removed.*{TWO.id} responds neither"):
+        wait_for_remaining_voters(cluster, THREE.id)
 
 
 @pytest.mark.parametrize(
