@@ -114,6 +114,20 @@ def test_a_wrong_state_hash_fails_the_restore(recording):
         recording.extract(LATEST)
 
 
+def test_changes_after_a_gap_are_listed_although_earlier_results_were_wrong(recording):
+    recording.write(PUT)
+    recording.chunk(state_hash="0" * 32)
+    recording.write(PUT)
+    recording.chunk().unlink()
+    recording.base()
+    revision = recording.write(PUT)
+    recording.chunk()
+    found = []
+    with recording.reading() as reader, pytest.raises(ArchiveError, match="differs from the cluster's state"):
+        list_changes(reader, reader.catalog, 0, None, lambda _, change: found.append(change.revision))
+    assert revision in found
+
+
 def test_overlapping_chunks_must_agree(recording):
     recording.write(PUT)
     recording.chunk()

@@ -37,7 +37,10 @@ class Change(NamedTuple):
 def list_changes(
     reader: Reader, catalog: Catalog, since_ms: int, until_ms: int | None, on_change: Callable[[str, Change], None]
 ) -> None:
-    """Passes the timeline and each change of a period to `on_change`, oldest first. Raises ArchiveError."""
+    """Passes the timeline and each change of a period to `on_change`, oldest first.
+
+    Raises ArchiveError. If a range cannot be replayed, for example before a repair, the later ranges are listed first.
+    """
     until = Target(time_ms=until_ms)
     ranges = [one for one in catalog.ranges if one.overlaps(since_ms, until_ms)]
     if not ranges:
@@ -47,16 +50,30 @@ def list_changes(
         for start, end in timeline.gaps:
             if end.time_ms >= since_ms and not until.is_before(start):
                 reader.reporter.note(f"warning: the changes between {start} and {end} are missing from the archive")
+    errors: list[ArchiveError] = []
     for segment in ranges:
         reader.reporter.note(
             f"the timeline {segment.timeline} has the changes after {segment.start}, up to {segment.end}"
         )
-        period = _Period(since_ms, until_ms, _find(reader, segment, since_ms - 1), _find(reader, segment, until_ms))
-        with replay_from_nearest_base(reader, segment, Target(last=period.after or segment.start.last)) as replay:
-            observer = _ChangeObserver(segment.timeline, replay.state, period, on_change)
-            end_index = segment.last if period.last is None else max(period.last, replay.state.applied.index)
-            replay.run(Target(last=end_index), observer)
-            observer.report_activations()
+        try:
+            _list_range(reader, segment, since_ms, until_ms, on_change)
+        except ArchiveError as error:
+            errors.append(error)
+            if segment is not ranges[-1]:
+                reader.reporter.note(f"warning: the remaining changes up to {segment.end} are not listed: {error}")
+    if errors:
+        raise errors[0]
+
+
+def _list_range(
+    reader: Reader, segment: Segment, since_ms: int, until_ms: int | None, on_change: Callable[[str, Change], None]
+) -> None:
+    period = _Period(since_ms, until_ms, _find(reader, segment, since_ms - 1), _find(reader, segment, until_ms))
+    with replay_from_nearest_base(reader, segment, Target(last=period.after or segment.start.last)) as replay:
+        observer = _ChangeObserver(segment.timeline, replay.state, period, on_change)
+        end_index = segment.last if period.last is None else max(period.last, replay.state.applied.index)
+        replay.run(Target(last=end_index), observer)
+        observer.report_activations()
 
 
 class _Period(NamedTuple):
