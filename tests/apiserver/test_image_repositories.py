@@ -93,6 +93,13 @@ def test_cluster_and_its_job_keep_their_repository_until_the_values_name_another
     assert repositories(helm) == {"localhost/oarlock/node"}
 
 
+def test_cluster_that_had_its_own_repository_never_gets_the_former_default(helm: Helm, released: Path) -> None:
+    helm("install", "db", released / CLUSTER.name, "--set=image.repository=r:5000/node")
+    helm("upgrade", "db", CLUSTER, "--reuse-values")
+    helm("upgrade", "db", CLUSTER, "--reset-values")
+    assert repositories(helm) == {"localhost/oarlock/node"}
+
+
 async def test_first_tag_of_a_cluster_keeps_the_repository_that_the_operator_chose(helm: Helm, real: Port) -> None:
     helm("install", "db", CLUSTER)
     cluster = observe.parse_cluster(await real.kube.get(names.API_VERSION, names.KIND, real.namespace, "db"))

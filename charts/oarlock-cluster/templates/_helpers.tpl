@@ -40,7 +40,9 @@ helm.sh/chart: {{ regexReplaceAll "[-_.]+$" (printf "%s-%s" .Chart.Name .Chart.V
 {{- $members := regexReplaceAll "(:[^:/@]+)?(@.*)?$" $image "" -}}
 {{- $tools := $default -}}
 {{- if and $cluster (ne $members $default) -}}
-{{- $tools = dig "metadata" "annotations" "oarlock.dev/tool-repository" "oarlock/node" $cluster -}}
+{{- /* Releases up to 0.4.0 have no annotation. They used oarlock/node only if the values named no repository. */ -}}
+{{- $earlier := .Values.image.repository | empty | ternary "oarlock/node" $default -}}
+{{- $tools = dig "metadata" "annotations" "oarlock.dev/tool-repository" $earlier $cluster -}}
 {{- end -}}
 {{- toYaml (dict "default" $default "tools" $tools "members" ($members | default $tools)) -}}
 {{- end -}}
