@@ -34,7 +34,9 @@ EXPIRES = "tests/charts/test_alerts.py::test_certificate_alert_fires_for_a_real_
 CONDITIONS = "tests/charts/test_condition_alerts.py::test_exported_conditions_fire_their_alerts"
 RELEASE = "tests/alerts/single_member.py::test_release_alerts_fire_for_a_real_member_until_the_release_succeeds"
 ARCHIVE = "tests/alerts/single_member.py::test_archive_alerts_fire_for_a_real_archiver"
+REPAIR = "tests/alerts/single_member.py::test_repair_alert_fires_for_a_real_member_until_the_alarm_is_cleared"
 ELSEWHERE = {  # `make test-long PART=alerts` runs these, too
+    "OarlockRepairChangedResults critical": REPAIR,
     "OarlockArchiveLag warning": ARCHIVE,
     "OarlockArchiveGap warning": ARCHIVE,
     "OarlockArchiverFailing warning": ARCHIVE,

@@ -1,4 +1,4 @@
-"""Fires the alerts about releases and archives with a real member and a real Prometheus."""
+"""Fires the alerts about releases, repairs and archives with a real member and a real Prometheus."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import pytest
 from tests.charts.rendering import ROOT
 from tests.e2e.prometheus import scraping
 from tests.support.archives import archiving
+from tests.support.disk.page_damage import hide_key
 from tests.support.process_cluster import cluster
 
 from charts import alerts
@@ -38,6 +39,27 @@ async def test_release_alerts_fire_for_a_real_member_until_the_release_succeeds(
                 prometheus.until(
                     firing, lambda found, expected=expected: set(found) == expected, by="alertname", seconds=90
                 )
+
+
+async def test_repair_alert_fires_for_a_real_member_until_the_alarm_is_cleared(tmp_path: pathlib.Path) -> None:
+    firing = 'ALERTS{alertname="OarlockRepairChangedResults",alertstate="firing"}'
+    rules = tmp_path / "alerts.yaml"
+    rules.write_text(alerts.rules(faster=60))
+    async with cluster(tmp_path, "db-0") as running:
+        member, http = running.members["db-0"], running.http
+        for key in ("account", "zebra"):
+            (await http.put(f"{member.client_url}/v1/kv/{key}")).raise_for_status()
+        member.stop()
+        hide_key(next((member.directory / "state").glob("*.mdb")), b"zebra")
+        member.start()
+        await running.participating("db-0")
+        (await http.put(f"{member.client_url}/v1/kv/zebra", headers={"If-None-Match": "*"})).raise_for_status()
+        await http.post(f"{member.peer_url}/admin/defragment")
+        targets = {"db-0": member.ops_url.removeprefix("http://")}
+        with scraping(tmp_path, {"members": targets}, rules=[rules]) as prometheus:
+            prometheus.until(firing, bool, seconds=90)
+            (await http.post(f"{member.peer_url}/admin/clear-alarm")).raise_for_status()
+            prometheus.until(firing, lambda found: not found, seconds=90)
 
 
 @pytest.mark.timeout(600)

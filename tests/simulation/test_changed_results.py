@@ -9,9 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from tests.simulation.infrastructure.process import Process
-from tests.simulation.scripted import ScriptedCluster, running_cluster
-from tests.simulation.test_state_damage import (
+from tests.simulation.damage_support import (
     VALUE,
     Notes,
     condition,
@@ -25,6 +23,8 @@ from tests.simulation.test_state_damage import (
     restart,
     started,
 )
+from tests.simulation.infrastructure.process import Process
+from tests.simulation.scripted import ScriptedCluster, running_cluster
 from tests.support.disk.fake_filesystem import healthy
 
 from oarlock.archive.writing.position import Position

@@ -199,6 +199,7 @@ async def test_client_certificate_is_verified_if_presented(
         assert refused == [1, 1]
 
 
+@pytest.mark.slow
 async def test_member_rejects_an_expired_foreign_or_misnamed_peer_certificate(
     authority: DevCa, files: TlsFiles, stranger: TlsFiles
 ) -> None:

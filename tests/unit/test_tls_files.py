@@ -270,6 +270,7 @@ def test_an_encrypted_key_is_rejected_without_a_prompt(files: TlsFiles, second: 
     assert_rejected(certificates, files, second, f"{files.key} is encrypted with a password")
 
 
+@pytest.mark.slow
 def test_files_that_do_not_fit_together_are_named(first: TlsFiles, second: TlsFiles, tmp_path: Path) -> None:
     backwards = tmp_path / "chain.pem"
     backwards.write_bytes(first.authority.read_bytes() + first.certificate.read_bytes())
@@ -335,6 +336,7 @@ def test_a_reload_rejects_a_chain_that_does_not_reach_the_ca(files: TlsFiles, se
     assert_rejected(certificates, files, below, "must contain any intermediate certificates")
 
 
+@pytest.mark.slow
 def test_a_reload_rejects_a_ca_that_is_for_servers_only(files: TlsFiles, second: TlsFiles) -> None:
     certificates = CertificateReloader(files, *HOSTS)
     limited = signed(second.authority, "limited", "basicConstraints = CA:TRUE", "extendedKeyUsage = serverAuth")
@@ -359,6 +361,7 @@ def test_a_problem_that_does_not_matter_or_is_not_new_does_not_block_a_renewal(f
         assert ["clientAuth" in problem for problem in certificates.now.problems] == [True]
 
 
+@pytest.mark.slow
 def test_a_renewed_self_signed_certificate_must_be_in_the_ca_file_if_there_are_peers(files: TlsFiles) -> None:
     def self_sign() -> None:
         openssl(files.key.parent, "req -x509 -key tls.key -subj /CN=m1 -out tls.crt")
@@ -392,6 +395,7 @@ def test_reload_uses_the_same_bytes_that_it_validated(
     assert certificates.now.certificate == read_certificate(second.certificate)
 
 
+@pytest.mark.slow
 async def test_a_certificate_is_loaded_when_it_becomes_valid(files: TlsFiles, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cert_reload, "EVERY_SECONDS", 0.05)
     certificates, loaded = CertificateReloader(files, *HOSTS), asyncio.Event()

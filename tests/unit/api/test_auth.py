@@ -320,6 +320,7 @@ async def test_authenticated_stale_read_fails_after_long_loss_of_leader_contact(
     assert (answer.status_code, answer.json()["code"]) == (503, "no_leader")
 
 
+@pytest.mark.slow
 @module_loop
 async def test_enabled_authentication_is_enforced_immediately_after_a_restart(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data") as member:

@@ -66,6 +66,7 @@ async def test_restore_accepts_only_the_backup_that_the_request_names(tmp_path: 
         assert (response.status_code, response.json().get("code")) == (409, "already_bootstrapped")
 
 
+@pytest.mark.slow
 async def test_unusable_backup_is_rejected_and_the_member_stays_idle(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -136,6 +137,7 @@ async def test_slow_upload_succeeds_and_an_aborted_upload_leaves_no_files(tmp_pa
         assert not home.exists()
 
 
+@pytest.mark.slow
 async def test_unused_backup_is_deleted_after_bootstrap(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data", bootstrap=False) as member:
         assert (await send(member)).status_code == 200

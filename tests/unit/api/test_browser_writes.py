@@ -25,6 +25,7 @@ def own_page(origin: str) -> dict[str, str]:
     return {"origin": origin, "host": origin.partition("://")[2], "connection": "keep-alive"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("custom_machine", [False, True])
 async def test_every_write_route_rejects_other_sites(tmp_path: Path, custom_machine: bool) -> None:
     async with running_member(tmp_path, machine=TypedMachine(Ledger) if custom_machine else None) as member:

@@ -69,6 +69,7 @@ async def enqueue(member: RunningMember, name: str, value: str = "") -> str:
     return lease
 
 
+@pytest.mark.slow
 async def test_levels_match_a_model_for_random_keys(member: RunningMember) -> None:
     generator = random.Random(44)
     keys = sorted({b"r" + bytes(generator.choices(b"\0./0a\xff", k=generator.randrange(11))) for _ in range(900)})

@@ -57,6 +57,7 @@ async def test_single_key_lease_is_revoked_when_the_key_is_overwritten(http: htt
     assert (await http.get(f"/v1/leases/{lease}")).status_code == 404
 
 
+@pytest.mark.slow
 async def test_key_with_a_ttl_expires(http: httpx.AsyncClient) -> None:
     await http.put("/v1/kv/short?ttl_seconds=1", content=b"x")
     answer = await http.get("/v1/kv/short?wait_revision=999999&wait_seconds=0")

@@ -27,6 +27,7 @@ def resuming(entry):
     return {"oarlock-heartbeat": "1", "oarlock-queue-entry": f"{entry['token']};{entry['lease']}"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/v1/locks/job", "/v1/elections/job"])
 async def test_a_waiter_gets_202_and_resumes_without_a_log_entry(member, path):
     http = member.client
@@ -51,6 +52,7 @@ async def test_a_queue_entry_is_resumed_only_with_its_own_token_and_lease(member
         assert (response.status_code, response.json()["code"]) == (409, "place_lost")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "header", ["heartbeat: 0", "heartbeat: 61", "heartbeat: 1.5", "queue-entry: 7", "queue-entry: x;1"]
 )

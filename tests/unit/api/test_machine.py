@@ -42,6 +42,7 @@ async def test_commands_and_queries_return_their_result_and_revision(member: Run
     assert member.counts.requests[("POST /v1/commands/add", 200)] == 2
 
 
+@pytest.mark.slow
 async def test_a_command_that_fails_changes_nothing(member: RunningMember) -> None:
     answer = await member.client.post("/v1/commands/add", json={"name": "a", "amount": 7})
     assert said(answer) == (500, "machine_error")
@@ -52,6 +53,7 @@ async def test_a_command_that_fails_changes_nothing(member: RunningMember) -> No
     assert said(await member.client.get("/v1/queries/sum?name=wrong")) == (500, "machine_error")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "path", "body", "expected", "names"),
     [
@@ -79,6 +81,7 @@ async def test_error_for_an_invalid_call_names_the_cause(
     assert names in answer.json()["detail"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/v1/kv/a", "/v1/locks/a", "/v1/leases", "/v1/watch"])
 async def test_key_value_command_names_the_state_machine_instead_of_the_port(member: RunningMember, path: str) -> None:
     with pytest.raises(WrongEndpoint, match=r"^http://member: this cluster runs the state machine Ledger"):

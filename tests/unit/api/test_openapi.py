@@ -68,6 +68,7 @@ async def test_openapi_describes_every_route_of_the_client_port(tmp_path: Path) 
         assert "url: 'openapi.json'" in page.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("machine", [None, Undocumented])
 async def test_every_operation_has_a_tag_a_summary_and_a_description(
     tmp_path: Path, machine: type[Machine] | None

@@ -162,6 +162,7 @@ async def test_bytes_waiting_for_the_wal_have_a_metric(tmp_path: Path, monkeypat
         assert (await scrape(member))[1]["oarlock_wal_waiting_bytes"] == 0
 
 
+@pytest.mark.slow
 async def test_slow_snapshot_downloads_are_limited_and_time_out(tmp_path: Path) -> None:
     """Rule 33: four may copy at a time, and none of them for ever."""
     scope = {

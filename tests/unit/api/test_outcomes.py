@@ -109,6 +109,7 @@ async def test_a_freeze_that_another_request_takes_over_is_unknown(member: Runni
     assert refused.value.outcome == "unknown"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rest", "status"),
     [

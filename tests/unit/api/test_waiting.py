@@ -67,12 +67,14 @@ async def test_wait_order_keeps_the_position_across_requests(member):
     assert [await outcome(older), await outcome(younger)] == [0, 1]
 
 
+@pytest.mark.slow
 async def test_waiter_that_reads_the_time_succeeds_without_any_change(member):
     await member.client.post("/v1/commands/close_for", json={"seconds": 0.6})
     async with asyncio.timeout(20):
         assert (await member.client.post("/v1/commands/enter?wait_seconds=100")).json()["result"] >= 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("query", ["", "wait_seconds=0", "wait_seconds=0.05"])
 async def test_not_yet_is_neither_logged_nor_stored_under_the_key(member, query):
     before = member.node.environment.applied.index

@@ -27,6 +27,7 @@ def backup(tmp_path: Path) -> str:
     return str(path)
 
 
+@pytest.mark.slow
 def test_inspect_reports_the_contents_of_a_backup(backup: str) -> None:
     found = json.loads(run("snapshot", "inspect", backup).stdout)
     assert (found["machine"], found["revision"], found["keys"], found["access_rights"]) == ("kv", 6, 3, False)

@@ -126,6 +126,7 @@ def test_only_a_current_version_loses_its_missing_lease(
         assert get(trees, b"1", 3) == KeyValue(b"1", b"v", 3, 3, 1, 6)
 
 
+@pytest.mark.slow
 def test_a_repeated_conversion_writes_the_same_bytes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(imported_store, "BATCH_BYTES", 100_000)
     changes = [put(n, b"%d" % (n * 7919 % 401), b"v" * (n * n % 9001), lease=1 + n % 3) for n in range(2, 1000)]
@@ -150,6 +151,7 @@ def test_a_closed_cluster_stays_closed(tmp_path: Path, buckets: dict[str, list[E
     assert (access.on, access.switched_at > 0, access.tokens) == (expected, expected, {})
 
 
+@pytest.mark.slow
 def test_data_beyond_the_limits_is_listed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(importer, "MAX_LEASES", 2)
     monkeypatch.setattr(importer, "MAX_LISTED", 4)

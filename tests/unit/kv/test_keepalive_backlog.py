@@ -115,6 +115,7 @@ async def test_a_keepalive_waits_for_a_revoke_at_the_end_of_a_long_backlog(membe
     assert (await asked).status == Status.LEASE_NOT_FOUND
 
 
+@pytest.mark.slow
 async def test_a_keepalive_waits_for_a_permission_change_of_an_earlier_term(
     member: RunningMember, heavy: Heavy
 ) -> None:
@@ -129,6 +130,7 @@ async def test_a_keepalive_waits_for_a_permission_change_of_an_earlier_term(
     assert (await asked).status == Status.UNAUTHORIZED
 
 
+@pytest.mark.slow
 async def test_waiting_reads_and_writes_do_not_crowd_out_keepalives(member: RunningMember, heavy: Heavy) -> None:
     node, lease = member.node, await grant(member)
     await heavy.start()

@@ -94,6 +94,7 @@ def test_malformed_handshake_is_rejected(value: bytes) -> None:
     assert error.value.verdict is HandshakeResult.BAD_HELLO
 
 
+@pytest.mark.slow
 @given(junk=st.one_of(st.binary(max_size=300), st.text(max_size=300).map(str.encode)))
 def test_random_bytes_are_rejected_as_a_handshake(junk: bytes) -> None:
     """F7, for the hello."""

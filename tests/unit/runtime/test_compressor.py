@@ -95,6 +95,7 @@ async def test_compression_does_not_touch_the_newest_snapshot(tmp_path):
         assert hashlib.sha256((await member.client.get("/v1/snapshot")).content).hexdigest() == newest.digest
 
 
+@pytest.mark.slow
 async def test_snapshot_found_damaged_during_compression_is_quarantined(tmp_path):
     async with running_member(tmp_path) as member:
         older, _ = await two_snapshots(member)

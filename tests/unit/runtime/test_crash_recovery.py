@@ -362,6 +362,7 @@ def test_start_from_a_checkpoint_reads_no_snapshot(
     assert list(path.parent.glob("*.mdb")) == [path]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_marker", [False, True])
 def test_interrupted_installation_replaces_the_checkpoint(home: Home, has_marker: bool) -> None:
     """Rules 18 and 46: the crash came before the record of the new state."""
@@ -373,6 +374,7 @@ def test_interrupted_installation_replaces_the_checkpoint(home: Home, has_marker
     assert figures(home.restart()) == (True, 20, 0, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_snapshot", [False, True])
 @pytest.mark.parametrize("damage", ["missing", "truncated", "zeroed", "other hash"])
 def test_damaged_checkpoint_is_deleted_only_if_it_can_be_rebuilt(home: Home, damage: str, has_snapshot: bool) -> None:
@@ -538,6 +540,7 @@ def interrupt_installation(
     return meta
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_marker", [False, True])
 @pytest.mark.parametrize("interrupted", [None, "DurableState.checkpoint", "SnapshotStore.delete_links_to"])
 def test_installation_is_completed_without_space_for_a_copy(

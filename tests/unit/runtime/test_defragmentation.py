@@ -63,6 +63,7 @@ def test_turns_go_to_one_follower_at_a_time_and_a_silent_follower_loses_its_turn
     assert not report("a", Stage.WAITING, 21)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("route", ["/admin/defragment", "/v3/maintenance/defragment"])
 async def test_routes_return_space_or_name_the_missing_space(
     tmp_path: Path, route: str, monkeypatch: pytest.MonkeyPatch

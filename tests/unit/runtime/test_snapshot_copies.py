@@ -57,6 +57,7 @@ async def fetch(driver: Driver, index: int, content: bytes, *, is_complete: bool
     await driver.snapshots.fetcher.task
 
 
+@pytest.mark.slow
 async def test_large_copy_is_synced_in_steps(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     sizes = []
     monkeypatch.setattr(paced_sync, "timed_sync", lambda path, _: sizes.append(path.stat().st_size) or 0)
@@ -131,6 +132,7 @@ async def test_received_snapshot_with_a_damaged_record_is_deleted(member: Runnin
     assert "the snapshot is damaged" in driver.snapshots.failure
 
 
+@pytest.mark.slow
 async def test_only_the_last_partial_download_is_kept_and_it_expires(member: RunningMember) -> None:
     driver = member.node.active_driver()
     for index in (98, 99):

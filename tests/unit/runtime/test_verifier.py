@@ -94,6 +94,7 @@ def test_page_check_of_an_open_file_raises_no_false_alarm_under_writes(tmp_path)
                 assert run_check(check, KvMachine()).why == ""
 
 
+@pytest.mark.slow
 def test_fatal_signal_is_found_at_the_next_start(tmp_path) -> None:
     write_record(tmp_path, record := IntegrityRecord("state-1.mdb"))
     program = (

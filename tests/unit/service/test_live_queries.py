@@ -121,6 +121,7 @@ async def test_query_that_reads_the_command_number_follows_every_command(board: 
     assert dice.values[1:] == [await board.query("dice")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("stop", "match_seconds"), [(2 * MAX_KEYS, 60), (100, -1)])
 async def test_large_change_reaches_only_the_queries_of_its_tables(
     board: LiveBoard, monkeypatch: pytest.MonkeyPatch, stop: int, match_seconds: float
@@ -179,6 +180,7 @@ async def test_every_query_is_evaluated_after_a_version_is_activated(tmp_path: P
         assert board.metrics.live_query_evaluations == before + 1
 
 
+@pytest.mark.slow
 async def test_callers_take_turns_with_their_evaluations(board: LiveBoard) -> None:
     use_short_steps(board.node)
     recorders, other = [board.watch("points", player=n) for n in range(40)], Recorder()

@@ -92,6 +92,7 @@ async def test_transaction_of_a_blocked_query_is_closed_at_the_limit(bench: Benc
     assert (event["query"], "in gated" in event["stack"]) == ("gated", True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kinds", [("loop", "recursion", "generator"), ("reads", "sleep")])
 async def test_endless_queries_are_paused_and_then_interrupted(bench: Bench, kinds: tuple[str, ...]) -> None:
     requests = []

@@ -190,6 +190,7 @@ async def test_an_oversized_request_is_rejected(server: Server, path: str, chunk
     assert (status, "etcdserver: request is too large" in str(error)) == (400, True)
 
 
+@pytest.mark.slow
 async def test_incomplete_requests_of_streams_share_a_budget_and_time_out(server: Server) -> None:
     server.memory.limit_bytes = 450_000
     first, _ = await server.call("/v3/lease/keepalive", None)
@@ -239,6 +240,7 @@ async def test_a_waiting_call_is_canceled_when_its_client_closes_the_connection(
     await until(lambda: server.counts.requests)
 
 
+@pytest.mark.slow
 async def test_a_large_response_waits_for_its_client(server: Server) -> None:
     connection, procedure = await server.call("/v3/kv/range")
     sender = asyncio.create_task(procedure.send_parts(KEYS, 400))
@@ -298,6 +300,7 @@ async def test_an_incomplete_response_that_was_not_written_becomes_an_error(serv
     assert (status, body["code"]) == (503, Code.UNAVAILABLE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("parts", "one_chunk"), [(1, True), (40, True), (100, False)])
 async def test_a_document_is_one_chunk_up_to_the_size_limit(server: Server, parts: int, one_chunk: bool) -> None:
     connection, procedure = await server.call("/v3/watch")
@@ -308,6 +311,7 @@ async def test_a_document_is_one_chunk_up_to_the_size_limit(server: Server, part
     assert (len(chunks) == 1, len(json.loads(b"".join(chunks))["result"]["events"])) == (one_chunk, 50 * parts)
 
 
+@pytest.mark.slow
 async def test_a_large_document_spans_chunks_only_while_all_slots_are_taken(server: Server) -> None:
     stalled = [(await server.call("/v3/watch"))[1] for _ in range(responder.LARGE_DOCUMENTS)]
     for procedure in stalled:

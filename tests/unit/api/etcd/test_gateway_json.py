@@ -62,6 +62,7 @@ def test_requests_are_parsed_with_either_style_of_names_and_enums() -> None:
         assert kind.FromString(parse_request(text.encode(), kind)) == request
 
 
+@pytest.mark.slow
 def test_responses_are_converted_like_protobuf_does_however_they_are_split() -> None:
     rng = random.Random(2)
     for kind in [*RESPONSES, *[pb.TxnResponse] * 10] * 20:

@@ -82,6 +82,7 @@ async def test_a_conditional_put_releases_its_pin_when_its_client_disconnects(kv
     assert not kv.node.pins.held
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["Range", "DeleteRange"])
 async def test_a_slow_client_gets_one_revision_although_it_is_compacted(kv: KvCaller, method: str) -> None:
     await put_large_values(kv)
@@ -127,6 +128,7 @@ async def test_an_oversized_response_is_a_rejection_only_if_nothing_was_written(
     assert await kv.start("Txn", success=[put(b"b"), get(b"a"), get(b"a")]).status() == (*TIMED_OUT, "unknown")
 
 
+@pytest.mark.slow
 async def test_a_sort_beyond_the_memory_limit_fails_unless_it_has_a_limit(kv: KvCaller) -> None:
     stored = [bytes([number]) * (SORT_MEMORY_BYTES // 8) for number in range(24)]
     for number, value in enumerate(stored):
@@ -141,6 +143,7 @@ async def test_a_sort_beyond_the_memory_limit_fails_unless_it_has_a_limit(kv: Kv
     assert values(by_revision.kvs) == stored[::-1]
 
 
+@pytest.mark.slow
 async def test_a_large_page_is_kept_only_within_its_limit_and_while_memory_is_plentiful(
     kv: KvCaller, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -74,6 +74,7 @@ async def test_ids_count_from_zero_and_skip_the_ids_that_the_client_chose(call):
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "reason"),
     [
@@ -146,6 +147,7 @@ async def test_old_revisions_come_in_batches_of_1000_and_live_revisions_come_sep
     assert [(len(one.events), one.header.revision) for one in await call.take()] == [(1, 1003), (1, 1004)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("value_bytes", "sizes"), [(10, [1] * 8), (2048, [8]), (30_000, [1] * 3), (30_000, [4])])
 async def test_one_watcher_gets_a_backlog_of_large_values_in_one_response(member, call, value_bytes, sizes):
     await call.exchange(create_request={"key": b"a", "prev_kv": True})
@@ -155,6 +157,7 @@ async def test_one_watcher_gets_a_backlog_of_large_values_in_one_response(member
     assert [event.prev_kv.version for response in responses for event in response.events] == list(range(sum(sizes)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value_bytes", [10, 30_000])
 async def test_many_watchers_get_several_revisions_in_one_response_if_they_fit(member, call, value_bytes):
     selections = [ALL_KEYS, {"key": b"k1"}, {"key": b"k1", "range_end": b"k3"}]
@@ -222,6 +225,7 @@ async def test_batch_of_old_revisions_ends_at_one_mebibyte(member, call):
     assert [len(one.events) for one in batches] == [2, 2, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fragment", [False, True])
 async def test_event_above_the_fragment_size_is_one_response(member, call, fragment):
     await write(member, encode_put(b"a", bytes(1 << 20)))
@@ -309,6 +313,7 @@ async def test_periodic_progress_goes_only_to_watchers_that_asked_for_it(member,
     assert set(progress(call.responses[3:])) == {(2, 1)}
 
 
+@pytest.mark.slow
 async def test_periodic_progress_reaches_every_watcher_of_a_slow_client(member, call):
     member.node.settings = dataclasses.replace(member.node.settings, watch_progress_seconds=0.01)
     count = 4 * MAX_CONTROL_BACKLOG

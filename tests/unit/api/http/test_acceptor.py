@@ -76,6 +76,7 @@ async def test_port_out_of_file_descriptors_pauses_and_loses_no_connection(monke
     assert [line["event"] for line in logs] == ["connection_not_accepted"] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("turns", [1, 2, 3])
 async def test_a_connection_that_comes_just_before_a_stop_is_closed_too(turns):
     config = configuration(lambda scope, receive, send: None, Limits(), {})
@@ -91,6 +92,7 @@ async def test_a_connection_that_comes_just_before_a_stop_is_closed_too(turns):
             assert not server.server_state.connections
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("turns", range(1, 7))
 def test_stopping_a_permissive_port_leaves_no_plaintext_connection_behind(turns):
     async def stop_while_connecting():

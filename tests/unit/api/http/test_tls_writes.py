@@ -49,12 +49,14 @@ async def read_after_pause(directory, size_bytes: int, stall_seconds: float) -> 
             return received_bytes
 
 
+@pytest.mark.slow
 @on_both_loops
 def test_a_slow_client_receives_the_whole_last_response(tmp_path, monkeypatch, run, size_bytes):
     monkeypatch.setattr(acceptor, "TLS_SHUTDOWN_SECONDS", 0.05)
     assert run(read_after_pause(tmp_path, size_bytes, stall_seconds=30)) == size_bytes
 
 
+@pytest.mark.slow
 @on_both_loops
 def test_a_stalled_client_cannot_keep_a_closing_connection_open(tmp_path, run, size_bytes):
     assert run(read_after_pause(tmp_path, size_bytes, stall_seconds=0.01)) < size_bytes

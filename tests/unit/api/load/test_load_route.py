@@ -37,6 +37,7 @@ async def test_load_needs_an_administrator_and_recent_leader_contact(
         assert await status(admin) == 503
 
 
+@pytest.mark.slow
 async def test_keys_of_a_list_are_counted_before_it_ends_and_only_once(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         for batch in range(30):

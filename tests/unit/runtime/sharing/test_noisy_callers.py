@@ -34,6 +34,7 @@ def flood(kv, count):
     return [kv.start("Txn", account=kv.noisy, success=puts) for _ in range(count)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("caller", ["quiet", "noisy"])
 async def test_a_write_overtakes_the_backlog_of_another_connection(kv, caller):
     before, calls = kv.node.revision, flood(kv, 40)
@@ -86,6 +87,7 @@ async def test_requests_beyond_the_budget_are_refused_for_their_caller_only(kv):
     assert all([(await call.response()).succeeded for call in (quiet, calls[0])])
 
 
+@pytest.mark.slow
 async def test_a_read_overtakes_a_flood_of_reads_that_were_confirmed_with_it(kv):
     calls = [kv.start("Range", account=kv.noisy, key=b"a") for _ in range(10 * MAX_READS)]
     await kv.call("Range", account=kv.quiet, key=b"a")
