@@ -186,6 +186,7 @@ async def test_foreign_page_cannot_use_the_browsers_certificate(member: Certifyi
         assert (await browser.put("/v1/kv/k", headers=own)).status_code == 201
 
 
+@pytest.mark.long
 async def test_removed_ca_loses_its_connections_and_sessions(member: CertifyingMember, tmp_path: pathlib.Path) -> None:
     kept, added = new_ca(tmp_path / "kept"), new_ca(tmp_path / "added")
     member.client_ca_file.write_bytes(member.clients.file.read_bytes() + kept.file.read_bytes())
@@ -214,6 +215,7 @@ async def test_removed_ca_loses_its_connections_and_sessions(member: CertifyingM
         assert await anext(line async for line in continued.aiter_lines() if "later" in line)
 
 
+@pytest.mark.long
 async def test_resumed_session_does_not_outlive_its_certificate(member: CertifyingMember) -> None:
     age = datetime.datetime.now(datetime.UTC) - member.clients._now
     brief = member.clients.issue("brief", ["client.test"], days=(age.total_seconds() + 4) / 86400)
@@ -226,6 +228,7 @@ async def test_resumed_session_does_not_outlive_its_certificate(member: Certifyi
     assert request_over(member, older, session)[::2] == (403, True)
 
 
+@pytest.mark.long
 async def test_clients_and_the_command_present_a_certificate(member: CertifyingMember, tmp_path: pathlib.Path) -> None:
     web, ca_file = member.certificate("web"), str(member.own.authority)
     files = {"ca_file": ca_file, "cert_file": str(web.certificate), "key_file": str(web.key)}

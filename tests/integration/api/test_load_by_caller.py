@@ -147,6 +147,7 @@ async def test_watch_events_count_as_response_bytes_of_the_watched_prefix(tmp_pa
     assert ratios == pytest.approx({"grpc/": 1, "http/": 1}, rel=0.05)
 
 
+@pytest.mark.long
 async def test_slow_requests_are_logged_with_their_cause(tmp_path: Path) -> None:
     async def slow_body() -> AsyncIterator[bytes]:
         yield LARGE
@@ -203,6 +204,7 @@ async def test_requests_that_wait_on_purpose_are_not_slow(tmp_path: Path) -> Non
         assert [request for request in load["slow_requests"] if request["total_ms"] >= 1900] == []
 
 
+@pytest.mark.long
 async def test_load_of_all_members_is_merged_and_missing_members_are_named(tmp_path: Path) -> None:
     async with cluster(tmp_path, "a", "b", "c") as running, client_of(running.members["b"]) as http:
         a, b, c = running.members.values()
@@ -218,6 +220,7 @@ async def test_load_of_all_members_is_merged_and_missing_members_are_named(tmp_p
         assert running.complaints() == []
 
 
+@pytest.mark.long
 async def test_member_of_an_older_release_is_named(tmp_path: Path) -> None:
     async with cluster(tmp_path, "a", python=releases.python(releases.V0_3_0, tmp_path / "old")) as running:
         running.python = (OARLOCK[0],)

@@ -63,6 +63,7 @@ async def top(*arguments: str) -> subprocess.CompletedProcess[str]:
     return await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
 
 
+@pytest.mark.long
 async def test_overview_names_each_failure_and_continues_without_a_quorum(tmp_path: pathlib.Path) -> None:
     async with cluster(tmp_path, "a", "b", "c") as running:
         a, b, c = running.members.values()
@@ -102,6 +103,7 @@ async def test_overview_names_each_failure_and_continues_without_a_quorum(tmp_pa
         assert running.complaints() == []
 
 
+@pytest.mark.long
 async def test_top_prefers_a_current_member_to_a_removed_member(tmp_path: pathlib.Path) -> None:
     async with cluster(tmp_path, "a", "b") as running:
         a, b = running.members.values()
@@ -124,6 +126,7 @@ async def test_overview_includes_members_of_the_first_release(tmp_path: pathlib.
         assert (shown.returncode, "runs a release without the overview API" in shown.stderr) == (1, True)
 
 
+@pytest.mark.long
 async def test_top_in_a_terminal_marks_old_data_recovers_and_restores_the_terminal(tmp_path: pathlib.Path) -> None:
     async with cluster(tmp_path, "a") as running:
         member = running.members["a"]

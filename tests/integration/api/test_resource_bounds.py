@@ -56,6 +56,7 @@ async def flood(url: str, answers: dict[str, httpx.Response], refused: asyncio.E
         await asyncio.gather(*(put(f"flood/{n}") for n in range(ATTACKERS)))
 
 
+@pytest.mark.ci_cases("follower")
 @pytest.mark.slow
 @pytest.mark.parametrize("through", ["leader", "follower"])
 async def test_write_flood_is_rejected_with_429_and_causes_no_election(tmp_path: pathlib.Path, through: str) -> None:
@@ -133,6 +134,7 @@ async def test_a_flood_of_small_writes_costs_no_election(tmp_path: pathlib.Path)
         assert next(float(line.removeprefix(refused)) for line in metrics.splitlines() if line.startswith(refused)) > 0
 
 
+@pytest.mark.ci_cases("leader")
 @pytest.mark.slow
 @pytest.mark.alone
 @pytest.mark.parametrize("through", ["leader", "follower"])
@@ -229,6 +231,7 @@ def refused(answer: httpx.Response, code: str) -> bool:
     return told["retryable"] and int(answer.headers["retry-after"]) >= 1
 
 
+@pytest.mark.long
 @pytest.mark.alone
 async def test_waiting_reads_beyond_the_limit_are_rejected_with_429(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch

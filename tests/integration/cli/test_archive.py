@@ -93,6 +93,7 @@ def test_a_deletion_is_found_and_the_time_before_it_is_restored(tmp_path, member
     assert not list(tmp_path.glob("oarlock-archive-scratch-*"))
 
 
+@pytest.mark.long
 def test_an_archiver_resumes_and_another_owner_changes_nothing(tmp_path, shell):
     archive = tmp_path / "archive"
     with archiving(archive, tmp_path, shell.environment, *FAST, "--owner", "prod") as archiver:
@@ -110,6 +111,7 @@ def test_an_archiver_resumes_and_another_owner_changes_nothing(tmp_path, shell):
     assert extracted(shell, "--latest")["keys"] == 1
 
 
+@pytest.mark.long
 def test_a_cluster_whose_disk_was_rolled_back_gets_a_new_timeline(tmp_path, member, shell):
     member.stop()
     shutil.copytree(member.directory, tmp_path / "old-disk")
@@ -128,6 +130,7 @@ def test_a_cluster_whose_disk_was_rolled_back_gets_a_new_timeline(tmp_path, memb
     assert [extracted(shell, "--latest", "--timeline", one)["keys"] for one in (name, f"{name}.2")] == [1, 3]
 
 
+@pytest.mark.long
 def test_retention_keeps_the_latest_point_restorable(tmp_path, shell):
     options = (*FAST, "--keep", "50ms", "--base-interval", "1s")
     with archiving(tmp_path / "archive", tmp_path, shell.environment, *options) as archiver:

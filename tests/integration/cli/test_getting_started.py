@@ -204,7 +204,7 @@ def reader(tmp_path: Path) -> Iterator[Reader]:
         yield reader
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_local_cluster_tutorial_works_as_shown(reader: Reader) -> None:
     makefile = MAKEFILE.read_text()
     assert "\nBIN := .venv/bin\n" in makefile

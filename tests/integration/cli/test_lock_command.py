@@ -39,6 +39,7 @@ def test_status_and_output_are_those_of_the_command(bench: Bench, script: str) -
     assert bench.holder() is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "code"), [("missing", 127), ("", 127), ("./no-interpreter", 127), ("./data", 126), ("./binary", 126)]
 )
@@ -82,6 +83,7 @@ def test_wrong_usage_runs_nothing(bench: Bench, words: list[str]) -> None:
     assert not (bench.directory / "ran").exists()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("variables", [{}, {"LC_CTYPE": "C"}, {"LC_CTYPE": "C.UTF-8"}, MACOS])
 def test_the_environment_gains_only_the_fencing_token(bench: Bench, variables: dict[str, str]) -> None:
     bench.environment |= {**variables, "LATIN": os.fsdecode(b"caf\xe9"), "EMPTY": ""}
@@ -89,6 +91,7 @@ def test_the_environment_gains_only_the_fencing_token(bench: Bench, variables: d
     assert [line.partition(b"=")[0] for line in wrapped ^ plain] == [b"OARLOCK_TOKEN_HELD"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("redirections", ["3</dev/null 9>>nine", "<&- >&- 2>&- 5>>five"])
 def test_the_command_has_exactly_the_inherited_descriptors(bench: Bench, redirections: str) -> None:
     def descriptors(wrapper: str, name: str) -> dict[str, str]:
@@ -122,6 +125,7 @@ def test_pipes_close_when_the_command_closes_them(bench: Bench) -> None:
 # -- signals -----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("changed", [False, True])
 def test_the_command_inherits_ignored_and_blocked_signals(bench: Bench, changed: bool) -> None:
     def prepare() -> None:
@@ -188,6 +192,7 @@ def test_a_user_signal_spares_the_children_of_a_command_that_handles_it(bench: B
     assert is_running(child)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1])
 def test_a_signal_while_waiting_leaves_the_queue(bench: Bench, number: int) -> None:
     bench.start(bench.wrapped("probe", "a"))
@@ -268,6 +273,7 @@ def test_zombies_do_not_hold_the_lock_where_init_reaps_nothing(bench: Bench) -> 
     assert bench.run([sys.executable, "-c", init, *bench.wrapped("sh", "-c", "sleep 0.2 &")]) == (0, b"", b"")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("platform", [{}, MACOS], ids=["linux", "macos"])
 def test_killing_the_wrapper_kills_the_process_group(bench: Bench, platform: dict[str, str]) -> None:
     bench.environment |= platform
@@ -310,6 +316,7 @@ def test_a_loss_that_only_the_release_discovers_is_reported(bench: Bench) -> Non
     assert (code, error["code"], error["outcome"]) == (1, "stale_fence", "unknown")
 
 
+@pytest.mark.long
 def test_the_command_of_a_suspended_wrapper_is_terminated_when_the_lock_expires(bench: Bench) -> None:
     process = bench.start([*OARLOCK, "elect", bench.lock, "me", "--ttl", "3", "probe", "a", "TERM"])
     bench.pid("a")

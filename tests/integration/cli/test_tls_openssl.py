@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import httpx
+import pytest
 from tests.support.openssl_certificates import NAMES, plain_ca, signed
 from tests.support.process_cluster import PROGRAM, ProcessCluster
 
@@ -47,6 +48,7 @@ async def add(running: ProcessCluster, ca: Path, *more: str) -> subprocess.Compl
     return done
 
 
+@pytest.mark.long
 async def test_a_cluster_forms_with_a_plain_openssl_ca(tmp_path: Path) -> None:
     ca = plain_ca(tmp_path)
     async with leader_and_newcomer(tmp_path, signed(ca, "a", NAMES), signed(ca, "b", NAMES)) as running:
@@ -56,6 +58,7 @@ async def test_a_cluster_forms_with_a_plain_openssl_ca(tmp_path: Path) -> None:
         assert (await running.http.put(f"{running.members['b'].client_url}/v1/kv/k", content=b"v")).status_code == 201
 
 
+@pytest.mark.long
 async def test_member_add_names_a_server_only_certificate_of_the_leader(tmp_path: Path) -> None:
     ca = plain_ca(tmp_path)
     leader = signed(ca, "a", NAMES, SERVER_ONLY)
@@ -66,6 +69,7 @@ async def test_member_add_names_a_server_only_certificate_of_the_leader(tmp_path
         assert "certificate_unusable" in [line["event"] for line in running.members["a"].log_lines()]
 
 
+@pytest.mark.long
 async def test_member_add_names_a_server_only_certificate_of_the_new_member(tmp_path: Path) -> None:
     ca = plain_ca(tmp_path)
     newcomer = signed(ca, "b", NAMES, SERVER_ONLY)

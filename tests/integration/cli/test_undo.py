@@ -112,6 +112,7 @@ def store(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iter
         yield store
 
 
+@pytest.mark.long
 def test_a_small_undo_is_atomic_and_can_be_undone(store: Store, tmp_path: Path) -> None:
     earlier = {b"a/deleted": b"", b"a/same": b"1", b"b/edited": b"\x1b[2J", b"c": b"1"}
     arguments = ("b/", "a/", "a/d", "--revision", str(store.write(earlier)))
@@ -129,6 +130,7 @@ def test_a_small_undo_is_atomic_and_can_be_undone(store: Store, tmp_path: Path) 
     assert list(tmp_path.glob("oarlock-undo-*/*")) == []
 
 
+@pytest.mark.long
 def test_a_backup_brings_back_binary_keys_and_the_largest_values(store: Store, tmp_path: Path) -> None:
     store.write({b"\xfe" + key: key for key in (*AWKWARD, b"\0", *(b"%d" % number for number in range(1100)))})
     for filler in (b"x", b"y"):
@@ -145,6 +147,7 @@ def test_a_backup_brings_back_binary_keys_and_the_largest_values(store: Store, t
     assert store.content() == before
 
 
+@pytest.mark.long
 def test_an_encrypted_archive_has_the_compacted_history(store: Store, tmp_path: Path) -> None:
     identity, archive = pyrage.x25519.Identity.generate(), tmp_path / "archive"
     (tmp_path / "identity").write_text(str(identity))
@@ -170,6 +173,7 @@ def test_an_encrypted_archive_has_the_compacted_history(store: Store, tmp_path: 
     assert store.content() == keys
 
 
+@pytest.mark.long
 def test_another_cluster_needs_an_option_and_a_held_version_permits_only_a_diff(store: Store, tmp_path: Path) -> None:
     store.write({b"k": b"v"})
     store.shell.having(OARLOCK_PEERS="").output("snapshot", "save", tmp_path / "backup")
@@ -186,6 +190,7 @@ def test_another_cluster_needs_an_option_and_a_held_version_permits_only_a_diff(
         assert b"needs cluster version 5" in other.run("undo", *arguments, "--other-cluster", "--yes").stderr
 
 
+@pytest.mark.long
 def test_a_member_of_an_earlier_release_is_not_reported_as_the_wrong_port(store: Store, tmp_path: Path) -> None:
     (tmp_path / "token").write_text("secret\n")
     member = MemberProcess(

@@ -14,6 +14,7 @@ from tests.support.process_cluster import cluster
 from oarlock.cli.output import FAILED
 
 
+@pytest.mark.long
 def test_cluster_and_backup_agree_and_a_token_sees_only_its_prefix(tmp_path: Path) -> None:
     with running(tmp_path, "m1") as members:
         anonymous = Shell.of(members)

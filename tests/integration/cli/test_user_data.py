@@ -47,6 +47,7 @@ def in_new_interpreter(shell: Shell, *arguments: str | bytes, redirect: str = ""
     return result
 
 
+@pytest.mark.long
 def test_keys_and_values_survive_every_output_format(shell: Shell) -> None:
     written = [(b"data/" + one, one) for one in AWKWARD]
     revisions = [shell.output("put", key, value).strip() for key, value in written]
@@ -78,6 +79,7 @@ def test_token_list_shows_every_prefix(shell: Shell) -> None:
     assert shlex.split(row) == ["odd", *prefixes, "never"]
 
 
+@pytest.mark.long
 def test_name_never_selects_another_resource(shell: Shell) -> None:
     shell.output("put", "kept", "1")
     shell.output("token", "create", "web", "--read", "a")
@@ -128,7 +130,7 @@ PLACES = [
     *("archive run /absent --keep {}", "archive list /absent/{}", "archive log /absent --since {}"),
     *("archive extract /absent /dev/null --time {}", "archive verify /absent --identity {}"),
     *("top --callers -e {}", "top --callers --seconds {}"),
-    *("snapshot salvage {} /absent/file", "member defragment {}"),
+    *("snapshot salvage {} /absent/file", "member defragment {}", "member clear-alarm {}"),
 ]
 ARGUMENTS = [b"", b"caf\xe9[/b]\x1b[2J\r", b"nan", b"inf", b"1" + b"0" * 30, b".", b"x" * 70_000]
 
@@ -160,6 +162,7 @@ def test_token_from_a_windows_file_is_accepted(shell: Shell, command: tuple[str,
     shell.having(OARLOCK_CLIENT_TOKEN=f"\ufeff{shell.variables['OARLOCK_CLIENT_TOKEN']}\r").output(*command)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("output", ["text", "json"])
 def test_no_error_prints_a_secret(shell: Shell, output: str) -> None:
     client = shell.variables["OARLOCK_CLIENT_TOKEN"]
@@ -186,6 +189,7 @@ def test_no_error_prints_a_secret(shell: Shell, output: str) -> None:
         assert not [one for one in (client[-20:], other[-20:], cluster, "hunter2") if one in printed], printed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("command", "message"),
     [
@@ -277,6 +281,7 @@ def test_member_rejects_a_setting_that_it_cannot_encode(shell: Shell, tmp_path: 
     assert shell.run("serve", *settings, option).returncode == USAGE
 
 
+@pytest.mark.long
 def test_ascii_locale_changes_no_bytes(shell: Shell) -> None:
     ascii_only = shell.having(LC_ALL="C", PYTHONUTF8="0", PYTHONCOERCECLOCALE="0")
     assert in_new_interpreter(ascii_only, "put", "locale/grün", "鍵").returncode == 0

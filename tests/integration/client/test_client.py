@@ -37,6 +37,7 @@ async def test_client_fails_over_when_its_member_is_killed(tmp_path: Path) -> No
                 await asyncio.to_thread(store.do, "open")
 
 
+@pytest.mark.long
 async def test_lock_survives_a_hanging_member_and_can_be_reused(tmp_path: Path) -> None:
     """A member that hangs takes requests, and answers none. The client's process need not notice."""
     async with cluster(tmp_path, "m1", "m2", "m3") as running:

@@ -34,6 +34,7 @@ def urls(*members):
     return [member.client_url for member in members]
 
 
+@pytest.mark.long
 def test_a_call_succeeds_within_its_timeout_although_the_first_member_is_frozen(three):
     leader, follower, other = three.by_role()
 

@@ -174,6 +174,7 @@ async def test_a_child_task_fences_with_the_claim_of_its_own_block(member):
         assert ((await client.get("fenced")).text, lock.lost, rejected) == ("holder", False, [True])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["lock", "election"])
 async def test_cancelling_a_waiter_at_every_await_empties_the_queue(member, kind):
     """The last cancellations hit a waiter that has already received a 202 and resumed its queue entry."""
@@ -291,6 +292,7 @@ def test_a_loss_that_only_the_release_discovers_is_reported(member, kind):
         assert client.run(client._calls.revoke(held.id))
 
 
+@pytest.mark.long
 def test_threads_that_share_one_lock_object_exclude_each_other(member):
     tokens, inside = [], []
     with Client(member.urls) as client:

@@ -36,6 +36,7 @@ async def stored(running: ProcessCluster) -> set[str]:
     return {m["peer_url"] for m in (await running.status(leader))["configuration"]["voters"]}
 
 
+@pytest.mark.long
 async def test_cluster_recovers_when_two_of_three_members_change_address_together(tmp_path: pathlib.Path) -> None:
     async with cluster(tmp_path, "a", "b", "c") as running:
         await move(running, "b", "c")

@@ -67,6 +67,7 @@ async def restart(running: ProcessCluster, name: str, *options: str) -> dict[str
     return await running.answering(name)
 
 
+@pytest.mark.ci_cases("with scopes")
 @pytest.mark.parametrize("scoped", [True, False], ids=["with scopes", "without scopes"])
 async def test_complete_copy_on_other_ports_becomes_an_independent_cluster(
     tmp_path: pathlib.Path, scoped: bool

@@ -40,6 +40,7 @@ async def founded(made: ProcessCluster, name: str) -> None:
     await made.ready(name)
 
 
+@pytest.mark.long
 async def test_idle_clients_leave_files_for_the_log_the_peers_and_the_operator(tmp_path: pathlib.Path) -> None:
     made = ProcessCluster(tmp_path)
     with contextlib.ExitStack() as clients:
@@ -67,6 +68,7 @@ async def test_idle_clients_leave_files_for_the_log_the_peers_and_the_operator(t
             await made.close()
 
 
+@pytest.mark.long
 async def test_member_without_free_file_descriptors_resumes_when_some_are_available(tmp_path: pathlib.Path) -> None:
     """Whatever wants one meanwhile waits or is tried again: segments of the log, snapshots, housekeeping, clients."""
     value = bytes(1 << 20)

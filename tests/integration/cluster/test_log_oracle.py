@@ -20,6 +20,7 @@ log = structlog.get_logger()
 CLEAN = 'log.info("leader", leader="a-1", term=3, leads=True); log.warning("low on disk space: puts are refused")'
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("statement", "word"),
     [

@@ -107,6 +107,7 @@ def test_exiting_process_waits_until_its_last_log_lines_are_read(tmp_path: pathl
     process.wait()
 
 
+@pytest.mark.long
 def test_the_operator_works_while_the_reader_of_its_log_is_stuck(tmp_path: pathlib.Path) -> None:
     """It asks a server without its resource again and again, and says so at first."""
     asked = threading.Semaphore(0)
@@ -156,6 +157,7 @@ def _operator(reader: Reader, **environment: str) -> subprocess.Popen[bytes]:
     return subprocess.Popen(command, stdout=reader.writer, stderr=reader.writer, env=os.environ | environment)
 
 
+@pytest.mark.long
 def test_dev_exits_even_if_its_output_is_not_read(tmp_path: pathlib.Path) -> None:
     (port,) = free_ports(1)
     reader = Reader(tmp_path / "log")

@@ -125,6 +125,7 @@ def is_listening(port: int) -> bool:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
+@pytest.mark.long
 def test_dev_serves_and_its_members_stop_when_it_is_killed(tmp_path: Path) -> None:
     (port,), log = free_ports(1), tmp_path / "log"
     command = [*macos.python(), *PROGRAM, "dev", "--members=2", f"--dir={tmp_path / 'dev'}", f"--port={port}"]

@@ -113,7 +113,7 @@ async def test_scaling_through_3_5_3_1_3_members_under_load_loses_no_writes(tmp_
         await equal_states(running, *three)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_snapshot_transfer_and_replacement_of_a_wiped_member_lose_no_writes(tmp_path: pathlib.Path) -> None:
     names = ("a", "b", "c")
     async with cluster(tmp_path, *names, options=["--log-tail-mib", "0"]) as running:

@@ -92,7 +92,7 @@ async def speak_as_member(running: ProcessCluster, name: str, shown: TlsFiles) -
         return await client.get(f"{running.members[name].peer_url}/raft/hello", headers={HEADER_NAME: hello})
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_running_cluster_switches_to_tls_and_rotates_its_ca(tmp_path: pathlib.Path) -> None:
     now = datetime.datetime.now(datetime.UTC)
     old, new = (tmp_path / "old", tmp_path / "new")

@@ -337,6 +337,7 @@ def test_disabling_authentication_ends_the_streams_of_clients_without_a_certific
                 assert status_of(stream.receive)[0] == "UNAUTHENTICATED"
 
 
+@pytest.mark.long
 def test_revoking_a_token_ends_its_streams(setup: Setup) -> None:
     member = setup.member
     token = setup.runner.run(member.admin("tokens", name="revoked", admin=True))["token"]

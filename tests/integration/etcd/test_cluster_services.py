@@ -62,6 +62,7 @@ def test_members_have_the_same_hash_at_a_revision(cluster: SharedCluster) -> Non
     assert before != after == current
 
 
+@pytest.mark.long
 def test_member_without_a_leader_reports_it_and_fails_calls_with_unavailable(cluster: SharedCluster) -> None:
     leader, other, alone = cluster.by_role()
     with EtcdClient(alone.client_url) as client:

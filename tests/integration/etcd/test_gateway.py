@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import httpx
+import pytest
 from tests.support.process_cluster import ProcessCluster, cluster
 
 
@@ -15,6 +16,7 @@ def client_of(members: ProcessCluster, name: str) -> httpx.AsyncClient:
     return httpx.AsyncClient(base_url=members.members[name].client_url, trust_env=False, timeout=60)
 
 
+@pytest.mark.long
 async def test_health_and_readiness_need_a_quorum_but_liveness_does_not(tmp_path: Path) -> None:
     async with cluster(tmp_path, "a", "b") as members, client_of(members, "a") as client:
         assert (await client.get("/health")).json() == {"health": "true", "reason": ""}

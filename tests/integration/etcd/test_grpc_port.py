@@ -94,6 +94,7 @@ def negotiated(port: int, ca_file: Path, *protocols: str) -> str | None:
         return connection.selected_alpn_protocol()
 
 
+@pytest.mark.long
 def test_watch_survives_the_idle_timeout_and_a_slow_reader_and_ends_at_shutdown(member: Member) -> None:
     with member.connect(*PINGS, ("grpc.http2.bdp_probe", 0)) as client:
         watch = client.stream("Watch")

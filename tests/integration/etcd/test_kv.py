@@ -63,6 +63,7 @@ def test_a_follower_serves_its_own_write_to_a_serializable_read(client: EtcdClie
         assert (values(read.kvs), read.header.revision) == ([value], written)
 
 
+@pytest.mark.long
 def test_only_serializable_reads_work_without_a_quorum(cluster: SharedCluster) -> None:
     leader, *followers = cluster.by_role()
     with EtcdClient(leader.client_url) as client:
@@ -187,6 +188,7 @@ def anonymous_memory_bytes(member: MemberProcess) -> int:
     return next(int(line.split()[1]) << 10 for line in lines if line.startswith("RssAnon:"))
 
 
+@pytest.mark.long
 def test_a_large_range_needs_little_memory_and_lets_other_work_run(cluster: SharedCluster) -> None:
     leader = cluster.by_role()[0]
     with EtcdClient(leader.client_url) as client, EtcdClient(leader.client_url) as other:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from tests.support.etcd_client import EtcdClient
 from tests.support.process_cluster import cluster
 
@@ -28,6 +29,7 @@ async def test_leases_are_listed_in_the_order_of_their_grants(tmp_path: Path) ->
     assert sorted(listed[4:]) == sorted(later)
 
 
+@pytest.mark.long
 async def test_the_remaining_ttl_is_below_the_granted_ttl_immediately_after_a_grant(tmp_path: Path) -> None:
     async with cluster(tmp_path, "a") as members:
         with EtcdClient(members.members["a"].client_url) as client:

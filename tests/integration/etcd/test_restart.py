@@ -7,6 +7,7 @@ import contextlib
 from pathlib import Path
 
 import httpx
+import pytest
 from tests.support.etcd_client import EtcdClient, status_of
 from tests.support.process_cluster import cluster
 
@@ -38,6 +39,7 @@ async def test_a_restarted_member_serves_serializable_reads_only_after_it_has_ca
             assert client.call("Range", key=b"key", serializable=True).kvs[0].value == b"second"
 
 
+@pytest.mark.long
 async def test_a_write_that_arrives_during_recovery_waits_instead_of_failing(tmp_path: Path) -> None:
     async with cluster(tmp_path, "a", options=("--request-timeout-ms", "60000")) as members:
         member = members.members["a"]

@@ -70,6 +70,7 @@ def is_running(pid: int) -> bool:
         return False
 
 
+@pytest.mark.long
 def test_grpc_the_gateway_and_the_command_produce_the_same_file(
     cluster: SharedCluster, client: EtcdClient, tmp_path: Path
 ) -> None:
@@ -96,6 +97,7 @@ def test_grpc_the_gateway_and_the_command_produce_the_same_file(
     assert b"already an etcd snapshot" in shell.run("snapshot", "export", exported, tmp_path / "again").stderr
 
 
+@pytest.mark.long
 def test_slow_client_pauses_the_conversion_and_a_second_call_is_rejected(
     member: MemberProcess, client: EtcdClient
 ) -> None:
@@ -130,6 +132,7 @@ def test_killed_conversion_fails_the_call(member: MemberProcess, client: EtcdCli
     assert is_intact(read_rest(start(client)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ending", ["kill", "stop"])
 def test_conversion_ends_with_the_member_and_leaves_no_files(
     cluster: SharedCluster, member: MemberProcess, client: EtcdClient, ending: str
@@ -149,6 +152,7 @@ def test_conversion_ends_with_the_member_and_leaves_no_files(
     cluster.by_role()
 
 
+@pytest.mark.long
 def test_damaged_snapshot_is_not_sent_and_is_replaced(member: MemberProcess, client: EtcdClient) -> None:
     client.call("Put", key=b"damaged", value=b"original value")
     read_rest(start(client))
@@ -162,6 +166,7 @@ def test_damaged_snapshot_is_not_sent_and_is_replaced(member: MemberProcess, cli
     assert b"original value" in read_rest(start(client))
 
 
+@pytest.mark.long
 def test_member_without_a_quorum_sends_its_state(tmp_path: Path) -> None:
     with shared_cluster(tmp_path, "a", "b") as pair:
         leader, follower = pair.by_role()

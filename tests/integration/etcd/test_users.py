@@ -53,6 +53,7 @@ def test_clients_cannot_set_up_or_disable_authentication_by_default(tmp_path: Pa
         assert "oarlock auth disable" in status_of(client.call, "AuthDisable")[1]
 
 
+@pytest.mark.long
 def test_a_session_token_works_everywhere_until_the_password_changes(tmp_path: Path) -> None:
     with with_root(tmp_path, "a", "b") as (shared, admin):
         token, members = log_in(admin, "root"), list(shared.cluster.members.values())

@@ -88,6 +88,7 @@ def test_fragments_of_two_watchers_on_one_stream_are_not_interleaved(client: Etc
     assert max(one.ByteSize() for one in responses) <= FRAGMENT_BYTES
 
 
+@pytest.mark.long
 def test_huge_revision_is_one_response_and_does_not_hold_up_heartbeats(cluster: SharedCluster) -> None:
     leader, *followers = cluster.by_role()
     with EtcdClient(leader.client_url) as client:

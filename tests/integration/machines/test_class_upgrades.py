@@ -55,6 +55,7 @@ async def check_orders(cluster: MachineCluster, placed: dict[str, Any]) -> dict[
     return dict(orders)
 
 
+@pytest.mark.long
 async def test_acknowledged_results_survive_crashes_of_the_leader_and_of_all_members(tmp_path: Path) -> None:
     placed: dict[str, Any] = {}
     async with machine_cluster(tmp_path, "versioned_orders.py:V1") as cluster:
@@ -90,6 +91,7 @@ async def test_acknowledged_results_survive_three_rolling_updates(tmp_path: Path
         assert (await cluster.post("a", "note", text="")).json()["code"] == "no_such_command"
 
 
+@pytest.mark.long
 async def test_newer_leader_stores_nothing_that_the_active_version_would_lose(tmp_path: Path) -> None:
     async with machine_cluster(tmp_path, "versioned_orders.py:V1") as cluster:
         await cluster.crash("c", machine="versioned_orders.py:V2")
@@ -107,6 +109,7 @@ async def test_newer_leader_stores_nothing_that_the_active_version_would_lose(tm
         assert (await cluster.query("a", "everything"))[1]["one"]["size"] == 7
 
 
+@pytest.mark.long
 async def test_leader_keeps_the_timers_of_a_command_that_its_class_lacks(tmp_path: Path) -> None:
     async with machine_cluster(tmp_path, "versioned_orders.py:V1") as cluster:
         await cluster.crash("c", machine="versioned_orders.py:V4")
@@ -129,6 +132,7 @@ async def test_leader_keeps_the_timers_of_a_command_that_its_class_lacks(tmp_pat
         assert await cluster.metric("a", "oarlock_machine_timers") == 0
 
 
+@pytest.mark.long
 async def test_failed_migration_is_reported_until_the_class_is_fixed(tmp_path: Path) -> None:
     async with machine_cluster(tmp_path, "demanding_machine.py:V1") as cluster:
         await cluster.crash(*NAMES, machine="demanding_machine.py:BROKEN_V2")

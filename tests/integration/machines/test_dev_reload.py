@@ -104,6 +104,7 @@ def dev(project: Path, machine: str, *options: str, members: int = 1) -> Iterato
     assert code == 0
 
 
+@pytest.mark.long
 def test_reload_follows_imports_and_survives_broken_files(tmp_path: Path) -> None:
     (tmp_path / "shop").mkdir()
     words = tmp_path / "shop/words.py"
@@ -212,6 +213,7 @@ def test_a_rejected_class_disables_only_one_of_three_members(tmp_path: Path) -> 
         assert [running.result("commands/add", member) for member in range(3)] == [1, 2, 3]
 
 
+@pytest.mark.long
 @pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed")
 def test_the_printed_examples_succeed(tmp_path: Path) -> None:
     (tmp_path / "shop.py").write_text(

@@ -34,6 +34,7 @@ def oarlock(line: str, *, fails: bool = False) -> Result:
     return result
 
 
+@pytest.mark.long
 def test_backup_of_three_members_is_restored_into_three_new_members(tmp_path: Path) -> None:
     urls = local_urls(3, "/raft")
     with started(tmp_path / "old", urls) as members:

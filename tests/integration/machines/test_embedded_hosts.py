@@ -72,6 +72,7 @@ def host(tmp_path: Path) -> Iterator[Host]:
         made.process.wait()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("server", ["reload", pytest.param("ctrl-c", marks=pytest.mark.slow), "gunicorn"])
 def test_asgi_server_shuts_down_while_a_peer_is_connected(host: Host, server: str) -> None:
     urls = [host.member_url, f"http://127.0.0.1:{host.port}/x/y"]
@@ -98,6 +99,7 @@ def test_asgi_server_shuts_down_while_a_peer_is_connected(host: Host, server: st
         assert host.stopped_cleanly("b1"), host.log()
 
 
+@pytest.mark.long
 def test_gunicorn_replaces_its_worker_on_sighup(host: Host) -> None:
     process = host.gunicorn("--threads", "4", WSGI_APP, WAIT_SECONDS="60")
     until(lambda: host.get().endswith(" 5"), host.log)

@@ -15,6 +15,7 @@ from oarlock.client import uuid7
 from oarlock.machine import idempotency
 
 
+@pytest.mark.long
 def test_command_is_applied_once_if_the_leader_stalls_before_it_responds(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as (leader, follower, other), ThreadPoolExecutor(1) as pool:
         node, stalled, resume = leader._lifecycle.running_node(), threading.Event(), threading.Event()
@@ -37,6 +38,7 @@ def test_command_is_applied_once_if_the_leader_stalls_before_it_responds(tmp_pat
         assert leader.query(Tally.current) == 1
 
 
+@pytest.mark.long
 def test_outcome_is_unknown_only_if_an_attempt_was_sent(tmp_path: Path) -> None:
     with cluster(tmp_path, 2) as (leader, follower), ThreadPoolExecutor(1) as pool:
         with paused(leader):

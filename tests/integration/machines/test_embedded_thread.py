@@ -39,6 +39,7 @@ def member(tmp_path: Path) -> Iterator[ThreadedMember[Tally]]:
         yield only
 
 
+@pytest.mark.long
 def test_three_members_serve_many_threads_and_change_their_membership(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -27,6 +27,7 @@ def read_positions(leader):
     return {ticket: waiter.order for ticket, waiter in waiters.items()}
 
 
+@pytest.mark.long
 def test_waiters_survive_a_leader_change_and_end_when_their_member_stops(tmp_path):
     with ThreadPoolExecutor() as pool, cluster(tmp_path, 3, machine=Jobs) as (leader, second, third):
         waiters, positions = {}, {}
@@ -48,6 +49,7 @@ def test_waiters_survive_a_leader_change_and_end_when_their_member_stops(tmp_pat
         assert (type(error), error.code, error.outcome) == (Error, "stopping", "not_applied")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("key", ["", "chosen"])
 def test_not_yet_is_raised_only_if_an_attempt_on_a_stalled_leader_cannot_take_effect(tmp_path, key):
     with cluster(tmp_path, 3, machine=Jobs) as (leader, follower, _):

@@ -6,6 +6,7 @@ import json
 import re
 from pathlib import Path
 
+import pytest
 from tests.integration.support.machine_cluster import NAMES, MachineCluster, machine_cluster, machine_option, until
 from typer.testing import CliRunner, Result
 
@@ -36,6 +37,7 @@ async def wait_for_reports(cluster: MachineCluster, problem: str, metric: str, v
     await until(is_reported)
 
 
+@pytest.mark.long
 async def test_a_held_release_is_visible_and_can_be_rolled_back(tmp_path: Path) -> None:
     async with machine_cluster(tmp_path, "releases_machine.py:V1", HOLD) as cluster:
         first, backup = cluster.members["a"], tmp_path / "backup"

@@ -120,6 +120,7 @@ def test_client_resumes_on_another_member_without_repeating_a_result(shared: Sha
     serving.start()
 
 
+@pytest.mark.long
 async def test_revoked_or_expired_token_ends_the_live_query(tmp_path: Path) -> None:
     async with cluster(tmp_path, "a", options=OPTIONS) as running, asyncio.timeout(120):
         url = running.members["a"].client_url
@@ -147,6 +148,7 @@ async def test_revoked_or_expired_token_ends_the_live_query(tmp_path: Path) -> N
                     assert ended.value.code == "unauthenticated"
 
 
+@pytest.mark.long
 def test_threaded_follower_watches_through_an_outage_until_it_stops(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -101,6 +101,7 @@ def test_saving_a_received_model_keeps_its_hidden_fields_or_is_refused(caller):
     assert caller.query(Parity.revealed) == ("key", "private")
 
 
+@pytest.mark.long
 def test_a_cursor_travels_through_a_result_and_an_argument(caller):
     shifts = {1: Shift(BERLIN), 2: Shift(LAGOS), 3: Shift(BERLIN)}
     caller.do(Parity.plan, shifts)

@@ -16,6 +16,7 @@ async def created(path: Path) -> None:
     await until(lambda: asyncio.to_thread(path.exists))
 
 
+@pytest.mark.long
 async def test_slow_commands_complete_without_an_election_while_queries_are_served(tmp_path: Path) -> None:
     async with machine_cluster(tmp_path, MACHINE, *LONG_REQUESTS) as cluster:
         leader, follower = await cluster.running.leader(), await cluster.follower()
@@ -53,6 +54,7 @@ async def test_hanging_commands_time_out_and_their_retries_do_not_stop_the_clust
         assert cluster.members[leader].stop() == 0  # The thread that sleeps must not delay the exit.
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["compute", "sleep"])
 async def test_member_stops_while_a_command_hangs(tmp_path: Path, how: str) -> None:
     async with machine_cluster(tmp_path, MACHINE, "--command-timeout", "3600") as cluster:

@@ -33,6 +33,7 @@ async def oarlock(*arguments: object) -> None:
     assert process.returncode == 0, errors
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("crashed", ["leader", "all"])
 async def test_timers_fire_once_and_never_early_across_a_crash(tmp_path: Path, crashed: str) -> None:
     async with machine_cluster(tmp_path, MACHINE) as cluster:
@@ -72,6 +73,7 @@ async def test_pending_timer_fires_once_after_a_restore(tmp_path: Path) -> None:
         await running.close()
 
 
+@pytest.mark.long
 async def test_idle_cluster_writes_nothing_while_the_time_of_queries_advances(tmp_path: Path) -> None:
     async with machine_cluster(tmp_path, MACHINE) as cluster:
         await cluster.do("remind", names=["tomorrow"], seconds=86400)
@@ -100,6 +102,7 @@ async def test_failing_and_hanging_timers_are_kept_and_the_others_fire(tmp_path:
         assert await cluster.metric(leader, "oarlock_machine_failed_timers") == 2
 
 
+@pytest.mark.long
 async def test_backlog_of_timers_causes_no_election_and_clients_are_served(tmp_path: Path) -> None:
     async with machine_cluster(tmp_path, MACHINE, "--request-timeout-ms", "30000") as cluster:
         names, terms = [f"after add {number}" for number in range(5000)], await cluster.reported("term")

@@ -151,6 +151,7 @@ async def test_rolling_upgrade_with_a_rollback_under_load_keeps_every_result(
         assert running.complaints() == []
 
 
+@pytest.mark.long
 async def test_changed_command_after_a_crash_is_reported_until_the_old_calls_are_retired(
     tmp_path: pathlib.Path, released: list[str]
 ) -> None:
@@ -239,6 +240,7 @@ async def test_diverged_cluster_activates_version_3_only_after_its_repair(
         assert len(await numbers()) == 1
 
 
+@pytest.mark.long
 async def test_backup_of_the_release_is_restored(tmp_path: pathlib.Path, released: list[str]) -> None:
     async def run(*command: str) -> None:
         process = await asyncio.create_subprocess_exec(*command)

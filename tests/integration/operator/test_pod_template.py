@@ -84,6 +84,7 @@ eventually = partial(wait_until, seconds=60, interval=0.1)
 VERSIONS = [releases.RELEASED[0], releases.V0_2_0, releases.V0_3_0, releases.NEWEST, CURRENT]
 
 
+@pytest.mark.ci_cases(CURRENT)
 @pytest.mark.parametrize("version", VERSIONS)
 def test_a_member_starts_and_listens(tmp_path: pathlib.Path, version: str, capfd: pytest.CaptureFixture[str]) -> None:
     pod = Pod(tmp_path, version, "default", **extreme_settings("maximum"))
@@ -96,6 +97,7 @@ def test_a_member_starts_and_listens(tmp_path: pathlib.Path, version: str, capfd
     assert '"info"' not in "".join(capfd.readouterr()), "spec.logLevel is error"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", VERSIONS)
 def test_a_pod_that_was_copied_to_another_namespace_starts_no_member(tmp_path: pathlib.Path, version: str) -> None:
     pod = Pod(tmp_path, version, "staging")
@@ -115,6 +117,7 @@ def test_a_member_receives_the_settings_of_the_spec(tmp_path: pathlib.Path, capf
     assert event.items() >= expected.items()
 
 
+@pytest.mark.long
 def test_a_token_is_rotated_through_both_mounts(tmp_path: pathlib.Path) -> None:
     pod = Pod(tmp_path, CURRENT, "default")
     with pod.running():

@@ -26,7 +26,7 @@ def is_ready(sim: Town, generation: int) -> bool:
     return [(one["status"], one["observedGeneration"]) for one in conditions] == [("True", generation)]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(600)
 async def test_raftuser_token_grants_access_to_its_keys_only(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch

@@ -93,6 +93,7 @@ async def connect_through_a_slow_proxy(certificate: Path) -> None:
     assert loop_errors == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
 def test_a_tls_handshake_may_take_longer_than_the_dial_timeout(certificate: Path, run) -> None:
     run(connect_through_a_slow_proxy(certificate))

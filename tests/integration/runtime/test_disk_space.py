@@ -167,6 +167,7 @@ async def test_older_snapshot_is_deleted_for_a_sweep_if_the_ballast_is_too_small
         assert m.node.driver.snapshots.newest.index >= newest.index, "the newest never goes"
 
 
+@pytest.mark.ci_cases("12 MB of 100 are live")
 @pytest.mark.parametrize("live", [0, 5, 12], ids=lambda live: f"{live} MB of 100 are live")
 async def test_puts_are_accepted_again_once_the_history_that_filled_the_disk_expires(tmp_path: Path, live: int) -> None:
     """Rules 5 and 20. What is live fits more than once: cleaning up may need the room of the older snapshot, and a
@@ -308,6 +309,7 @@ async def test_extended_history_uses_only_space_that_the_volume_can_spare(tmp_pa
         assert m.node.environment.path.stat().st_size < 80 * MB // 5
 
 
+@pytest.mark.long
 async def test_history_by_age_uses_only_space_that_the_volume_can_spare(tmp_path: Path) -> None:
     one_day = dataclasses.replace(
         settings(tmp_path),
