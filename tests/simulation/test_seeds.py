@@ -14,24 +14,23 @@ from pathlib import Path
 
 import pytest
 from tests.simulation import __main__, soak
-from tests.simulation.checks.coverage import CRASHES, FIXED_SEEDS, FLOORS, POINTS, RESERVE_SEEDS
+from tests.simulation.checks.coverage import CI_FLOORS, CI_SEEDS, CRASHES, FIXED_SEEDS, FLOORS, POINTS, RESERVE_SEEDS
 from tests.simulation.runs import Shrunk, Told, run, run_all, shrink
 from tests.simulation.soak import KEPT
 
 ROOT = Path(__file__).resolve().parents[2]
 EVENTS = 20_000
-CI_SEEDS = 30  # CI runs this many of the fixed seeds.
 
 
 @pytest.fixture(scope="module")
 def first_runs() -> list[Told]:
-    return list(run_all(FIXED_SEEDS[:CI_SEEDS], EVENTS))
+    return list(run_all(CI_SEEDS, EVENTS))
 
 
 @pytest.fixture(scope="module")
 def scenarios(first_runs: list[Told]) -> list[Told]:
     """The runs of all fixed seeds."""
-    return [*first_runs, *run_all(FIXED_SEEDS[CI_SEEDS:], EVENTS)]
+    return [*first_runs, *run_all(FIXED_SEEDS[len(CI_SEEDS) :], EVENTS)]
 
 
 @pytest.mark.slow
@@ -74,22 +73,20 @@ def test_every_coverage_point_is_reached(scenarios: list[Told]) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
 def test_runs_reach_the_expected_coverage(first_runs: list[Told]) -> None:
-    check_floors(first_runs)
+    check_floors(first_runs, CI_FLOORS)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
 def test_all_runs_reach_the_expected_coverage(scenarios: list[Told]) -> None:
-    check_floors(scenarios)
+    check_floors(scenarios, FLOORS)
 
 
-def check_floors(scenarios: list[Told]) -> None:
-    """The lower bounds are scaled to the number of runs."""
+def check_floors(scenarios: list[Told], floors: dict[str, int]) -> None:
     done: Counter[str] = sum((told.reached for told in scenarios), Counter())
     done["crashes"] = sum(done[point] for point in CRASHES)
     done["acknowledged writes"] = sum(told.acknowledged for told in scenarios)
-    for what, total in FLOORS.items():
-        floor = total * len(scenarios) // len(FIXED_SEEDS)
+    for what, floor in floors.items():
         print(f"{done[what]:>9} {what} (at least {floor})")
         assert done[what] >= floor, what
 

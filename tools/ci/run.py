@@ -292,6 +292,10 @@ def main() -> int:
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # or hundreds of processes would each compile the same sources
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background job inherits it ignored
+    if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
+        # Under nohup, members would inherit this and ignore the SIGHUP with which etcd's suites stop them. A handler
+        # has the same effect on this process, but is not inherited.
+        signal.signal(signal.SIGHUP, lambda *_: None)
     chosen = choose(arguments.tiers)
     if forgotten := set(must) - {t.name for t in chosen}:
         parser.error(f"--must names tiers that are not to run: {', '.join(sorted(forgotten))}")

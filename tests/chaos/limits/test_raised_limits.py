@@ -48,7 +48,7 @@ async def oarlock(member: MemberProcess, *arguments: str, stdin: bytes = b"") ->
     return done.stdout
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(600)
 async def test_members_with_default_limits_replicate_what_a_follower_admits(tmp_path: Path) -> None:
     async with cluster(tmp_path, *"abc", options=PATIENT) as members:
@@ -91,7 +91,7 @@ async def test_members_with_default_limits_replicate_what_a_follower_admits(tmp_
         assert (len(hashes), members.complaints()) == (1, [])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_large_requests_wait_for_the_cluster_version(tmp_path: Path) -> None:
     async with cluster(tmp_path, "a", options=(*RAISED, "--hold-cluster-version")) as members:
         member, value = members.members["a"], bytes(2 * MIB)

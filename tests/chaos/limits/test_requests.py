@@ -31,7 +31,7 @@ def gateway_txn(values: int) -> bytes:
     return json.dumps(txn).encode()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_sizes_of_requests(tmp_path: Path) -> None:
     async with observed(tmp_path) as members:
         http, grpc = await members.http(), await members.grpc()

@@ -35,7 +35,7 @@ async def read_until(connections: Iterable[Http], text: bytes) -> None:
         await connection.reader.readuntil(text)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_sizes_of_keys_and_results(tmp_path: Path) -> None:
     """The numbers that are subtracted are the sizes of names and of the encoding."""
     async with observed(tmp_path, *OPTIONS) as members:

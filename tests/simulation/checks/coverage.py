@@ -97,6 +97,14 @@ FLOORS = {  # lower bounds for the sums over FIXED_SEEDS
     "raft: a configuration was committed": 350,
     "acknowledged writes": 14_000,
 }
+CI_SEEDS = FIXED_SEEDS[:30]
+CI_FLOORS = {  # lower bounds for the sums over CI_SEEDS
+    "raft: became leader": 85,
+    "crashes": 35,
+    "log: snapshot_installed": 15,
+    "raft: a configuration was committed": 100,
+    "acknowledged writes": 5_000,
+}
 CRASHES = ("fault: kill -9", "fault: power loss", "fault: the leader killed", "log: fatal")
 
 FAILURES = ("member_failed", "housekeeping_failed")  # of the machine, never of the program
