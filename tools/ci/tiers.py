@@ -258,7 +258,7 @@ ISOLATED = (host_capabilities.root, host_capabilities.isolation)
 TIERS = (
     Tier("check", 1, ("tools/check.py",), cpu_bound=True, command=check),
     Tier("quick", 2, (), command=make_test),
-    Tier("unit", 1, ("tests/unit", "tests/golden"), options=PARALLEL),
+    Tier("unit", 2, ("tests/unit", "tests/golden"), options=PARALLEL),
     Tier("property", 3, ("tests/property",), cpu_bound=True, options=PARALLEL),
     Tier("simulation", 4, ("tests/simulation",), cpu_bound=True, options=("-s",)),
     Tier("integration", 8, ("tests/integration",), options=WAITING, preparations=(proxies_and_etcdctl, s3_server)),
@@ -275,9 +275,8 @@ TIERS = (
     ),
     Tier(
         name="charts",
-        minutes=1,
-        paths=("tests/charts",),
-        cpu_bound=True,
+        minutes=3,
+        paths=("tests/charts",),  # Some tests run real members, which would lose their leader at the lowest priority.
         options=PARALLEL,
         optional_packages=("prometheus", "chromium"),
         preparations=(conformance,),
