@@ -1,8 +1,8 @@
 """Runs a real member that stops itself with SIGSTOP just before a chosen file operation.
 
-    python -P stopping_member.py TRIGGER SETTINGS ... serve OPTIONS
+    python -P stopping_member.py TRIGGER TUNING ... serve OPTIONS
 
-SETTINGS is a JSON object that overrides fields of NodeSettings. The test creates the file TRIGGER, with one regular
+TUNING is a JSON object that overrides fields of `Tuning`. The test creates the file TRIGGER, with one regular
 expression per line. The member matches them in order against `OPERATION PATH`, and stops at the last match.
 """
 
@@ -21,6 +21,7 @@ from typing import Any
 
 from oarlock.cli import main
 from oarlock.runtime.node import Node
+from oarlock.runtime.settings import Tuning
 from oarlock.storage.filesystem import RealFiles
 
 OPERATIONS = ("write", "write_durably", "sync", "sync_directory", "rename", "unlink_gradually", "rmdir")
@@ -53,9 +54,9 @@ class Trigger:
 
 
 if __name__ == "__main__":
-    trigger, overrides, start = Trigger(Path(sys.argv[1])), json.loads(sys.argv[2]), Node.start
+    trigger, tuning, start = Trigger(Path(sys.argv[1])), Tuning(**json.loads(sys.argv[2])), Node.start
     for method in OPERATIONS:
         setattr(RealFiles, method, trigger.wrap(method, getattr(RealFiles(), method)))
-    Node.start = lambda settings, *rest, **named: start(replace(settings, **overrides), *rest, **named)
+    Node.start = lambda settings, *rest, **named: start(replace(settings, tuning=tuning), *rest, **named)
     sys.argv = ["oarlock", *sys.argv[sys.argv.index("serve") :]]
     main()

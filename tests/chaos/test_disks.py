@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import pathlib
 import time
 from collections import Counter
@@ -19,6 +18,7 @@ from tests.chaos.scenario import ELECTION_SECONDS, ChaosMember, Trial, trial
 from tests.chaos.syscalls import injected
 from tests.integration.runtime.support import MB, settings, store
 from tests.support.load.flood import Writer
+from tests.support.settings import override
 
 from oarlock.kv.retention import RETAIN_MS
 
@@ -306,9 +306,7 @@ async def test_disk_filled_by_old_revisions_is_freed_automatically(tmp_path: pat
     five minutes."""
     with disks(tmp_path, "m", mebibytes=100) as on:
         disk = on["m"]
-        told = dataclasses.replace(
-            settings(disk.place), snapshot_wal_bytes=12 * MB, low_space_bytes=12 * MB, ballast_bytes=2 * MB
-        )
+        told = override(settings(disk.place), snapshot_wal_bytes=12 * MB, low_space_bytes=12 * MB, ballast_bytes=2 * MB)
         async with store(disk.place, told) as m:
             await m.keep_house()
             for _ in range(2):

@@ -27,7 +27,7 @@ THREE = ("a", "b", "c")
 VICTIM = "c"
 SECONDS = 60
 LAUNCHER = Path(__file__).with_name("stopping_member.py")
-SETTINGS = {"checkpoint_seconds": 0.5, "segment_bytes": 256 << 10, "trailing_bytes": 1 << 10, "log_tail_bytes": 0}
+TUNING = {"checkpoint_seconds": 0.5, "segment_bytes": 256 << 10, "trailing_bytes": 1 << 10}
 DAMAGE_EVENTS = {"state_damaged", "checkpoint_not_used", "snapshot_damaged", "log_damaged"}
 
 # {old} stands for the name of the state file before the procedure.
@@ -151,10 +151,10 @@ async def cut_power(t: Trial, procedure: Procedure, step: int, names: Sequence[s
 async def without_snapshots(root: Path, kind: str, procedure: Procedure) -> AsyncIterator[Trial]:
     def wrapper(name: str) -> tuple[str, ...]:
         lifetime = SECONDS if procedure is installation and name != VICTIM else 1
-        settings = json.dumps({**SETTINGS, "temporary_snapshot_seconds": lifetime})
-        return sys.executable, "-P", str(LAUNCHER), str(root / f"trigger-{name}"), settings
+        tuning = json.dumps({**TUNING, "temporary_snapshot_seconds": lifetime})
+        return sys.executable, "-P", str(LAUNCHER), str(root / f"trigger-{name}"), tuning
 
-    wrappers, options = {name: wrapper(name) for name in THREE}, ("--retain-snapshots", "never")
+    wrappers, options = {name: wrapper(name) for name in THREE}, ("--retain-snapshots", "never", "--log-tail-mib", "0")
     with disks(root, *THREE, kind=kind, mebibytes=512) as on:
         async with trial(root, *THREE, disks=on.values(), wrappers=wrappers, options=options) as t:
             await t.cluster.until(

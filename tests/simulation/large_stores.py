@@ -33,7 +33,7 @@ def is_large(seed: int) -> bool:
 
 
 def draw_settings(seed: int, name: str) -> dict[str, Any]:
-    """Returns the overrides of one member's NodeSettings."""
+    """Returns the overrides of one member's NodeSettings and Tuning."""
     rng = random.Random(f"settings {seed} {name}")
     if not is_large(seed):
         return {"busy_bytes": rng.choice((256 << 10, 4 << 20))}

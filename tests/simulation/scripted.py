@@ -195,7 +195,7 @@ def running_cluster(
 ) -> Iterator[ScriptedCluster]:
     """Yields a bootstrapped cluster. Without `machine`, the members run the key-value store.
 
-    `settings` overrides fields of each member's NodeSettings.
+    `settings` overrides fields of each member's NodeSettings and Tuning.
     """
     with (
         tempfile.TemporaryDirectory(prefix="oarlock-simulation-", dir=MEMORY) as root,

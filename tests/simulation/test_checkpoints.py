@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 
 import pytest
 from tests.simulation.scripted import running_cluster
+from tests.support.settings import override
 
 from oarlock.kv import encode_put
 from oarlock.runtime.node import Node
@@ -42,7 +42,7 @@ def test_checkpoints_resume_under_load_without_small_retained_snapshots(change: 
     with running_cluster(1, 1, **BUSY) as cluster:
         driver = cluster.leader.node.driver
         assert not cluster.on(cluster.leader, has_record_under_load)
-        driver.settings = replace(driver.settings, **change)
+        driver.settings = override(driver.settings, **change)
         assert cluster.on(cluster.leader, has_record_under_load)
 
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from contextlib import AbstractContextManager
-from dataclasses import replace
 from itertools import product
 from typing import Any
 
 import pytest
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.scripted import ScriptedCluster, running_cluster
+from tests.support.settings import override
 
 from oarlock.kv import get
 from oarlock.runtime.driver import Driver
@@ -101,7 +101,7 @@ def test_snapshot_stays_until_a_checkpoint_covers_it_and_is_still_reported_after
         member = cluster.leader
         write(cluster, "a")
         wait_until_released(cluster)
-        driver(member).settings = replace(driver(member).settings, checkpoint_seconds=1000)
+        driver(member).settings = override(driver(member).settings, checkpoint_seconds=1000)
         cluster.on(member, lambda _: driver(member).checkpoints.take())
         cluster.call(member, "PUT", "/v1/kv/b", b"")
         meta = cluster.on(member, lambda node: node.take_snapshot())

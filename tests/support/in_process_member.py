@@ -24,7 +24,7 @@ from oarlock.machine import Batch, Command, Environment, StateMachine, encode_ba
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import Node
-from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.settings import NodeSettings, Tuning
 
 TOKEN = "a-token-for-tests"
 PATIENCE_SECONDS = 20.0
@@ -51,9 +51,7 @@ def settings(directory: Path, name: str = "m1") -> NodeSettings:
         token=TOKEN,
         election_timeout_seconds=0.05,
         heartbeat_seconds=0.01,
-        segment_bytes=1 << 20,
-        ballast_bytes=0,
-        low_space_bytes=0,
+        tuning=Tuning(segment_bytes=1 << 20, ballast_bytes=0, low_space_bytes=0),
     )
 
 

@@ -711,7 +711,7 @@ class Driver:
             options=Options(
                 election_timeout_seconds=self.settings.election_timeout_seconds,
                 heartbeat_seconds=self.settings.heartbeat_seconds,
-                max_delivered_bytes=max(1, self.settings.backlog_bytes // 8),
+                max_delivered_bytes=max(1, self.settings.tuning.backlog_bytes // 8),
             ),
             hard_state=hard_state,
             snapshot=snapshot,

@@ -83,7 +83,8 @@ def _start_file_check(node: NodeState) -> bool:
     if driver.replica.reports.low_on_space or disk.free_bytes < _wanted_bytes(node):
         return True
     position = (node.node_id, driver.replica.applied_index)  # A reset creates a quarantine, and changes the node ID.
-    if position == disk.files_checked_for and now < disk.files_checked_at + node.settings.idle_file_check_seconds:
+    interval_seconds = node.settings.tuning.idle_file_check_seconds
+    if position == disk.files_checked_for and now < disk.files_checked_at + interval_seconds:
         return False
     disk.files_checked_for, disk.files_checked_at = position, now
     return True
@@ -121,7 +122,7 @@ def _wanted_bytes(node: NodeState) -> int:
     the size of the next snapshot is added. While a snapshot is being fetched, twice that snapshot's size is added
     instead, because the member needs both the download and a state file that is copied from it.
     """
-    wanted, driver = 2 * node.settings.low_space_bytes, node.driver
+    wanted, driver = 2 * node.settings.tuning.low_space_bytes, node.driver
     if driver is None or driver.halted:
         return wanted
     awaited = driver.core.awaited_snapshot
@@ -161,7 +162,7 @@ async def _manage_disk_space(node: NodeState, driver: Driver, *, checks_files: b
         await asyncio.to_thread(node.directory.ballast.release)
     elif checks_files and (not driver.replica.reports.low_on_space or _can_spare_ballast(driver, node.disk.free_bytes)):
         await asyncio.to_thread(
-            reserve_space, node.directory.ballast, driver.environment.path, node.settings.ballast_bytes
+            reserve_space, node.directory.ballast, driver.environment.path, node.settings.tuning.ballast_bytes
         )
 
 
@@ -173,8 +174,8 @@ def _next_snapshot_bytes(driver: Driver) -> int:
 def _can_spare_ballast(driver: Driver, free_bytes: int) -> bool:
     if driver.disk_full or driver.core.awaited_snapshot is not None:  # The log or the download needs the space.
         return False
-    settings = driver.settings
-    return ballast_fits(free_bytes, settings.ballast_bytes, settings.segment_bytes, _next_snapshot_bytes(driver))
+    tuning = driver.settings.tuning
+    return ballast_fits(free_bytes, tuning.ballast_bytes, tuning.segment_bytes, _next_snapshot_bytes(driver))
 
 
 async def _snapshot_and_compact(disk: DiskUsage, driver: Driver) -> None:
@@ -251,8 +252,8 @@ def _update_space_flags(driver: Driver, disk_bytes: int, address_bytes: int) -> 
 
     If a member has run into a full disk, it counts as low on space regardless of what the file system reports.
     """
-    settings, reports, pages = driver.settings, driver.replica.reports, driver.environment.page_usage()
-    low_space_bytes, needed = settings.low_space_bytes, 2 * settings.segment_bytes + _next_snapshot_bytes(driver)
+    tuning, reports, pages = driver.settings.tuning, driver.replica.reports, driver.environment.page_usage()
+    low_space_bytes, needed = tuning.low_space_bytes, 2 * tuning.segment_bytes + _next_snapshot_bytes(driver)
     is_blocked = driver.disk_full or bool(driver.applying_blocked) or driver.maintenance_blocked
     spare = driver.checkpoints.reusable_bytes(pages.spare)
     low = is_blocked or is_low(disk_bytes, spare, needed, low_space_bytes, was_low=reports.low_on_space)
@@ -283,7 +284,9 @@ def _set_state_budget(disk: DiskUsage, driver: Driver) -> None:
     if not snapshots.retains:  # A backup must not cost the cluster its history.
         own_bytes += sum(meta.size_bytes for meta in snapshots.inventory.metas)
         own_bytes += pages.copy if snapshots.is_taking or snapshots.copier.is_busy else 0
-    on_disk = state_budget(disk.free_bytes, own_bytes, driver.settings.low_space_bytes, retains=snapshots.retains)
+    on_disk = state_budget(
+        disk.free_bytes, own_bytes, driver.settings.tuning.low_space_bytes, retains=snapshots.retains
+    )
     in_address_space = (file_bytes + driver.environment.free_bytes) // 2
     reports.state_budget = 0 if reports.low_on_space or reports.low_on_address_space else min(on_disk, in_address_space)
 

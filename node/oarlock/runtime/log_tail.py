@@ -85,7 +85,7 @@ class LogTail:
         self._reads: list[asyncio.Task[None]] = []
         self._spare_bytes = driver.settings.log_tail_bytes
         self._last_entry = (0, driver.now())  # the cluster time of the last entry, and when that entry was first seen
-        self._trim_above_bytes = driver.settings.trailing_bytes
+        self._trim_above_bytes = driver.settings.tuning.trailing_bytes
         self._is_trim_scheduled = False
         self._next_release: asyncio.TimerHandle | None = None
         self._next_snapshot_at = driver.now()
@@ -197,9 +197,9 @@ class LogTail:
 
     def _trim_memory(self) -> None:
         self._is_trim_scheduled = False
-        core, settings = self._driver.core, self._driver.settings
-        core.trim_memory(settings.trailing_bytes, settings.backlog_bytes)
-        self._trim_above_bytes = max(core.memory_bytes, settings.trailing_bytes) + settings.trailing_bytes // 16
+        core, tuning = self._driver.core, self._driver.settings.tuning
+        core.trim_memory(tuning.trailing_bytes, tuning.backlog_bytes)
+        self._trim_above_bytes = max(core.memory_bytes, tuning.trailing_bytes) + tuning.trailing_bytes // 16
 
     def release(self, *, needs_space: bool = False) -> asyncio.Future[int] | None:
         """Drops the entries that are no longer needed, in memory and on disk.
@@ -264,7 +264,7 @@ class LogTail:
         if self._last_entry[0] != core.cluster_time_ms:
             self._last_entry = (core.cluster_time_ms, driver.now())
         time_ms, seen_at = self._last_entry
-        since_ms = time_ms + int((driver.now() - seen_at - settings.log_tail_seconds) * 1000)
+        since_ms = time_ms + int((driver.now() - seen_at - settings.tuning.log_tail_seconds) * 1000)
         index = wal.tail_start(min(settings.log_tail_bytes, self._spare_bytes), since_ms)
         # A peer that is catching up keeps its part of the log, as long as that is cheaper than a copy of the state.
         positions = [
@@ -285,7 +285,9 @@ class LogTail:
         driver = self._driver
         retains_snapshots = driver.snapshots.retains
         copy_bytes = driver.environment.page_usage().copy if retains_snapshots else 0
-        self._spare_bytes = spare_bytes(free_bytes, self._wal.bytes(), 2 * driver.settings.low_space_bytes + copy_bytes)
+        self._spare_bytes = spare_bytes(
+            free_bytes, self._wal.bytes(), 2 * driver.settings.tuning.low_space_bytes + copy_bytes
+        )
         self.release()
         if retains_snapshots and not driver.halted:
             await self._check_fallback()

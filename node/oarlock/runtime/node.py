@@ -282,10 +282,10 @@ class Node(NodeState):
             recover,
             self.directory,
             self.machine,
-            settings.segment_bytes,
+            settings.tuning.segment_bytes,
             self.host.nonce,
-            settings.ballast_bytes,
-            settings.backlog_bytes,
+            settings.tuning.ballast_bytes,
+            settings.tuning.backlog_bytes,
         )
         return await asyncio.to_thread(recover_with_jump, self.directory, recover_once, self.host.wall_ms)
 

@@ -19,7 +19,7 @@ from oarlock.runtime.errors import RequestError
 from oarlock.runtime.housekeeping import run_housekeeping
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
-from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.settings import NodeSettings, Tuning
 from oarlock.storage.filesystem import FileSystem, RealFiles
 from oarlock.storage.wal import Wal
 
@@ -35,7 +35,7 @@ def settings(path: Path) -> NodeSettings:
         token="secret",
         election_timeout_seconds=0.1,
         heartbeat_seconds=0.02,
-        segment_bytes=1 << 20,
+        tuning=Tuning(segment_bytes=1 << 20),
         keep_revisions=0,
     )
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import errno
 import sys
 from collections.abc import Sequence
@@ -22,6 +21,7 @@ from tests.integration.runtime.support import (
     until,
 )
 from tests.support.node_control import stop_housekeeping
+from tests.support.settings import override
 from tests.support.waiting import async_wait_until
 
 from oarlock.kv import compaction, encode_put
@@ -65,14 +65,14 @@ async def test_idle_cluster_writes_one_entry_to_expire_its_history(tmp_path: Pat
 async def test_ballast_exists_before_the_first_write(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 5: another program may fill the disk before the first round of housekeeping."""
     monkeypatch.setattr("oarlock.runtime.node.HOUSEKEEPING_SECONDS", 3600)
-    async with running(tmp_path, dataclasses.replace(settings(tmp_path), ballast_bytes=4096)) as node:
+    async with running(tmp_path, override(settings(tmp_path), ballast_bytes=4096)) as node:
         await until(node, "Idle")
         assert node.directory.ballast.reserved_bytes() == 4096
 
 
 async def test_idle_member_checks_its_ballast_less_often(tmp_path: Path) -> None:
     async with store(tmp_path) as m:
-        m.node.settings = dataclasses.replace(m.node.settings, idle_file_check_seconds=200)
+        m.node.settings = override(m.node.settings, idle_file_check_seconds=200)
         ballast = m.node.directory.ballast
         await m.put(b"a", b"1")
         # The entry that activates the cluster version must not arrive while the member is meant to be idle.
@@ -95,7 +95,7 @@ async def test_member_that_is_low_on_space_reserves_its_ballast_as_soon_as_it_fi
         assert (m.low, m.node.directory.ballast.reserved_bytes()) == (True, 0)
         disk.capacity_bytes = 20 * MB
         await m.keep_house()
-        assert (m.low, m.node.directory.ballast.reserved_bytes()) == (True, m.node.settings.ballast_bytes)
+        assert (m.low, m.node.directory.ballast.reserved_bytes()) == (True, m.node.settings.tuning.ballast_bytes)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has fallocate")
@@ -113,7 +113,7 @@ async def test_ballast_is_released_for_a_sweep_that_runs_out_of_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Rule 5: to free pages, LMDB writes a few first."""
-    async with store(tmp_path, dataclasses.replace(settings(tmp_path), ballast_bytes=4096)) as m:
+    async with store(tmp_path, override(settings(tmp_path), ballast_bytes=4096)) as m:
         await m.put(b"hot", b"1")
         await m.put(b"hot", b"2")
         await m.keep_house()
@@ -142,7 +142,7 @@ async def test_ballast_is_released_for_a_sweep_that_runs_out_of_space(
 async def test_older_snapshot_is_deleted_for_a_sweep_if_the_ballast_is_too_small(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with store(tmp_path, dataclasses.replace(settings(tmp_path), ballast_bytes=4096)) as m:
+    async with store(tmp_path, override(settings(tmp_path), ballast_bytes=4096)) as m:
         assert m.node.driver is not None
         for value in (b"1", b"2"):
             await m.put(b"hot", value)
@@ -172,9 +172,7 @@ async def test_older_snapshot_is_deleted_for_a_sweep_if_the_ballast_is_too_small
 async def test_puts_are_accepted_again_once_the_history_that_filled_the_disk_expires(tmp_path: Path, live: int) -> None:
     """Rules 5 and 20. What is live fits more than once: cleaning up may need the room of the older snapshot, and a
     second time it finds a store whose file is large and empty."""
-    told = dataclasses.replace(
-        settings(tmp_path), snapshot_wal_bytes=12 * MB, low_space_bytes=12 * MB, ballast_bytes=MB
-    )
+    told = override(settings(tmp_path), snapshot_wal_bytes=12 * MB, low_space_bytes=12 * MB, ballast_bytes=MB)
     async with store(tmp_path, told, SmallDisk(tmp_path, 100 * MB)) as m:
         driver = m.node.driver
         assert driver is not None
@@ -205,7 +203,7 @@ async def test_puts_are_accepted_again_once_the_history_that_filled_the_disk_exp
 async def test_quarantines_of_removed_members_are_deleted_before_puts_are_rejected(tmp_path: Path) -> None:
     """A volume that has been through four lives: the oldest goes first, no more than is needed, and what may be the
     only correct copy stays, however full the disk."""
-    told = dataclasses.replace(settings(tmp_path), low_space_bytes=10 * MB, ballast_bytes=0)
+    told = override(settings(tmp_path), low_space_bytes=10 * MB, ballast_bytes=0)
     files = SmallDisk(tmp_path, 1000 * MB)
     async with store(tmp_path, told, files) as m:
         node = m.node
@@ -295,7 +293,7 @@ async def test_housekeeping_continues_while_a_write_waits_for_space(tmp_path: Pa
 
 async def test_extended_history_uses_only_space_that_the_volume_can_spare(tmp_path: Path) -> None:
     """With `all`, a slow writer would fill any disk. The history is compacted long before, and no put is rejected."""
-    unlimited = dataclasses.replace(
+    unlimited = override(
         settings(tmp_path), keep_revisions=None, snapshot_wal_bytes=4 * MB, low_space_bytes=4 * MB, ballast_bytes=0
     )
     async with store(tmp_path, unlimited, SmallDisk(tmp_path, 80 * MB)) as m:
@@ -311,7 +309,7 @@ async def test_extended_history_uses_only_space_that_the_volume_can_spare(tmp_pa
 
 @pytest.mark.long
 async def test_history_by_age_uses_only_space_that_the_volume_can_spare(tmp_path: Path) -> None:
-    one_day = dataclasses.replace(
+    one_day = override(
         settings(tmp_path),
         keep_history_seconds=86_400,
         snapshot_wal_bytes=4 * MB,

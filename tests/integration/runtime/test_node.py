@@ -28,6 +28,7 @@ from tests.integration.runtime.support import (
 from tests.support.clean_stops import has_stopped_cleanly
 from tests.support.counter_machine import CounterMachine
 from tests.support.node_control import crash, stop_housekeeping
+from tests.support.settings import override
 
 from oarlock.api.http.errors import to_problem
 from oarlock.peers.handshake import HandshakeResult
@@ -249,7 +250,7 @@ async def test_housekeeping_that_fails_is_tried_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str
 ) -> None:
     """Without a file to spare, say. The rest of the round is done all the same, and the process goes on."""
-    async with running(tmp_path, dataclasses.replace(settings(tmp_path), ballast_bytes=4096)) as node:
+    async with running(tmp_path, override(settings(tmp_path), ballast_bytes=4096)) as node:
         await founded(node)
         stop_housekeeping(node)  # the rounds below are the only ones
         refusing = failing(OSError(errno.EMFILE, "too many open files"))
@@ -427,7 +428,7 @@ async def test_startup_on_a_full_disk_releases_the_ballast(
 ) -> None:
     """Rule 5: whatever it is that has no room, another pod's uid in the identity, too."""
     monkeypatch.setattr("oarlock.runtime.node.NO_SPACE_SECONDS", 0.01)
-    ballast = dataclasses.replace(settings(tmp_path), ballast_bytes=1 << 20, pod_uid="pod-1")
+    ballast = override(settings(tmp_path), ballast_bytes=1 << 20, pod_uid="pod-1")
     async with running(tmp_path, ballast) as node:
         await founded(node)
         await add(node, b"x")
@@ -462,7 +463,7 @@ async def test_startup_retries_when_a_thread_cannot_be_started(tmp_path: Path, m
 
 async def test_identity_file_is_not_rewritten_if_its_notes_are_unchanged(tmp_path: Path) -> None:
     """The same pod starts its container again and again, on a full disk perhaps."""
-    same_pod = dataclasses.replace(settings(tmp_path), pod_uid="pod-1", ballast_bytes=0)
+    same_pod = override(settings(tmp_path), pod_uid="pod-1", ballast_bytes=0)
     async with running(tmp_path, same_pod) as node:
         await founded(node)
     files = FullUntilReleased(tmp_path, "create", "identity.tmp")
@@ -513,7 +514,7 @@ class StateThatWillNotSync(RealFiles):
 async def test_stop_with_a_failed_state_sync_is_not_marked_as_clean(tmp_path: Path, what: str) -> None:
     """Rule 21: a second sync would succeed, though it wrote nothing; so there is none."""
     files = StateThatWillNotSync(what)
-    only_at_stop = dataclasses.replace(settings(tmp_path), checkpoint_seconds=3600)
+    only_at_stop = override(settings(tmp_path), checkpoint_seconds=3600)
     async with running(tmp_path, only_at_stop, host=Host(files=files)) as node:
         await founded(node)
         await add(node, b"x")
@@ -652,7 +653,7 @@ async def test_deleted_state_file_is_rebuilt_from_the_snapshot_and_the_log(tmp_p
 async def test_log_and_snapshots_stay_bounded_however_much_is_written(tmp_path: Path) -> None:
     """Rules 19 and 20: what is live is small, two snapshots are kept, and the log since the older one."""
     segment, commands = 1 << 16, 16_000
-    small = dataclasses.replace(
+    small = override(
         settings(tmp_path), segment_bytes=segment, snapshot_entries=50, trailing_bytes=segment, log_tail_bytes=0
     )
     async with running(tmp_path, small) as node:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 import shutil
 from pathlib import Path
 
 import pytest
 from tests.integration.runtime.support import founded, never, settings, until
 from tests.support.node_control import crash
+from tests.support.settings import override
 
 from oarlock.kv import KvMachine, encode_put, get
 from oarlock.machine.verify import inspect
@@ -23,7 +23,7 @@ VALUE = b"value" * 2000
 
 
 async def start(path: Path) -> Node:
-    return await Node.start(dataclasses.replace(settings(path), segment_bytes=1 << 15), KvMachine(), never)
+    return await Node.start(override(settings(path), segment_bytes=1 << 15), KvMachine(), never)
 
 
 @pytest.fixture

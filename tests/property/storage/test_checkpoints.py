@@ -30,6 +30,7 @@ from oarlock.runtime.checkpoints.checkpointer import Checkpointer
 from oarlock.runtime.checkpoints.durable_state import DurableState, open_checkpoint
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
+from oarlock.runtime.settings import Tuning
 from oarlock.storage import checkpoint_record
 from oarlock.storage.checkpoint_record import BLOCK_BYTES, COPIES, Checkpoint, RecordFiles, read_checkpoint
 from oarlock.storage.directory import DataDirectory
@@ -125,7 +126,7 @@ async def test_checkpoint_survives_garbage_in_every_unsynced_page(member: Member
         raise error
 
     owner: Any = SimpleNamespace(
-        settings=SimpleNamespace(checkpoint_bytes=1 << 30, checkpoint_seconds=3600, busy_bytes=1 << 30),
+        settings=SimpleNamespace(tuning=Tuning(checkpoint_bytes=1 << 30, checkpoint_seconds=3600, busy_bytes=1 << 30)),
         host=Host(),
         metrics=Counters(),
         halted=False,

@@ -23,6 +23,7 @@ from tests.simulation.infrastructure.http_exchange import mark_writes
 from tests.simulation.infrastructure.network import Client, Network
 from tests.simulation.infrastructure.query_threads import SimulatedQueryThreads
 from tests.simulation.infrastructure.scheduler import RATES, Loop, Violated, World
+from tests.support.settings import override
 
 from oarlock.api.etcd.adapter import EtcdAdapter
 from oarlock.api.http.counters import HttpCounts
@@ -37,7 +38,7 @@ from oarlock.machine import ApplyContext, Result, StateMachine, StateOutOfSpace,
 from oarlock.machine.environment import Environment
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import Node
-from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.settings import NodeSettings, Tuning
 from oarlock.runtime.verifier import verify_in_thread
 from oarlock.storage.errors import Corrupt, StorageError
 from oarlock.typed import TypedMachine
@@ -175,7 +176,7 @@ class Process:
         self.newer = False
         self.election_timeout_seconds = 1.0
         self.machine: Callable[[Process], StateMachine] = store
-        self.settings: dict[str, Any] = {}  # overrides fields of NodeSettings at the next start
+        self.settings: dict[str, Any] = {}  # overrides fields of NodeSettings and Tuning at the next start
         self.port = PORT  # of its peer URL
         self.refused_start: Exception | None = None
         self.died_of: str | None = None
@@ -278,17 +279,19 @@ class Process:
             election_timeout_seconds=self.election_timeout_seconds,
             snapshot_entries=60,
             snapshot_wal_bytes=48 << 10,
-            segment_bytes=16 << 10,
-            trailing_bytes=2 << 10,
             log_tail_bytes=0,
-            low_space_bytes=1 << 16,
-            ballast_bytes=1 << 14,
-            idle_file_check_seconds=0.0,
+            tuning=Tuning(
+                segment_bytes=16 << 10,
+                trailing_bytes=2 << 10,
+                low_space_bytes=1 << 16,
+                ballast_bytes=1 << 14,
+                idle_file_check_seconds=0.0,
+            ),
             keep_revisions=KEEP_REVISIONS,
             command_timeout_seconds=COMMAND_TIMEOUT_SECONDS,
         )
         try:
-            node = await Node.start(replace(settings, **self.settings), self.machine(self), self._fatal, host)
+            node = await Node.start(override(settings, **self.settings), self.machine(self), self._fatal, host)
         except (Corrupt, StorageError) as error:
             self.refused_start = error
             self.world.note(self.name, f"does not start: {error}")

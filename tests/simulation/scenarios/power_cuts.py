@@ -12,13 +12,13 @@ import os
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import replace
 from pathlib import Path
 from typing import Literal, NamedTuple
 
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.scripted import Call, ScriptedCluster, running_cluster
 from tests.support.disk.fake_filesystem import Crash, healthy
+from tests.support.settings import override
 
 from oarlock.kv import get
 from oarlock.machine.verify import Check, run_check
@@ -188,7 +188,7 @@ def suspension(run: Run) -> Finished:
     member, settings = driver(run.member), driver(run.member).settings
 
     async def suspend_and_resume() -> None:
-        member.settings = replace(settings, busy_bytes=1)
+        member.settings = override(settings, busy_bytes=1)
         commits = 0
         while commits < 4:
             run.keep_writing()

@@ -22,7 +22,7 @@ from oarlock.machine.restore import restore
 from oarlock.raft.types import Configuration
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import Node
-from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.settings import NodeSettings, Tuning
 from oarlock.typed import TypedMachine
 
 FILLERS = {b"filler%03d" % number: b"v" * 60 * number for number in range(100)}
@@ -31,7 +31,9 @@ FILLERS = {b"filler%03d" % number: b"v" * 60 * number for number in range(100)}
 async def crashed_directory(tmp_path, *, held=False):
     """Returns a data directory whose key `late` is only in the log, and the revision of the key `account`."""
     url = "http://127.0.0.1:1"
-    settings = NodeSettings("m", tmp_path / "m", url, url, "token", hold_cluster_version=held, checkpoint_seconds=1e9)
+    settings = NodeSettings(
+        "m", tmp_path / "m", url, url, "token", hold_cluster_version=held, tuning=Tuning(checkpoint_seconds=1e9)
+    )
     node = await Node.start(settings, kv.KvMachine(), pytest.fail, Host(after_startup=lambda: None))
     try:
         await until(node, lambda: node.driver is not None)

@@ -23,6 +23,7 @@ from oarlock.runtime.checkpoints.durable_state import DurableState
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
+from oarlock.runtime.settings import Tuning
 from oarlock.storage.checkpoint_record import COPIES, Checkpoint, read_checkpoint
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.filesystem import RealFiles
@@ -46,7 +47,9 @@ class Owner:
 
     def __init__(self, root: Path) -> None:
         self.now, self.halted, self.files = 0.0, False, FailingSyncs()
-        self.settings = SimpleNamespace(checkpoint_bytes=1 << 20, checkpoint_seconds=5.0, busy_bytes=AMPLE)
+        self.settings = SimpleNamespace(
+            tuning=Tuning(checkpoint_bytes=1 << 20, checkpoint_seconds=5.0, busy_bytes=AMPLE)
+        )
         self.host, self.metrics = Host(monotonic=lambda: self.now, files=self.files), Counters()
         self.core = SimpleNamespace(durable_index=AMPLE)
         self.directory = DataDirectory.open(root, "m", self.files)

@@ -15,7 +15,7 @@ from tests.support.raft.cluster import CoreCluster, node_id
 
 from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.metrics import Counters
-from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.settings import NodeSettings, Tuning
 from oarlock.runtime.wal_thread import WalThread
 from oarlock.storage.errors import LogUnavailable
 
@@ -38,7 +38,8 @@ class Owner:
         for entry in cluster.nodes[A].disk.entries:
             self.wal.append([frame(entry.term, [entry])])
         self.core, self.now, self.loop = cluster[name], lambda: cluster.now, asyncio.get_running_loop()
-        self.settings, self.metrics = NodeSettings(name, Path(), "", "", "", trailing_bytes=0), Counters()
+        self.settings = NodeSettings(name, Path(), "", "", "", tuning=Tuning(trailing_bytes=0))
+        self.metrics = Counters()
         self.pages = SimpleNamespace(copy=0)
         self.environment = SimpleNamespace(cluster_version=3, legacy_calls_end=0, page_usage=lambda: self.pages)
         self.machine = SimpleNamespace(executes_since=3)

@@ -8,12 +8,12 @@ import hashlib
 import os
 import threading
 from collections.abc import AsyncIterator
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from tests.support.backup_files import damaged_backup
 from tests.support.in_process_member import PATIENCE_SECONDS, RunningMember, running_member, until
+from tests.support.settings import override
 
 from oarlock.kv import encode_put
 from oarlock.raft.types import SnapshotMeta
@@ -35,7 +35,7 @@ async def member(tmp_path: Path) -> AsyncIterator[RunningMember]:
 async def driver(member: RunningMember) -> Driver:
     """The driver of a member whose state counts as large, and takes three steps to copy."""
     driver = member.node.active_driver()
-    driver.settings = replace(driver.settings, paced_copy_bytes=0)
+    driver.settings = override(driver.settings, paced_copy_bytes=0)
     for key in range(5):
         await member.node.propose(encode_put(b"%d" % key, bytes(1_000_000)))
     return driver
@@ -138,7 +138,7 @@ async def test_only_the_last_partial_download_is_kept_and_it_expires(member: Run
     for index in (98, 99):
         await fetch(driver, index, b"part", is_complete=False)
     assert [name[:12] for name in names(driver)] == ["partial-1-99"]
-    driver.settings = replace(driver.settings, temporary_snapshot_seconds=0)
+    driver.settings = override(driver.settings, temporary_snapshot_seconds=0)
     await until(member.node, lambda: not names(driver))
 
 

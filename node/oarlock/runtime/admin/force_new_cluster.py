@@ -152,7 +152,7 @@ def prepare(
     `crash_recovery.recover` raises. Raises UnknownEntry or CannotApply for an entry that this version cannot apply.
     """
     files, successor_path = directory.files, directory.successor
-    opened = open_log(directory, settings.segment_bytes, host.nonce)
+    opened = open_log(directory, settings.tuning.segment_bytes, host.nonce)
     opened.wal.close()
     directory.discard_successor()
     files.mkdir(successor_path)
@@ -174,7 +174,7 @@ def prepare(
     digest, size = digest_file(path, files)
     meta = SnapshotMeta(applied.index, applied.term, applied.time_ms, placed, version, size, digest)
     store.publish(path, meta)
-    wal, _ = Wal.open(successor_path / "wal", files, segment_bytes=settings.segment_bytes, new_nonce=host.nonce)
+    wal, _ = Wal.open(successor_path / "wal", files, segment_bytes=settings.tuning.segment_bytes, new_nonce=host.nonce)
     try:
         wal.append([Frame(HardState(meta.term, NOBODY, meta.index), (), meta)])
         wal.write_watermark()

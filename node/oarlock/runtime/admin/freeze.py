@@ -99,7 +99,9 @@ async def start_frozen(
     node.participation.disabled = FROZEN
 
     async def read() -> LogSummary:
-        return await asyncio.to_thread(read_log_summary, node.directory, node.settings.segment_bytes, node.host.nonce)
+        return await asyncio.to_thread(
+            read_log_summary, node.directory, node.settings.tuning.segment_bytes, node.host.nonce
+        )
 
     if (diverged := node.directory.identity.diverged) is not None:
         summary = LogSummary(failure=diverged)

@@ -227,7 +227,7 @@ def _still_starting_error() -> RequestError:
 async def _check_free_space(node: NodeState, size_bytes: int) -> None:
     """Raises RequestError unless the backup fits on the disk twice: as a snapshot and as the state file."""
     needed_bytes, free = (
-        2 * size_bytes + node.settings.low_space_bytes,
+        2 * size_bytes + node.settings.tuning.low_space_bytes,
         await asyncio.to_thread(node.directory.free_bytes),
     )
     if free < needed_bytes:

@@ -63,7 +63,7 @@ class Checkpointer:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="checkpoint")
         self._lock = asyncio.Lock()
         self._tasks: set[asyncio.Task[bool]] = set()
-        self._interval = schedule.interval_bytes(owner.settings.checkpoint_bytes, free_bytes)
+        self._interval = schedule.interval_bytes(owner.settings.tuning.checkpoint_bytes, free_bytes)
         self._work_bytes = 0
         self.waits_for_log = self.is_suspended = False
         self._last_logged = (0, 0)  # the term and index of the last entry that the log has reported as durable
@@ -120,7 +120,7 @@ class Checkpointer:
 
     def tick(self, free_bytes: int, *, is_low: bool) -> None:
         """Adapts the interval to the free space, and starts a checkpoint if one is due. Called once a second."""
-        self._interval = schedule.interval_bytes(self._owner.settings.checkpoint_bytes, free_bytes)
+        self._interval = schedule.interval_bytes(self._owner.settings.tuning.checkpoint_bytes, free_bytes)
         if self.is_suspended:
             self._resume_if_due()
         else:
@@ -135,8 +135,8 @@ class Checkpointer:
         owner, environment = self._owner, self._state.environment
         if self.is_suspended or self._tasks or owner.halted or environment is None or not environment.applied.index:
             return
-        backlog, max_seconds = self.backlog_bytes, 0.0 if is_urgent else owner.settings.checkpoint_seconds
-        if backlog >= owner.settings.busy_bytes and owner.can_suspend_checkpoints():
+        backlog, max_seconds = self.backlog_bytes, 0.0 if is_urgent else owner.settings.tuning.checkpoint_seconds
+        if backlog >= owner.settings.tuning.busy_bytes and owner.can_suspend_checkpoints():
             self._spawn(self._suspend)
         elif schedule.is_due(backlog, self._interval, owner.host.monotonic() - self._durable_at, max_seconds):
             self._start(None)
@@ -146,8 +146,8 @@ class Checkpointer:
         if self._tasks or owner.halted:
             return
         is_due = not owner.can_suspend_checkpoints()
-        if is_due or now - self._durable_at >= owner.settings.checkpoint_seconds:
-            if is_due or schedule.is_quiet(self.backlog_bytes, owner.settings.busy_bytes):
+        if is_due or now - self._durable_at >= owner.settings.tuning.checkpoint_seconds:
+            if is_due or schedule.is_quiet(self.backlog_bytes, owner.settings.tuning.busy_bytes):
                 self._start(None)
             self._durable_progress, self._durable_at = self._progress(), now
 

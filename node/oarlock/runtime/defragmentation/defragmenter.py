@@ -75,7 +75,7 @@ class DefragmenterOwner(CatchUpOwner, Protocol):
 class Defragmenter:
     def __init__(self, owner: DefragmenterOwner, applier: Applier) -> None:
         self._owner, self._applier, self._now = owner, applier, owner.host.monotonic
-        self._schedule = schedule.Schedule(owner.settings.defragment_after_seconds, False, self._now())
+        self._schedule = schedule.Schedule(owner.settings.tuning.defragment_after_seconds, False, self._now())
         self._task: asyncio.Task[Defragmented | RequestError] | None = None
         self._unused: Environment | None = None  # the copy before the switch, and the previous state after it
         self._is_switching = False
@@ -97,17 +97,17 @@ class Defragmenter:
     def tick(self, pins: Pins, free_bytes: int) -> None:
         """Asks for a turn if a run is due, and starts the run once it is this member's turn. Called once a second."""
         owner, environment, now = self._owner, self._applier.environment, self._now()
-        settings, turns = owner.settings, owner.replica.reports.turns
+        tuning, turns = owner.settings.tuning, owner.replica.reports.turns
         if self._task is not None:
             return
         turns.stage = Stage.IDLE
         if self._obstacle(environment):
             return
         pages = environment.page_usage()
-        fragmented = schedule.is_fragmented(pages.copy, pages.spare, settings.defragment_min_bytes)
-        self._schedule = schedule.observe(self._schedule, now, settings.defragment_after_seconds, fragmented=fragmented)
+        fragmented = schedule.is_fragmented(pages.copy, pages.spare, tuning.defragment_min_bytes)
+        self._schedule = schedule.observe(self._schedule, now, tuning.defragment_after_seconds, fragmented=fragmented)
         is_due = schedule.is_due(self._schedule, now, is_leader=owner.replica.core.role is Role.LEADER)
-        if is_due and schedule.has_room(pages.copy, free_bytes, settings.low_space_bytes):
+        if is_due and schedule.has_room(pages.copy, free_bytes, tuning.low_space_bytes):
             turns.stage = Stage.WAITING
             if turns.may_start(now):
                 self._schedule = schedule.after_attempt(self._schedule, now)

@@ -139,7 +139,7 @@ class Scrubber:
             is_verified=is_verified,
             replays_from=record.replays_from if self.is_replaying and not integrity.is_stalled else 0,
             scrub_due_ms=due_ms(
-                record.scrub_due_ms, owner.host.wall_ms(), owner.settings.scrub_seconds, is_verified=is_verified
+                record.scrub_due_ms, owner.host.wall_ms(), owner.settings.tuning.scrub_seconds, is_verified=is_verified
             ),
         )
         known = self._stored
@@ -184,12 +184,12 @@ class Scrubber:
                 self._end_pass(started_ms)
         except Exception as error:
             log.warning("scrub_failed", why=repr(error))
-            self._not_before = owner.host.monotonic() + owner.settings.scrub_seconds * SOON_SHARE
+            self._not_before = owner.host.monotonic() + owner.settings.tuning.scrub_seconds * SOON_SHARE
         finally:
             self._pass = None
 
     def _end_pass(self, started_ms: int) -> None:
-        next_ms = started_ms + int(1000 * self._owner.settings.scrub_seconds)
+        next_ms = started_ms + int(1000 * self._owner.settings.tuning.scrub_seconds)
         self._record = replace(self._record, scrub_due_ms=next_ms, scrub_position=b"")
 
     async def _check_pages(self, environment: Environment, *, free_list_only: bool) -> bool:
@@ -199,7 +199,7 @@ class Scrubber:
             return False
         with environment.thread_reader() as pin:  # LMDB must not reuse the pages that the child is reading.
             check = Check(os.fsencode(environment.path), environment.first_pages(), False, free_list_only)
-            limit = environment.write_position[1] + PIN_INTERVALS * owner.settings.checkpoint_bytes
+            limit = environment.write_position[1] + PIN_INTERVALS * owner.settings.tuning.checkpoint_bytes
             task = asyncio.ensure_future(owner.host.verify(check, owner.machine, False))
             try:
                 while not (await asyncio.wait([task], timeout=POLL_SECONDS))[0]:
@@ -224,7 +224,9 @@ class Scrubber:
                     return True
                 self._record = replace(self._record, scrub_position=scrub.position)
                 seconds = owner.host.work_clock() - started_at
-                pause = pause_seconds(seconds, state_bytes, owner.settings.scrub_seconds, is_urgent=self._is_urgent)
+                pause = pause_seconds(
+                    seconds, state_bytes, owner.settings.tuning.scrub_seconds, is_urgent=self._is_urgent
+                )
                 if not scrub.is_behind:
                     await asyncio.sleep(pause)
                 await owner.scheduler.turn(SCRUBBING)

@@ -36,7 +36,7 @@ def download_pace(settings: NodeSettings, host: Host, inventory: Inventory, meta
     async def pace(written_bytes: int) -> None:
         nonlocal unsynced_bytes
         unsynced_bytes += written_bytes
-        if meta.size_bytes > settings.paced_copy_bytes and unsynced_bytes >= PACED_STEP_BYTES:
+        if meta.size_bytes > settings.tuning.paced_copy_bytes and unsynced_bytes >= PACED_STEP_BYTES:
             unsynced_bytes = 0
             try:
                 await asyncio.sleep(await inventory.thread.run(timed_sync, path, host))
@@ -64,7 +64,7 @@ class Fetcher:
         """Whether a download has failed and has not been resumed for a while."""
         if self.task is not None or self._failed_at is None:
             return False
-        return self._owner.host.monotonic() - self._failed_at >= self._owner.settings.temporary_snapshot_seconds
+        return self._owner.host.monotonic() - self._failed_at >= self._owner.settings.tuning.temporary_snapshot_seconds
 
     async def discard_abandoned(self) -> None:
         async with self._inventory.lock:

@@ -30,7 +30,8 @@ async def install(owner: SnapshotOwner, inventory: Inventory, meta: SnapshotMeta
     can be repeated. After any other error, the member must halt.
     """
     path = next_state(owner.directory)
-    if may_link and meta.size_bytes > owner.settings.paced_copy_bytes and meta.index > owner.environment.applied.index:
+    is_large = meta.size_bytes > owner.settings.tuning.paced_copy_bytes
+    if may_link and is_large and meta.index > owner.environment.applied.index:
         async with inventory.lock:  # No client may open the file.
             if await inventory.thread.run(_link_if_short_of_space, owner, inventory.store.path(meta), path):
                 environment = await _adopt(owner, path)
@@ -61,7 +62,8 @@ async def _adopt(owner: SnapshotOwner, path: Path) -> Environment:
 
 def _link_if_short_of_space(owner: SnapshotOwner, snapshot: Path, path: Path) -> bool:
     # The margin is for the log, which grows during a copy.
-    if owner.host.files.free_bytes(path.parent) >= snapshot.stat().st_size * 5 // 4 + owner.settings.low_space_bytes:
+    needed_bytes = snapshot.stat().st_size * 5 // 4 + owner.settings.tuning.low_space_bytes
+    if owner.host.files.free_bytes(path.parent) >= needed_bytes:
         return False
     try:
         path.hardlink_to(snapshot)
@@ -76,7 +78,7 @@ async def copy_to_state(owner: SnapshotOwner, inventory: Inventory, meta: Snapsh
     Raises StateOutOfSpace or OSError, or RequestError if the member halts. A failed copy leaves no file.
     """
     async with inventory.lock:
-        if meta.size_bytes > owner.settings.paced_copy_bytes:
+        if meta.size_bytes > owner.settings.tuning.paced_copy_bytes:
             await inventory.thread.run(_copy_large, owner, inventory.store, meta, path)
         else:
             await inventory.thread.run(copy_snapshot, inventory.store, meta, path)

@@ -23,7 +23,7 @@ def should_retain(
         return True
     if settings.retain_snapshots != RetainSnapshots.AUTO:
         return settings.retain_snapshots == RetainSnapshots.ALWAYS
-    limit = settings.retain_below_bytes
+    limit = settings.tuning.retain_below_bytes
     return voters < 2 or state_bytes < (limit * 3 // 2 if was_retaining else limit)
 
 
@@ -58,7 +58,7 @@ class Retention:
     def keeps_small_copies(self, state_bytes: int) -> bool:
         """Returns whether the member retains snapshots of a small state, and is not about to stop."""
         settings = self._owner.settings
-        is_small = state_bytes < settings.retain_below_bytes
+        is_small = state_bytes < settings.tuning.retain_below_bytes
         return self.retains and is_small and settings.retain_snapshots != RetainSnapshots.NEVER
 
     async def raise_format(self) -> None:

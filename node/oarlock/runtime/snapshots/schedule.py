@@ -112,8 +112,8 @@ def is_expired(stored: Stored, situation: Situation, settings: NodeSettings) -> 
         return False
     if stored != situation.newest or stored.is_compressed:
         return True
-    is_short = not situation.accepts_puts or situation.free < 2 * settings.low_space_bytes
-    return stored.idle_seconds >= settings.temporary_snapshot_seconds or (
+    is_short = not situation.accepts_puts or situation.free < 2 * settings.tuning.low_space_bytes
+    return stored.idle_seconds >= settings.tuning.temporary_snapshot_seconds or (
         is_short and stored.idle_seconds >= GRACE_SECONDS
     )
 
@@ -146,8 +146,8 @@ def _plan_retained(situation: Situation, settings: NodeSettings) -> Step:
         SpaceFigures(situation.free, situation.copy, situation.log_after + last.size if has_entries else 0, older),
         due=has_entries and _is_due(last, situation, settings),
         accepts_puts=situation.accepts_puts,
-        min_gain_bytes=settings.segment_bytes,
-        low_space_bytes=settings.low_space_bytes,
+        min_gain_bytes=settings.tuning.segment_bytes,
+        low_space_bytes=settings.tuning.low_space_bytes,
     )
     if action is not SpaceAction.NOTHING:
         return Step[action.name]
@@ -155,15 +155,15 @@ def _plan_retained(situation: Situation, settings: NodeSettings) -> Step:
         return Step.PRUNE_OVERSIZED
     if len(stored) < 2 or stored[0].is_compressed or situation.cluster_version < COMPRESSED_SNAPSHOTS_SINCE:
         return Step.NOTHING
-    spare = situation.free - situation.copy - 2 * settings.low_space_bytes
-    return Step.COMPRESS if settings.segment_bytes <= stored[0].size <= spare else Step.NOTHING
+    spare = situation.free - situation.copy - 2 * settings.tuning.low_space_bytes
+    return Step.COMPRESS if settings.tuning.segment_bytes <= stored[0].size <= spare else Step.NOTHING
 
 
 def _is_oversized(stored: Stored, situation: Situation, settings: NodeSettings) -> bool:
     """Returns whether most of the snapshot's data has been deleted from the state since it was taken."""
     if situation.is_sweeping or not situation.has_checkpoint or situation.cluster_version < OPTIONAL_SNAPSHOTS_SINCE:
         return False
-    return stored.size > 2 * situation.copy + settings.segment_bytes
+    return stored.size > 2 * situation.copy + settings.tuning.segment_bytes
 
 
 def _is_due(last: Stored, situation: Situation, settings: NodeSettings) -> bool:

@@ -123,14 +123,14 @@ class Snapshotter:
         self.retention.update(pages.copy)
         if self._taking is not None or self._checking is not None or now < self._not_before:
             return
-        if not self.retention.retains and now - self._failed_at > settings.temporary_snapshot_seconds:
+        if not self.retention.retains and now - self._failed_at > settings.tuning.temporary_snapshot_seconds:
             self.failure = None  # No scheduled snapshot will clear it.
         self._blocked_rounds = self._blocked_rounds + 1 if owner.maintenance_blocked else 0
         metas = self.inventory.metas
         situation = self._observe(metas, pages, log, free_bytes, accepts_puts=accepts_puts)
         if self.fetcher.is_abandoned:
             self._clean_up(self.fetcher.discard_abandoned)
-        elif self.retention.should_raise_format and free_bytes > 2 * settings.segment_bytes:
+        elif self.retention.should_raise_format and free_bytes > 2 * settings.tuning.segment_bytes:
             self._clean_up(self.retention.raise_format)
         elif self.retains and now >= self._verify_at and (meta := self._unverified) is not None:
             self._unverified = None
@@ -383,7 +383,7 @@ class Snapshotter:
         owner = self._owner
         if not self.retains and self.inventory.metas and not owner.integrity.damaged:
             self.retention.update(copy_bytes := owner.environment.page_usage().copy)
-            wanted_bytes = copy_bytes * 3 // 2 + 2 * owner.settings.low_space_bytes
+            wanted_bytes = copy_bytes * 3 // 2 + 2 * owner.settings.tuning.low_space_bytes
             if await self.inventory.thread.run(owner.host.files.free_bytes, directory) < wanted_bytes:
                 await owner.checkpoints.take()
                 await self._delete_temporary([meta for meta in self.inventory.metas if meta not in self.pins.metas])

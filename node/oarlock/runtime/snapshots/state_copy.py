@@ -78,8 +78,8 @@ class StateCopier:
         free = await self.thread.run(owner.host.files.free_bytes, path.parent)
         if free < needed_bytes:  # The copy would fill the disk and then fail.
             raise RequestError("out_of_space", f"a snapshot needs {needed_bytes} bytes, but only {free} bytes are free")
-        if needed_bytes > owner.settings.paced_copy_bytes:
-            reserved_bytes = min(owner.settings.low_space_bytes, (free - needed_bytes) // 2)
+        if needed_bytes > owner.settings.tuning.paced_copy_bytes:
+            reserved_bytes = min(owner.settings.tuning.low_space_bytes, (free - needed_bytes) // 2)
             copy = await self._copy_large(environment, path, needed_bytes + reserved_bytes)
         else:
             copy = await self._copy_small(environment, path)

@@ -89,7 +89,7 @@ async def from_peer(owner: RebuildOwner, peer: NodeId, meta: SnapshotMeta) -> No
 
 
 async def _check_space(owner: RebuildOwner, meta: SnapshotMeta) -> None:
-    needed = meta.size_bytes + owner.settings.segment_bytes
+    needed = meta.size_bytes + owner.settings.tuning.segment_bytes
     if (free := await asyncio.to_thread(owner.directory.free_bytes)) < needed:
         raise StateOutOfSpace(f"the repair needs {needed} bytes, but only {free} bytes are free; expand the volume")
 
