@@ -287,6 +287,7 @@ def test_alert_fires_after_its_pending_period_and_not_before(tmp_path: pathlib.P
 ON_KUBERNETES = {name: case for name, case in CASES.items() if case.kubernetes}
 
 
+@pytest.mark.ci_cases("every pod is gone", "a disk that is full", "a repair has changed results", "no backup")
 @pytest.mark.parametrize("case", ON_KUBERNETES.values(), ids=ON_KUBERNETES)
 def test_replacing_the_pods_does_not_restart_the_timer_of_an_alert(tmp_path: pathlib.Path, case: Case) -> None:
     """The members and the operator are replaced shortly before the alert is due. A long delay includes a gap."""

@@ -89,6 +89,7 @@ async def test_every_dashboard_query_about_members_returns_data(tmp_path: pathli
             ]
 
 
+@pytest.mark.long
 async def test_every_dashboard_query_about_a_custom_state_machine_returns_data(tmp_path: pathlib.Path) -> None:
     begin = time.time()
     async with cluster(

@@ -18,6 +18,7 @@ QUIET = (
 )
 
 
+@pytest.mark.long
 @pytest.mark.skipif(BROWSER is None, reason="needs a browser (Debian: chromium)")
 async def test_the_documentation_is_shown_without_the_internet(tmp_path: pathlib.Path) -> None:
     async with cluster(tmp_path, "m1") as running:
