@@ -46,7 +46,7 @@ def split_endpoints(values: Sequence[str]) -> list[str]:
             # A comma in a password splits the URL in two. The first part has no @, but still has credentials to hide.
             cut = any("@" in later and "://" not in later for later in urls[position + 1 :])
             safe_url = _without_secrets(f"{url}@" if cut else url)
-            raise CommandError(f"{safe_url!r} is not a valid member URL: use the form http://10.0.0.1:2379", USAGE)
+            raise CommandError(f"{safe_url!r} is not a valid member URL: use the form http://HOST:PORT", USAGE)
     if not urls:
         raise CommandError("no endpoint was given: specify the URL of at least one member", USAGE)
     return urls
