@@ -20,9 +20,10 @@ from tests.support.legacy_member import LegacyMember
 from tests.support.state_machine_driver import Driver
 
 from oarlock import Machine, Table, command
-from oarlock.cli.backup_check import CheckResult, check_backup
+from oarlock.cli.backup_check import check_backup
 from oarlock.kv import KvMachine, encode_delete, encode_put, list_page
 from oarlock.machine.restore import restore
+from oarlock.machine.verify import Verdict
 from oarlock.raft.types import Configuration
 from oarlock.typed import TypedMachine
 from oarlock.typed.call_encoding import call_of
@@ -53,7 +54,7 @@ def content_after(history: History) -> dict[str, str]:
 def restored_copy(driver: Driver) -> Driver:
     path = driver.path.with_name(driver.path.name + ".backup")
     driver.environment.copy_to(path)
-    assert check_backup(path) == CheckResult("verified")
+    assert check_backup(path) == Verdict("intact")
     restore(path, driver.machine, Configuration(), wall_seconds=1.8e9)
     return Driver(path, driver.machine)
 
@@ -73,7 +74,7 @@ def test_backup_of_a_custom_machine_restores_the_same_rows(history: History) -> 
                 assert dict(TypedMachine(Notes).view(trees, new.time_ms).notes) == content_after(history)
             apply(new)
             restored_copy(new).close()
-        assert check_backup(new.path) == CheckResult("verified"), "a quorum recovery checks a file with free pages"
+        assert check_backup(new.path) == Verdict("intact"), "a quorum recovery checks a file with free pages"
 
 
 @seeded

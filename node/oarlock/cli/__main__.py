@@ -1,5 +1,7 @@
-from oarlock.cli import main
-from oarlock.cli.process.parent_death import stop_with_parent
+import signal
 
-stop_with_parent()
+from oarlock.child_process import stop_with_parent
+from oarlock.cli import main
+
+stop_with_parent(signal.SIGTERM)
 main()

@@ -12,17 +12,17 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO, BinaryIO
 
-from oarlock.cli.backup_check import CheckResult, check_backup
+from oarlock.cli.backup_check import check_backup
 from oarlock.cli.backup_file import LARGE_BYTES
 from oarlock.cli.download_target import exit_on_signals, open_target
 from oarlock.cli.output import CommandError, print_note
 
 
 class CheckedDownload:
-    """A backup that is being written. `result` is final once the block of `checked_download` has ended."""
+    """A backup that is being written. `why_unchecked` is final once the block of `checked_download` has ended."""
 
     def __init__(self, out: BinaryIO, scratch: Path | None) -> None:
-        self.result = CheckResult("unchecked")
+        self.why_unchecked: str | None = None
         self._out = out
         self._copy: IO[bytes] | None = None
         if not isinstance(out.name, str):
@@ -37,11 +37,22 @@ class CheckedDownload:
                 self._copy.flush()
 
     def check(self) -> None:
+        """Raises CommandError if a restore would reject the backup."""
         self._out.flush()
-        if isinstance(name := (self._copy or self._out).name, str):
-            if Path(name).stat().st_size > LARGE_BYTES:
-                print_note("verifying the backup")
-            self.result = check_backup(Path(name))
+        if not isinstance(name := (self._copy or self._out).name, str):
+            return
+        if Path(name).stat().st_size > LARGE_BYTES:
+            print_note("verifying the backup")
+        verdict = check_backup(Path(name))
+        if verdict.kind == "damaged":
+            outcome = "Nothing was saved" if isinstance(self._out.name, str) else "Discard the output"
+            text = (
+                f"the member sent a snapshot that cannot be restored: {verdict.why}. {outcome}. Save a backup"
+                " from a different member, and replace the damaged member"
+            )
+            raise CommandError(text, reason="bad_backup")
+        if verdict.kind != "intact":
+            self.why_unchecked = verdict.why
 
     def close(self) -> None:
         """Deletes the temporary copy."""
@@ -57,7 +68,7 @@ class CheckedDownload:
         except OSError as e:
             self.close()
             reason = f"its temporary copy cannot be written ({e.strerror}); choose another directory with --scratch-dir"
-            self.result = CheckResult("unchecked", reason)
+            self.why_unchecked = reason
 
 
 @contextlib.contextmanager
@@ -66,10 +77,3 @@ def checked_download(name: str, scratch: Path | None) -> Iterator[CheckedDownloa
     with exit_on_signals(), open_target(name) as out, contextlib.closing(CheckedDownload(out, scratch)) as download:
         yield download
         download.check()
-        if download.result.verdict == "damaged":
-            outcome = "Nothing was saved" if isinstance(out.name, str) else "Discard the output"
-            text = (
-                f"the member sent a snapshot that cannot be restored: {download.result.why}. {outcome}. Save a backup"
-                " from a different member, and replace the damaged member"
-            )
-            raise CommandError(text, reason="bad_backup")

@@ -2,16 +2,13 @@
 
 The only argument is the snapshot's SHA-256. The snapshot is passed as stdin rather than by its path, because the member
 may delete the file at any time. Stdout is a socket. The process writes an `ExportHeader` to that socket as one line of
-JSON, followed by the converted file. The process exits when the member's end of the socket closes, which also happens
-if the member is killed. The process creates no files.
+JSON, followed by the converted file. The process creates no files.
 """
 
 from __future__ import annotations
 
 import hashlib
-import os
 import sys
-import threading
 from pathlib import Path
 from typing import Final
 
@@ -20,7 +17,6 @@ import msgspec
 from oarlock.etcd_snapshot.export import export_chunks, plan_export
 
 DAMAGED_EXIT_CODE: Final = 3
-_NICENESS: Final = 5  # The member's own work comes first.
 
 
 class ExportHeader(msgspec.Struct, frozen=True):
@@ -29,27 +25,14 @@ class ExportHeader(msgspec.Struct, frozen=True):
     warnings: tuple[str, ...]
 
 
-def main(digest: str) -> int:
-    threading.Thread(target=_exit_with_member, daemon=True).start()
-    os.nice(_NICENESS)
+def main() -> None:
+    digest = sys.argv[1]
     # Without this check, a damaged snapshot would be sent with a valid checksum.
     with open(sys.stdin.fileno(), "rb", closefd=False) as snapshot:
         if hashlib.file_digest(snapshot, "sha256").hexdigest() != digest:
-            return DAMAGED_EXIT_CODE
+            sys.exit(DAMAGED_EXIT_CODE)
     path = Path(f"/dev/fd/{sys.stdin.fileno()}")  # LMDB opens files only by name.
     plan = plan_export(path)
     with open(sys.stdout.fileno(), "wb", closefd=False) as out:
         out.write(msgspec.json.encode(ExportHeader(plan.size_bytes, plan.revision, plan.warnings)) + b"\n")
         out.writelines(export_chunks(path, plan))
-    return 0
-
-
-def _exit_with_member() -> None:
-    try:
-        os.read(sys.stdout.fileno(), 1)
-    finally:
-        os._exit(1)
-
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]))

@@ -10,17 +10,18 @@ from __future__ import annotations
 import asyncio
 import socket
 import subprocess
-import sys
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing
+from contextlib import AsyncExitStack, asynccontextmanager, closing
 from typing import BinaryIO, Final
 
 import msgspec
 
+from oarlock import child_process
 from oarlock.etcd_snapshot import export_child
 from oarlock.etcd_snapshot.export_child import DAMAGED_EXIT_CODE, ExportHeader
 
 _BUFFER_BYTES: Final = 256 << 10
+_NICENESS: Final = 5  # The member's own work comes first.
 
 
 class ExportFailed(Exception):
@@ -37,7 +38,7 @@ class RunningExport:
     Call `header` once, and then `read` until the whole file has been read. Both raise ExportFailed.
     """
 
-    def __init__(self, child: subprocess.Popen[bytes], output: asyncio.StreamReader) -> None:
+    def __init__(self, child: child_process.Child, output: asyncio.StreamReader) -> None:
         self._child, self._output = child, output
 
     async def header(self) -> ExportHeader:
@@ -57,10 +58,7 @@ class RunningExport:
         code = self._child.returncode
         if code == DAMAGED_EXIT_CODE:
             return SnapshotDamaged("the member's snapshot does not match its digest")
-        if code < 0:
-            return ExportFailed(f"the conversion process was killed by signal {-code}")
-        last_line = errors.decode(errors="replace").strip().rpartition("\n")[2]
-        return ExportFailed(f"the conversion process exited with code {code}: {last_line}")
+        return ExportFailed(f"the conversion process {child_process.describe_exit(code, errors)}")
 
 
 @asynccontextmanager
@@ -69,32 +67,22 @@ async def running_export(snapshot: BinaryIO, digest: str) -> AsyncIterator[Runni
 
     `digest` is the expected SHA-256 of `snapshot`.
     """
-    try:
-        child, connection = await asyncio.to_thread(_start_child, snapshot, digest)
-    except OSError as e:
-        raise ExportFailed(f"the conversion process cannot be started: {e}") from e
-    try:
-        output, writer = await asyncio.open_unix_connection(sock=connection, limit=_BUFFER_BYTES)
+    async with AsyncExitStack() as cleanup:
+        try:
+            own_end, child_end = map(cleanup.enter_context, socket.socketpair())
+            child = await cleanup.enter_async_context(
+                child_process.running(
+                    export_child.__name__,
+                    digest,
+                    niceness=_NICENESS,
+                    stdin=snapshot,
+                    stdout=child_end,
+                    stderr=subprocess.PIPE,
+                )
+            )
+        except OSError as e:
+            raise ExportFailed(f"the conversion process cannot be started: {e}") from e
+        child_end.close()
+        output, writer = await asyncio.open_unix_connection(sock=own_end, limit=_BUFFER_BYTES)
         with closing(writer):
             yield RunningExport(child, output)
-    finally:
-        child.kill()
-        await asyncio.to_thread(_reap_child, child)
-
-
-def _start_child(snapshot: BinaryIO, digest: str) -> tuple[subprocess.Popen[bytes], socket.socket]:
-    parent_socket, child_socket = socket.socketpair()
-    command = [sys.executable, "-P", "-m", export_child.__name__, digest]  # -P excludes the working directory.
-    with child_socket:
-        try:
-            return subprocess.Popen(
-                command, stdin=snapshot, stdout=child_socket.fileno(), stderr=subprocess.PIPE
-            ), parent_socket
-        except OSError:
-            parent_socket.close()
-            raise
-
-
-def _reap_child(child: subprocess.Popen[bytes]) -> None:
-    with child:  # This closes the pipe and waits for the process.
-        pass

@@ -4,7 +4,7 @@ The member's memory map has no read-ahead (see read_ahead.py), and LMDB cannot o
 process therefore copies a large state through its own map. See safety rule 25 (short read transactions).
 
 Invariants:
-* The child ignores LMDB's lock file, so a child that outlives a killed member cannot disturb the next start.
+* The child ignores LMDB's lock file, so the child of a killed member cannot disturb the next start.
 * The member holds a read transaction from before the child starts until it has exited. LMDB does not reuse the pages of
   that transaction or of any later one, so they stay intact while the child reads them.
 """
@@ -21,13 +21,12 @@ from typing import Final
 
 import lmdb
 
-from oarlock import system
+from oarlock import child_process, system
 from oarlock.machine.errors import StateDamaged, is_damage
 from oarlock.machine.map_size import map_bytes
 from oarlock.machine.read_ahead import bounded_read_ahead, is_large, preload_if_small
 from oarlock.machine.shared_transaction import begin_reading
 
-_PROGRAM = f"from {__name__} import child_main; child_main()"
 _STARTED: Final = "copying"  # The child prints this line before it writes to the target.
 _DAMAGED: Final = 3  # the child's exit status if LMDB has found damage
 _SYSTEM_ERROR: Final = 4  # the child's exit status if its last line is an error number
@@ -46,19 +45,16 @@ def write_compact_copy(env: lmdb.Environment, target: int) -> None:
 
 def _copy_in_child(path: Path, target: int) -> bool:
     """Returns False if this program cannot run a child, in which case nothing has been written."""
-    if getattr(sys, "frozen", False) or not Path(sys.executable or "").name.lower().startswith("python"):
-        return False
+    pipe = subprocess.PIPE
     try:
-        child = subprocess.run(
-            [sys.executable, "-P", "-c", _PROGRAM, path, str(target)],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            pass_fds=(target,),
-            env={**os.environ, "PYTHONPATH": os.pathsep.join(map(str, sys.path))},
+        child = child_process.start(
+            __name__, path, target, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, pass_fds=(target,)
         )
-    except (FileNotFoundError, PermissionError):
+    except child_process.NoInterpreter:
         return False
-    lines, status = child.stdout.decode(errors="replace").splitlines(), child.returncode
+    with child:
+        output, errors = child.communicate()
+    lines, status = output.decode(errors="replace").splitlines(), child.returncode
     if _STARTED not in lines:
         return False
     if status == _SYSTEM_ERROR:
@@ -68,12 +64,12 @@ def _copy_in_child(path: Path, target: int) -> bool:
     if -status in (signal.SIGSEGV, signal.SIGBUS, signal.SIGABRT):
         raise StateDamaged(f"reading its pages caused the signal {signal.Signals(-status).name}")
     if status:
-        reason = child.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise OSError(errno.ECHILD, f"the process that copies the state exited with status {status} {reason}".strip())
+        raise OSError(errno.ECHILD, f"the process that copies the state {child_process.describe_exit(status, errors)}")
     return True
 
 
-def child_main() -> None:
+def main() -> None:
+    """Runs in the child."""
     system.disable_core_dumps()
     path, target = Path(sys.argv[1]), int(sys.argv[2])
     env = lmdb.open(os.fsencode(path), map_size=map_bytes(), subdir=False, readonly=True, lock=False, lib_version=1)

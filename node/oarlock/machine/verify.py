@@ -44,6 +44,7 @@ _open_lock = threading.Lock()
 _MIN_MAP_BYTES = 1 << 20  # LMDB enlarges the map to fit the file's content.
 _MAX_TREES = 32
 _COMPRESSED = {b"\x1f\x8b": "gunzip", b"\x28\xb5": "unzstd", b"\xfd7": "unxz", b"BZ": "bunzip2", b"PK": "unzip"}
+CHECK_ERRORS = (WrongState, CannotApply, StateOutOfSpace, OSError, MemoryError)
 FOREIGN = "the file is not an Oarlock snapshot, or it is truncated; create a backup with `oarlock snapshot save`"
 
 
@@ -71,7 +72,7 @@ class Check(msgspec.Struct, frozen=True):
 
 
 class Verdict(msgspec.Struct, frozen=True):
-    """The result of a `Check`. `index` and `state_hash` are set if the records are intact.
+    """The result of checking a file. `run_check` sets `index` and `state_hash` if the records are intact.
 
     A file is `foreign` if a newer version or a different state machine wrote it. It is `unchecked` if the host lacked
     the resources for the check.
@@ -81,6 +82,15 @@ class Verdict(msgspec.Struct, frozen=True):
     why: str = ""
     index: int = 0
     state_hash: str = ""
+
+
+def verdict_of(error: Exception, describe_damage: Callable[[Exception], str] = damage_reason) -> Verdict:
+    """Classifies one of the `CHECK_ERRORS`."""
+    if isinstance(error, NewerState | CannotApply):
+        return Verdict("foreign", str(error))
+    if isinstance(error, WrongState):
+        return Verdict("damaged", describe_damage(error))
+    return Verdict("unchecked", str(error) or type(error).__name__)
 
 
 def run_check(check: Check, machine: Inspector) -> Verdict:
@@ -95,12 +105,8 @@ def run_check(check: Check, machine: Inspector) -> Verdict:
             own, named = _open_trees(env, (STATE, RECORDS, EXPIRY)), _open_trees(env, machine.trees)
             with env.begin() as txn:
                 report = _verify_records(Trees(txn, named), own, machine, None)
-    except (NewerState, CannotApply) as e:
-        return Verdict("foreign", str(e))
-    except WrongState as e:
-        return Verdict("damaged", damage_reason(e))
-    except (StateOutOfSpace, OSError, MemoryError) as e:
-        return Verdict("unchecked", str(e) or type(e).__name__)
+    except CHECK_ERRORS as e:
+        return verdict_of(e)
     placed = applied_metadata.configuration_digest(report.placed)
     state_hash = applied_metadata.state_hash(report.position, placed, report.head, report.access.hash_input)
     return Verdict("intact", index=report.position.index, state_hash=state_hash)

@@ -13,13 +13,11 @@ import asyncio
 import errno
 import os
 import socket
-import subprocess
-import sys
 from contextlib import closing, suppress
-from pathlib import Path
 
 import msgspec
 
+from oarlock import child_process
 from oarlock.event_logging import log
 from oarlock.machine.interface import Inspector
 from oarlock.machine.verify import Check, Verdict, run_check
@@ -28,11 +26,11 @@ from oarlock.runtime.errors import thread_failure_as_os_error
 IN_THREAD_BYTES = 1 << 20
 # With the lowest priority, 19, a verification would hardly progress on a host whose cores are always busy.
 BACKGROUND_NICENESS = 10
-CHILD_MODULE = "oarlock.verify_child"
+CHILD_MODULE = "oarlock.verification.child"  # The runtime may not import it.
 
 
 class ChildUnusable(Exception):
-    """This host cannot run the child, for example because the member is embedded in a frozen application."""
+    """The child has exited without a verdict, for example because it cannot import its modules."""
 
 
 async def verify_file(check: Check, machine: Inspector, urgent: bool) -> Verdict:
@@ -42,7 +40,7 @@ async def verify_file(check: Check, machine: Inspector, urgent: bool) -> Verdict
     if await size > IN_THREAD_BYTES:
         try:
             return await verify_in_child(check, machine, urgent)
-        except ChildUnusable as e:
+        except (child_process.NoInterpreter, ChildUnusable) as e:
             log.warning("verifier_not_started", why=str(e), effect="a thread verifies the file, which slows requests")
     return await verify_in_thread(check, machine, urgent)
 
@@ -54,40 +52,29 @@ async def verify_in_thread(check: Check, machine: Inspector, urgent: bool) -> Ve
 
 
 async def verify_in_child(check: Check, machine: Inspector, urgent: bool) -> Verdict:
-    """Raises ChildUnusable or OSError."""
-    arguments = [str(0 if urgent else BACKGROUND_NICENESS), machine.name, *machine.trees]
+    """Raises NoInterpreter, ChildUnusable or OSError."""
     own_end, child_end = socket.socketpair()
     with own_end, child_end:
-        child = _start_child(arguments, child_end)
-        try:
+        async with child_process.running(
+            CHILD_MODULE,
+            machine.name,
+            *machine.trees,
+            niceness=0 if urgent else BACKGROUND_NICENESS,
+            variables={"PYTHONWARNINGS": "ignore"},  # The verdict must be the last line.
+            stdin=child_end,
+            stdout=child_end,
+            stderr=child_end,
+        ) as child:
             child_end.close()
             output = b""
             reader, writer = await asyncio.open_unix_connection(sock=own_end)
             with closing(writer), suppress(ConnectionError):
                 writer.write(msgspec.json.encode(check) + b"\n")
                 output = await reader.read()
-        except BaseException:
-            child.kill()
-            raise
-        finally:
-            code = await asyncio.to_thread(child.wait)
-    if code < 0:
-        raise OSError(errno.EAGAIN, f"the verification process was killed by signal {-code}")
-    last_line = output.strip().rpartition(b"\n")[2]
+            status = await asyncio.to_thread(child.wait)
+    if status < 0:
+        raise OSError(errno.EAGAIN, f"the verification process {child_process.describe_exit(status)}")
     try:
-        return msgspec.json.decode(last_line, type=Verdict)
+        return msgspec.json.decode(child_process.last_line(output), type=Verdict)
     except msgspec.DecodeError:
-        raise ChildUnusable(f"the process exited with code {code}: {last_line.decode(errors='replace')}") from None
-
-
-def _start_child(arguments: list[str], channel: socket.socket) -> subprocess.Popen[bytes]:
-    """Starts the child. This is quick enough for the event loop, because `vfork` does not copy the memory map."""
-    if getattr(sys, "frozen", False) or not Path(sys.executable or "").name.lower().startswith("python"):
-        raise ChildUnusable(f"{sys.executable!r} is not a Python interpreter")
-    command = [sys.executable, "-P", "-W", "ignore", "-m", CHILD_MODULE, *arguments]
-    variables = {**os.environ, "PYTHONPATH": os.pathsep.join(map(str, sys.path))}  # An application may have changed it.
-    handle = channel.fileno()
-    try:
-        return subprocess.Popen(command, stdin=handle, stdout=handle, stderr=handle, env=variables)
-    except (FileNotFoundError, PermissionError) as e:
-        raise ChildUnusable(str(e)) from e
+        raise ChildUnusable(f"the process {child_process.describe_exit(status, output)}") from None

@@ -9,8 +9,9 @@ from __future__ import annotations
 import os
 import sys
 
-from ..backups.job_protocol import NAMESPACE_VARIABLE, PROGRAM, identify_kubernetes
+from ..backups.job_protocol import NAMESPACE_VARIABLE, identify_kubernetes
 
+PROGRAM = (sys.executable, "-c", "from oarlock.cli import main; main()")
 HOME_VARIABLE = "OARLOCK_ARCHIVER_HOME"  # NAMESPACE@KUBERNETES, as the operator rendered it
 ROOT_CA_VARIABLE = "OARLOCK_KUBERNETES_CA"  # the CA of the Kubernetes cluster in which the Pod runs
 

@@ -6,7 +6,6 @@ The writer and the reader may be of different versions, so unknown fields are ig
 from __future__ import annotations
 
 import hashlib
-import sys
 from typing import Any, Literal
 from urllib.parse import urlencode
 
@@ -26,7 +25,6 @@ CLAIM = "/backups"  # the mount path of the PVC
 S3_SECRET = "/run/s3"
 IDENTITY = "/run/identity"  # contains the private keys of an encrypted archive
 ROOT_CA = "kube-root-ca.crt"  # Kubernetes keeps this ConfigMap in every namespace.
-PROGRAM = (sys.executable, "-c", "from oarlock.cli import main; main()")
 MANIFEST = "manifest.json"
 NOT_OWNER = "NotOwner"  # the failure reason if `take` or `delete` found another owner's backup and changed nothing
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pathlib
-import sys
 import tempfile
 from collections.abc import AsyncIterator
 from typing import Any
@@ -157,7 +156,9 @@ async def test_backup_that_cannot_be_checked_is_kept(
     if obstacle == "format 9":
         members.snapshots["b"] = newer_backup()
     elif obstacle == "exit code 3":
-        monkeypatch.setattr(verification, "CHECKER", (sys.executable, "-c", "raise SystemExit(3)"))
+        (tmp_path / "failing_checker.py").write_text("raise SystemExit(3)")
+        monkeypatch.syspath_prepend(tmp_path)
+        monkeypatch.setattr(verification, "CHECKER", "failing_checker")
     elif obstacle == "cannot be used":
         monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
     else:

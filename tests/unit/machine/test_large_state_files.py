@@ -69,7 +69,9 @@ def test_child_reports_a_failed_write(driver):
 @pytest.mark.parametrize(("name", "error"), [("SIGBUS", StateDamaged), ("SIGKILL", OSError)])
 def test_only_a_crash_of_the_child_counts_as_damage(driver, tmp_path, monkeypatch, name, error):
     program = "import resource as r, signal as s; r.setrlimit(r.RLIMIT_CORE, (0, 0)); print('copying', flush=True)"
-    monkeypatch.setattr(compact_copy, "_PROGRAM", f"{program}; s.raise_signal(s.{name})")
+    (tmp_path / "crashing_copy.py").write_text(f"{program}; s.raise_signal(s.{name})")
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(compact_copy, "__name__", "crashing_copy")
     with pytest.raises(error):
         driver.environment.copy_to(tmp_path / "copy")
 

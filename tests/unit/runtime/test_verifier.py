@@ -12,6 +12,7 @@ from contextlib import closing
 
 import pytest
 
+from oarlock import child_process
 from oarlock.kv import KvMachine
 from oarlock.machine.environment import Environment
 from oarlock.machine.verify import Check, run_check
@@ -29,15 +30,15 @@ def copy(tmp_path, monkeypatch):
 
 @pytest.fixture
 def children(monkeypatch):
-    started, start = asyncio.Queue(), verifier._start_child
+    started, start = asyncio.Queue(), child_process.start
 
-    def start_and_stop(*arguments):
-        child = start(*arguments)
+    def start_and_stop(*arguments, **options):
+        child = start(*arguments, **options)
         child.send_signal(signal.SIGSTOP)
         started.put_nowait(child)
         return child
 
-    monkeypatch.setattr(verifier, "_start_child", start_and_stop)
+    monkeypatch.setattr(child_process, "start", start_and_stop)
     return started
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import sys
 from contextlib import suppress
 from pathlib import Path
 
+from oarlock import child_process
 from oarlock.archive.errors import ArchiveError
 from oarlock.archive.names import BaseName, parse_name
 from oarlock.archive.objects import locate
@@ -16,7 +16,8 @@ from oarlock.errors import CallError
 from oarlock.stores.folder import Folder
 from oarlock.stores.interface import BackupStore, StoreError
 
-_PACK = (sys.executable, "-P", "-m", "oarlock.archive.writing.pack_base")
+_PACK_MODULE = f"{__package__}.pack_base"  # Importing it would load the state machines into the archiver.
+_PACK_NICENESS = 5
 
 
 async def choose_member(members: Members, *, prefer_follower: bool) -> str:
@@ -49,16 +50,9 @@ async def limit_to_member_clocks(members: Members, time_ms: int) -> int:
 
 async def prepare_base(url: str, path: Path, time_ms: int, recipients: tuple[str, ...]) -> BaseName:
     """Converts the backup from `url` at `path` to the form in which it is stored. Raises ArchiveError or OSError."""
-    pipe = asyncio.subprocess.PIPE
-    child = await asyncio.create_subprocess_exec(*_PACK, path, str(time_ms), *recipients, stdout=pipe, stderr=pipe)
-    try:
-        output, errors = await child.communicate()
-    finally:
-        if child.returncode is None:
-            child.kill()
-            await child.wait()
-    if child.returncode:
-        reason = errors.decode(errors="replace").strip().rpartition("\n")[2] or f"exit status {child.returncode}"
+    status, output, errors = await child_process.run(_PACK_MODULE, path, time_ms, *recipients, niceness=_PACK_NICENESS)
+    if status:
+        reason = child_process.last_line(errors) or f"the process {child_process.describe_exit(status)}"
         raise ArchiveError(f"the backup from {url} could not be verified and compressed: {reason}")
     name = parse_name(output.decode().strip(), (await asyncio.to_thread(path.stat)).st_size)
     assert isinstance(name, BaseName)

@@ -7,7 +7,6 @@ program prints the path of the base within its timeline.
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -38,8 +37,7 @@ def pack_base(path: Path, time_ms: int, recipients: Sequence[str]) -> BaseName:
     return BaseName(report.position.index, report.head.revision, time_ms, digest, bool(recipients), path.stat().st_size)
 
 
-if __name__ == "__main__":
-    os.nice(5)
+def main() -> None:
     try:
         print(pack_base(Path(sys.argv[1]), int(sys.argv[2]), sys.argv[3:]).path)
     except (ArchiveError, WrongState, StateOutOfSpace, OSError) as error:

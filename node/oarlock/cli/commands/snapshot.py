@@ -109,10 +109,11 @@ def save(
             with client.connection(MIN_SECONDS) as http:
                 size, index = _fetch(http, urls, path, out, _check_client_port)
     saved = f"saved {size} bytes to {file} (the state at log index {index})"
-    is_unchecked = out.result.verdict == "unchecked"
-    print_note(saved if is_unchecked else f"{saved}, and verified the backup")
-    if is_unchecked:
-        print_note(f"warning: the backup is unchecked: {out.result.why}. Check it with `oarlock snapshot inspect`")
+    if out.why_unchecked is None:
+        print_note(f"{saved}, and verified the backup")
+    else:
+        print_note(saved)
+        print_note(f"warning: the backup is unchecked: {out.why_unchecked}. Check it with `oarlock snapshot inspect`")
 
 
 @app.command("inspect", cls=OutputCommand)

@@ -16,9 +16,8 @@ from pathlib import Path
 
 import msgspec
 
-from oarlock.cli.dev.members import POLL_SECONDS, START_SECONDS
+from oarlock.cli.dev.members import POLL_SECONDS, START_SECONDS, start_process
 from oarlock.cli.dev.probe_messages import LoadedClass, LoadError, Message, SourceFile
-from oarlock.cli.process.parent_death import Children
 from oarlock.cli.process.source_files import Fingerprints, changed_paths
 
 OUTPUT_LINES = 20
@@ -42,7 +41,6 @@ class Inspector:
 
     def __init__(self, machine_spec: str) -> None:
         self._machine_spec = machine_spec
-        self._children = Children()
 
     def inspect(self, while_waiting: Callable[[], None] = lambda: None, *, until_changed: bool = False) -> Inspection:
         """Loads the user's class in a separate process, and returns the result.
@@ -54,8 +52,8 @@ class Inspector:
             report, output = Path(directory, "report"), Path(directory, "output")
             report.touch()
             with output.open("wb") as log:
-                command = [sys.executable, "-m", "oarlock.cli.dev.probe", self._machine_spec, str(report)]
-                child = self._children.start(command, log)
+                command = [sys.executable, "-m", f"{__package__}.probe", self._machine_spec, str(report)]
+                child = start_process(command, log)
             deadline = time.monotonic() + START_SECONDS
             try:
                 while (code := _exit_code(child)) is None and time.monotonic() < deadline:

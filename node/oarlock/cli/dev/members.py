@@ -16,14 +16,15 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import BinaryIO
 
 import httpx
 
 from oarlock.admin.client import http_client
+from oarlock.child_process import Child
 from oarlock.cli.dev.pausing import Pause
 from oarlock.cli.dev.terminal import show
 from oarlock.cli.output import USAGE, CommandError
-from oarlock.cli.process.parent_death import Children
 from oarlock.cli.process.token_reload import read_token
 from oarlock.tls import Mode, TlsFiles
 from oarlock.wire.admin_models import State, StatusResponse
@@ -89,6 +90,14 @@ class MemberProcess:
         return lines[-1] if lines else f"see {self.log_file}"
 
 
+def start_process(command: Sequence[str], log: BinaryIO) -> Child:
+    """Starts a process that loads the user's code, and therefore gets the environment of a command that the user runs.
+
+    The process has its own session, so Ctrl-C reaches only `oarlock dev`, which then stops its children in order.
+    """
+    return Child(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+
+
 class Members:
     """Manages the member processes of a development cluster. Their data and logs are in the directory `home`."""
 
@@ -114,7 +123,6 @@ class Members:
         self.restarts_paused = False  # True while a restarted member could not run the class that is on disk.
         self.requires_tokens = False  # True if the latest status of a serving member had authentication enabled.
         self._machine = machine
-        self._children = Children()
         self._client = http_client(read_token(self.token_file), timeout_seconds=1.0)
 
     @property
@@ -127,7 +135,7 @@ class Members:
     def start(self, process: MemberProcess) -> None:
         process.restarting = False
         with process.log_file.open("ab") as log:
-            process.child = self._children.start(process.command(self.token_file, self._machine), log)
+            process.child = start_process(process.command(self.token_file, self._machine), log)
 
     def status(self, process: MemberProcess) -> StatusResponse | None:
         """Returns the member's status, or None if the member does not respond."""

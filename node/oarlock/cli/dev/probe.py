@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import inspect
 import os
+import signal
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -16,12 +17,12 @@ from pathlib import Path
 import msgspec
 
 from oarlock.api.openapi.machine import add_machine_paths
+from oarlock.child_process import stop_with_parent
 from oarlock.cli.dev.hints import Example, examples_of
 from oarlock.cli.dev.import_tracking import ImportTracker
 from oarlock.cli.dev.probe_messages import LoadedClass, LoadError, Message, SourceFile
 from oarlock.cli.output import CommandError
 from oarlock.cli.process.machine_loader import describe_import_error, load
-from oarlock.cli.process.parent_death import stop_with_parent
 from oarlock.typed import Machine
 
 
@@ -56,7 +57,7 @@ def _examples(cls: type[Machine]) -> list[Example]:
 
 
 def main() -> None:
-    stop_with_parent()
+    stop_with_parent(signal.SIGTERM)
     machine_spec, path = sys.argv[1:]
     with open(path, "wb", buffering=0) as out:
 

@@ -12,18 +12,18 @@ import hashlib
 import json
 import os
 import shutil
-import sys
 import tempfile
 from pathlib import Path
 from typing import IO
 
+from oarlock import child_process
 from oarlock.stores.folder import Folder
 from oarlock.stores.interface import BackupStore
 
 from ..job_protocol import EPHEMERAL_VARIABLE, SCRATCH_VARIABLE, BackupManifest
 from .stored_backups import AttemptFailed
 
-CHECKER = (sys.executable, "-m", "oarlock.cli.backup_check")
+CHECKER = "oarlock.cli.backup_check"  # The operator may not import it.
 NOT_RESTORABLE = "NotRestorable"
 MAX_REASON_CHARACTERS = 500  # The reason must fit into the Pod's termination message.
 LOG_BYTES = 1 << 20  # The Pod's log also counts as ephemeral storage.
@@ -75,14 +75,9 @@ def _fits_in_scratch(size_bytes: int) -> bool:
 
 
 async def _check_restorable(path: Path, backup_manifest: BackupManifest) -> str:
-    process = await asyncio.create_subprocess_exec(*CHECKER, path, stdout=asyncio.subprocess.PIPE)
-    try:
-        printed, _ = await process.communicate()
-    finally:
-        if process.returncode is None:
-            process.kill()
-    if process.returncode:
-        return f"the checks ended with exit code {process.returncode}; see the Job's log and its memory limit"
+    status, printed, _ = await child_process.run(CHECKER, path, stderr=None)
+    if status:
+        return f"the checking process {child_process.describe_exit(status)}; see the Job's log and its memory limit"
     verdict, why = json.loads(printed)
     if verdict == "damaged":
         raise AttemptFailed(NOT_RESTORABLE, f"the snapshot of {backup_manifest.source} cannot be restored: {why}")
