@@ -41,6 +41,7 @@ from oarlock.typed.execution.timer_commands import Handled
 from oarlock.typed.execution.wait_list import CLOCK_MS
 from oarlock.typed.failed_timers import FailedTimers, read_page
 from oarlock.typed.inspection import RowPage
+from oarlock.typed.runtime_state import RuntimeState
 from oarlock.typed.user_errors import describe
 from oarlock.wait_time import checked_wait
 
@@ -52,8 +53,8 @@ R = TypeVar("R")
 ENDLESS_SECONDS = 3600.0
 
 
-class _ErrorRecordingMachine(TypedMachine):
-    """A `TypedMachine` that stores the exceptions of commands, timers and migrations instead of logging them."""
+class _ErrorRecorder(RuntimeState):
+    """A `RuntimeState` that stores the exceptions of commands, timers and migrations instead of logging them."""
 
     error: BaseException | None = None
     timer_error: tuple[str, BaseException] | None = None
@@ -162,7 +163,7 @@ class LocalMember(Generic[M]):
             self._move_to(due_ms)
             self._run_round()
         self._time_ms, self.wall_time = end_ms, end_wall_time
-        failure, self._machine.timer_error = self._machine.timer_error, None
+        failure, self._recorder.timer_error = self._recorder.timer_error, None
         if failure is not None:
             raise MachineError(f"the timer for {failure[0]} raised {type(failure[1]).__name__}") from failure[1]
 
@@ -223,7 +224,8 @@ class LocalMember(Generic[M]):
 
     def _open(self, machine: type[M]) -> None:
         self._term += 1
-        self._machine = _ErrorRecordingMachine(machine)
+        self._machine = TypedMachine(machine)
+        self._machine.runtime = self._recorder = _ErrorRecorder(machine)
         self._environment = Environment.open(Path(self._directory.name, "state.mdb"), self._machine)
         self._executor = self._machine.executor(self._term)
         self._settle()
@@ -232,7 +234,7 @@ class LocalMember(Generic[M]):
         version = self._machine.cls.version
         if version > self._environment.class_version:
             self._run_round(class_due=version)
-        if (error := self._machine.error) is not None:
+        if (error := self._recorder.error) is not None:
             raise MachineError(
                 f"version {version} of {self._machine.name} cannot be activated: {describe(error)}"
             ) from error
@@ -245,7 +247,7 @@ class LocalMember(Generic[M]):
         except InvalidArguments as error:
             raise TypeError(f"{call.name}: {error}") from None
         (result,) = self._run_round([Command(payload)], own_work=False)
-        cause, self._machine.error = self._machine.error, None
+        cause, self._recorder.error = self._recorder.error, None
         try:
             return value_of(call, result)
         except MachineError as failed:

@@ -74,7 +74,7 @@ class Lifecycle:
         except Exception as error:
             self._start_error = error if isinstance(error, Error) else Error(str(error), code="member_failed")
             raise
-        start_watchdog(self.machine, self.settings.data_dir, self._stop_event)
+        self.machine.hold = start_watchdog(self.machine.runtime, self.settings.data_dir, self._stop_event)
         self._app = EmbeddedApp(node, metrics=self._serves_metrics)
         self._tasks = [asyncio.create_task(self._find_cluster(node))]
         if server is not None:

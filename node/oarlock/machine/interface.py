@@ -208,11 +208,9 @@ class StateMachine(Inspector, Protocol):
     * `kept_result_bytes` is the size of the largest result body that an idempotency record stores.
     * `executes_since` is the first cluster version in which only the leader executes commands (see `ExecutingMachine`).
       It is 0 if every member always applies the commands itself.
-    * `activation_failure` explains why this member last failed to activate `class_version`, or is "".
     """
 
     hold: str
-    activation_failure: str
     kept_result_bytes: int
     executes_since: int
 
@@ -222,6 +220,10 @@ class StateMachine(Inspector, Protocol):
 
         The value is 0 for a built-in state machine, whose new features are enabled by the cluster version instead.
         """
+
+    @property
+    def activation_failure(self) -> str:
+        """The reason why this member last failed to activate `class_version`, or an empty string."""
 
     def declaration(self, version: int) -> bytes:
         """Returns the content of the log entry that activates `version` of a custom state machine's class."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from oarlock.raft.state import Role
 from oarlock.runtime.auth_gate import UNKNOWN
@@ -26,9 +26,11 @@ from oarlock.runtime.client_lifecycle import (
 )
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState, RequestError, no_leader, stopping
-from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.replica.replica import members_of
 from oarlock.runtime.status import LAG_ENTRIES
+
+if TYPE_CHECKING:
+    from oarlock.runtime.node import Node
 
 POLL_SECONDS: Final = 0.01
 
@@ -36,7 +38,7 @@ POLL_SECONDS: Final = 0.01
 class ClientGate:
     """While `is_open` is True, every request is served, so frequent requests need not call any method."""
 
-    def __init__(self, node: NodeState) -> None:
+    def __init__(self, node: Node) -> None:
         self.is_open = False
         self.on_change: list[Callable[[], None]] = []  # These callbacks run when the phase may have changed.
         self._node = node

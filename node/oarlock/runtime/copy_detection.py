@@ -10,14 +10,17 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from oarlock.cluster_scope import address_of
 from oarlock.event_logging import log
 from oarlock.raft.types import PlacedConfiguration
 from oarlock.runtime.errors import Disabled
-from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.startup.data_origin import foreign_origin, previous_url, without_original_urls
 from oarlock.runtime.startup.log_summary import LogSummary, peek_log_summary
+
+if TYPE_CHECKING:
+    from oarlock.runtime.node import Node
 
 DETACH = (
     "To turn the copy into an independent cluster, run `kubectl raft detach`. Without Kubernetes, give the copy its own"
@@ -25,7 +28,7 @@ DETACH = (
 )
 
 
-async def check_before_opening(node: NodeState) -> LogSummary | None:
+async def check_before_opening(node: Node) -> LogSummary | None:
     """Returns a summary of the log if the data directory is known to be a copy, and None otherwise. Modifies no file.
 
     This check reads the log an additional time, so it is skipped if the directory already records this member's scope
@@ -43,7 +46,7 @@ async def check_before_opening(node: NodeState) -> LogSummary | None:
     return summary if node.participation.copied_from is not None else None
 
 
-async def detect_copy(node: NodeState, configurations: Sequence[PlacedConfiguration]) -> None:
+async def detect_copy(node: Node, configurations: Sequence[PlacedConfiguration]) -> None:
     """Sets `node.participation.copied_from` if the configurations show that the data is a copy.
 
     If a member runs at a new address, either it has moved or its data was copied. The data is a copy if a different
@@ -57,7 +60,7 @@ async def detect_copy(node: NodeState, configurations: Sequence[PlacedConfigurat
         node.participation.copied_from = address_of(previous)
 
 
-def unbound_scope(node: NodeState, configurations: Sequence[PlacedConfiguration]) -> str | None:
+def unbound_scope(node: Node, configurations: Sequence[PlacedConfiguration]) -> str | None:
     """Returns the scope to store in the data directory, or None if there is nothing to store.
 
     Call this function only for a directory that is not a copy.
@@ -69,7 +72,7 @@ def unbound_scope(node: NodeState, configurations: Sequence[PlacedConfiguration]
     return scope if scope and scope != identity.scope and identity.cluster_id and configurations else None
 
 
-def as_reported(node: NodeState, summary: LogSummary) -> LogSummary:
+def as_reported(node: Node, summary: LogSummary) -> LogSummary:
     """Returns the log summary as the member reports it. A copy reports its own URLs instead of the original's URLs."""
     if node.participation.copied_from is None:
         return summary
@@ -79,7 +82,7 @@ def as_reported(node: NodeState, summary: LogSummary) -> LogSummary:
     return dataclasses.replace(summary, configurations=configurations)
 
 
-def disable_copy(node: NodeState, summary: LogSummary) -> None:
+def disable_copy(node: Node, summary: LogSummary) -> None:
     """Puts the member into the state Copied, or into Corrupt or Outdated if the copy cannot be read."""
     scope = node.settings.effective_scope
     scope_text = f"in the scope {scope}" if scope else "without a scope"

@@ -11,8 +11,7 @@ from dataclasses import dataclass
 
 from oarlock.event_logging import log
 from oarlock.peers.transport import Transport
-from oarlock.raft.core import Core
-from oarlock.raft.core_properties import Outline
+from oarlock.raft.core import Core, Outline
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, NodeId, PlacedConfiguration
 from oarlock.runtime.errors import Disabled

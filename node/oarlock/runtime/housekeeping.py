@@ -9,25 +9,30 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from oarlock.event_logging import log
 from oarlock.machine.command import MEMBER, Result
 from oarlock.machine.interruption import interruptible
 from oarlock.raft.state import Role
-from oarlock.raft.types import NOBODY
+from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.admin import cluster_operations, restore
 from oarlock.runtime.cold_reads import FaultBudget
 from oarlock.runtime.disk_space import ballast_fits, is_low, state_budget
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState, RequestError
-from oarlock.runtime.node_state import DiskUsage, NodeState, ReportedProblems
 from oarlock.runtime.replica.state_hash_comparison import DivergenceFinding
 from oarlock.runtime.settings import MIN_HISTORY_SECONDS
 from oarlock.runtime.sharing.scheduler import REBUILDING, STEP_SECONDS, SWEEPING
 from oarlock.runtime.snapshots.schedule import LogBytes
 from oarlock.runtime.space_reserve import reserve_space
 from oarlock.runtime.status import why_version_waits
+from oarlock.storage.quarantine import Quarantine
 from oarlock.storage.wal import Wal
+
+if TYPE_CHECKING:
+    from oarlock.runtime.node import Node
 
 # A new leader needs a few seconds to compare the members' state hashes. A delayed cluster version is therefore reported
 # only after this many housekeeping rounds.
@@ -36,7 +41,34 @@ MEASURING_SECONDS = 0.02  # the budget of each round for page faults, while the 
 SWEEP_RETRY_SECONDS = 0.5  # Under a flood of writes, the sweep looks for gaps between apply jobs for this long.
 
 
-async def run_housekeeping(node: NodeState) -> None:
+@dataclass(slots=True)
+class DiskUsage:
+    """The disk usage that housekeeping last measured."""
+
+    free_bytes: int
+    wal_bytes: int = 0
+    quarantines: tuple[Quarantine, ...] = ()
+    quarantines_known: bool = False
+    # the node ID, the applied index and the time of the last routine check of the ballast and the quarantines
+    files_checked_for: tuple[NodeId, int] | None = None
+    files_checked_at: float = 0.0
+
+
+@dataclass(slots=True)
+class ReportedProblems:
+    """The problems that housekeeping has already logged, so that it does not log them again every second."""
+
+    divergence: frozenset[tuple[NodeId, bool]] = frozenset()  # (node ID, whether its state is known to be wrong)
+    failures: dict[str, str] = field(default_factory=dict)  # the errors of the last round, by task
+    failed_migration: int = 0  # the version of a user-defined state machine whose trial migration failed
+    has_limited_history: bool = False  # True after `history_limited` has been logged, until the limit ends.
+    has_retired_calls: bool = False  # True once this process has logged `old_calls_retired`.
+    # This counts the consecutive housekeeping rounds in which the state hash comparison has delayed the next cluster
+    # version.
+    delayed_rounds: int = 0
+
+
+async def run_housekeeping(node: Node) -> None:
     """Runs each maintenance task once, and never raises.
 
     A task's failure is logged once. It is logged again only if the task has succeeded in between, or the error differs.
@@ -72,7 +104,7 @@ async def run_housekeeping(node: NodeState) -> None:
     node.reported.failures = failures
 
 
-def _start_file_check(node: NodeState) -> bool:
+def _start_file_check(node: Node) -> bool:
     """Returns whether this round checks the ballast and the quarantines.
 
     A healthy member that has applied nothing skips most of these checks, because they take a tenth of its CPU time.
@@ -90,7 +122,7 @@ def _start_file_check(node: NodeState) -> bool:
     return True
 
 
-async def _save_auth_switch(node: NodeState) -> None:
+async def _save_auth_switch(node: Node) -> None:
     """Saves, in the identity file, the index of the last log entry that enabled or disabled authentication.
 
     After a restart, the member must reject clients until it has applied that entry. It must do so even before it
@@ -100,12 +132,12 @@ async def _save_auth_switch(node: NodeState) -> None:
         await node.identity_writer.update(access_at=node.auth.switched_at)
 
 
-async def _measure_disk(node: NodeState) -> None:
+async def _measure_disk(node: Node) -> None:
     node.identity_writer.save_divergence(node.participation.disabled)
     node.disk.free_bytes = await _free_bytes(node)
 
 
-async def _free_bytes(node: NodeState) -> int:
+async def _free_bytes(node: Node) -> int:
     """Returns the free disk space, minus the space saved by snapshot compression.
 
     The saved space is reserved for the next snapshot, under safety rule 19 (snapshot retention). The result is negative
@@ -115,7 +147,7 @@ async def _free_bytes(node: NodeState) -> int:
     return free if node.driver is None else free - node.driver.snapshots.compressor.saved_bytes
 
 
-def _wanted_bytes(node: NodeState) -> int:
+def _wanted_bytes(node: Node) -> int:
     """Returns how much disk space should be free. If less is free, old quarantines may be deleted.
 
     The base amount is twice the low-space threshold, so that quarantines are deleted before puts are rejected. Normally
@@ -129,7 +161,7 @@ def _wanted_bytes(node: NodeState) -> int:
     return wanted + (2 * awaited.size_bytes if awaited is not None else driver.environment.page_usage().copy)
 
 
-async def discard_quarantines(node: NodeState, wanted_bytes: int) -> None:
+async def discard_quarantines(node: Node, wanted_bytes: int) -> None:
     """Deletes quarantines, oldest first, until `wanted_bytes` are free.
 
     Only the quarantines that may be deleted automatically are considered (see storage/quarantine.py).
@@ -154,7 +186,7 @@ async def discard_quarantines(node: NodeState, wanted_bytes: int) -> None:
         node.disk.free_bytes = await _free_bytes(node)
 
 
-async def _manage_disk_space(node: NodeState, driver: Driver, *, checks_files: bool) -> None:
+async def _manage_disk_space(node: Node, driver: Driver, *, checks_files: bool) -> None:
     _update_space_flags(driver, node.disk.free_bytes, driver.environment.free_bytes)
     _set_state_budget(node.disk, driver)
     # Even a delete needs some free space before it releases any. The same is true of removing compacted revisions.
@@ -191,7 +223,7 @@ async def _snapshot_and_compact(disk: DiskUsage, driver: Driver) -> None:
     driver.snapshots.run_schedule(log_bytes, disk.free_bytes, accepts_puts=not driver.replica.reports.low_on_space)
 
 
-async def _maintain_machine(node: NodeState, driver: Driver) -> None:
+async def _maintain_machine(node: Node, driver: Driver) -> None:
     _report_divergence(node.reported, driver)
     _report_upgrade(node.reported, driver)
     driver.scrubber.tick()
@@ -210,7 +242,7 @@ async def _maintain_machine(node: NodeState, driver: Driver) -> None:
             return
 
 
-async def _schedule_defragmentation(node: NodeState, driver: Driver) -> None:
+async def _schedule_defragmentation(node: Node, driver: Driver) -> None:
     driver.defragmenter.tick(node.pins, node.disk.free_bytes)
 
 
@@ -239,7 +271,7 @@ async def _dry_run_migration(reported: ReportedProblems, driver: Driver) -> None
         replica.dry_run_class_version = version
 
 
-async def finish_bootstrap(node: NodeState) -> None:
+async def finish_bootstrap(node: Node) -> None:
     """Retries an interrupted bootstrap, and logs the error if it still cannot be finished."""
     try:
         await cluster_operations.finish_bootstrap(node)

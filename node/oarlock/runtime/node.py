@@ -3,6 +3,9 @@
 A `Node` owns the data directory, the peer transport and the driver. It responds to probes and status requests as soon
 as it starts, and it participates in the cluster once the driver exists. If a request cannot be served, the `Node`
 raises a RequestError, which states whether a write may have been applied.
+
+Housekeeping, the status and the admin operations are functions in other modules that take the `Node` as an argument.
+Those modules import this one only for type annotations.
 """
 
 from __future__ import annotations
@@ -12,6 +15,7 @@ import contextlib
 import functools
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
 
@@ -19,10 +23,12 @@ from oarlock.cluster_scope import scope_of
 from oarlock.event_logging import log
 from oarlock.machine import errors as machine_errors
 from oarlock.machine.command import MEMBER, Command, Result
+from oarlock.machine.environment import Environment
 from oarlock.machine.interface import StateMachine
 from oarlock.peers.handshake import Handshake, LocalIdentity
 from oarlock.peers.messages import PeerMessage
 from oarlock.peers.options import PeerOptions
+from oarlock.peers.tokens import ClusterTokens
 from oarlock.peers.transport import Transport
 from oarlock.raft.types import NOBODY, Member, NodeId, SnapshotMeta
 from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
@@ -32,20 +38,36 @@ from oarlock.runtime.admin.divergence_check import repair_if_damaged
 from oarlock.runtime.admin.freeze import FreezeResult, freeze, start_frozen, unfreeze, wait_until_frozen
 from oarlock.runtime.admin.reset import reset, restart_participating, stop_participating
 from oarlock.runtime.admin.restore import RestoreSource, receive_backup, restore_cluster
+from oarlock.runtime.auth_gate import AuthGate
+from oarlock.runtime.client_drain import ClientDrain
 from oarlock.runtime.client_gate import ClientGate
+from oarlock.runtime.cold_reads import ColdReads, PageLoader
 from oarlock.runtime.defragmentation.defragmenter import Defragmented
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.driver_callbacks import DriverCallbacks
-from oarlock.runtime.errors import OUTDATED, Disabled, RequestError, disabled_by, disk_error
-from oarlock.runtime.housekeeping import discard_quarantines, finish_bootstrap, run_housekeeping
+from oarlock.runtime.errors import OUTDATED, DamagedState, Disabled, RequestError, disabled_by, disk_error
+from oarlock.runtime.housekeeping import (
+    DiskUsage,
+    ReportedProblems,
+    discard_quarantines,
+    finish_bootstrap,
+    run_housekeeping,
+)
+from oarlock.runtime.identity_writer import IdentityWriter
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.integrity import result_check
 from oarlock.runtime.leadership_handover import finish_writes, transfer_leadership
-from oarlock.runtime.node_state import NodeState
-from oarlock.runtime.replica.types import ResultWaiter
+from oarlock.runtime.metrics import Counters
+from oarlock.runtime.pins import Pins
+from oarlock.runtime.queries.runner import QueryRunner
+from oarlock.runtime.replica.types import ReadWaiter, ResultWaiter
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.sharing.load import LoadTable
+from oarlock.runtime.sharing.memory import MemoryBudget
+from oarlock.runtime.sharing.scheduler import Scheduler
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.runtime.startup.crash_recovery import StartupState, recover
+from oarlock.runtime.startup.data_origin import foreign_origin
 from oarlock.runtime.startup.log_summary import LogSummary, summarize_log
 from oarlock.runtime.startup.repair_jump import recover_with_jump
 from oarlock.runtime.status import NodeStatus, is_ready, status_of
@@ -53,6 +75,7 @@ from oarlock.storage import errors as storage_errors
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.identity import RestoreRecord
+from oarlock.tls import Credentials
 
 T = TypeVar("T")
 
@@ -63,8 +86,33 @@ HOLD_SECONDS = 30.0
 NO_SPACE_SECONDS = 1.0  # the interval between startup attempts while the host is out of disk space or other resources
 
 
-class Node(NodeState):
-    """A running member. Create it with `await Node.start(...)`."""
+@dataclass(slots=True)
+class Participation:
+    """The reasons why the member does not participate in its cluster.
+
+    They are set during startup, in response to peers, or by admin operations.
+    """
+
+    examined_id: NodeId  # the node ID whose data `copied_from` describes
+    copied_from: str | None = None  # see `copy_detection`
+    disabled: Disabled | None = None
+    log_summary: LogSummary | None = None  # set for a frozen or copied member, once its log has been read
+    stale: str | None = None  # set to an explanation if the data belongs to a different cluster than the peers' data
+    removed: bool = False
+
+
+@dataclass(slots=True)
+class AdminOperations:
+    """The locks that keep conflicting admin operations from running at the same time."""
+
+    lifecycle: asyncio.Lock = field(default_factory=asyncio.Lock)  # stop, reset, freeze, and starting a new cluster
+    bootstrapping: asyncio.Lock = field(default_factory=asyncio.Lock)
+    restoring: asyncio.Lock = field(default_factory=asyncio.Lock)  # receiving or restoring a backup
+    received_digest: str = ""  # the digest of the uploaded backup
+
+
+class Node:
+    """A running member. Create it with `await Node.start(...)`. `driver` exists only while the member participates."""
 
     def __init__(
         self,
@@ -74,7 +122,39 @@ class Node(NodeState):
         on_fatal: Callable[[str], None],
         host: Host,
     ) -> None:
-        super().__init__(settings, machine, directory, on_fatal, host)
+        self.host = host
+        self.settings = settings
+        self.machine = machine
+        self.directory = directory
+        self.loop = asyncio.get_running_loop()
+        self.metrics = Counters()
+        self.scheduler = Scheduler(self.loop, host.work_clock, self.metrics, host.run_threads)
+        self.memory = MemoryBudget(settings.request_memory_bytes)
+        self.load = LoadTable(self.metrics, host.wall_ms)
+        self.tokens = ClusterTokens(settings.token, *settings.accepted_tokens)
+        self.credentials: Credentials | None = None  # for TLS
+        self._on_fatal = on_fatal
+
+        self.driver: Driver | None = None
+        self.stop_requested = False  # The member is about to stop, but still serves requests.
+        self.stopping = False
+        self.drain = ClientDrain(self.loop, self.notify_changed)
+        self.changed = asyncio.Event()  # set and replaced whenever the leader, the configuration or the state changes
+        self.on_applied: list[Callable[[], None]] = []  # called after entries have been applied
+        self.pins = Pins(lambda: self.active_driver().environment, host.monotonic)
+        self.cold_reads = ColdReads(host, PageLoader(self.pins.environment, self.metrics))
+        self.queries = QueryRunner(
+            host.query_threads, self.scheduler, self.metrics, self.pins.environment, settings.query_timeout_seconds
+        )
+
+        identity = directory.identity
+        self.auth = AuthGate(identity.access_at, lambda: self.driver)
+        self.identity_writer = IdentityWriter(directory, settings.effective_scope)
+        self.participation = Participation(identity.node_id, copied_from=foreign_origin(identity, settings))
+        self.disk = DiskUsage(directory.free_bytes())
+        self.reported = ReportedProblems()
+        self.admin = AdminOperations()
+
         self.clients = ClientGate(self)
         self._process_id = host.process_id()
         self._ticked_at = host.monotonic()
@@ -107,6 +187,62 @@ class Node(NodeState):
         )
         self._running: asyncio.Task[None] | None = None
         self._shielded_tasks: set[asyncio.Task[Any]] = set()
+
+    # -- state ------------------------------------------------------------------------------------------------------
+
+    @property
+    def term(self) -> int:
+        return self.driver.replica.core.term if self.driver is not None else 0
+
+    @property
+    def leader(self) -> NodeId:
+        return self.driver.core.leader if self.driver is not None and not self.driver.halted else NOBODY
+
+    @property
+    def revision(self) -> int:
+        return self.driver.environment.revision if self.driver is not None else 0
+
+    @property
+    def position(self) -> tuple[int, tuple[int, NodeId], NodeId]:
+        """The tuple (revision, (term, leader ID), this member's node ID). Every response reports these values."""
+        driver, member = self.driver, self.directory.identity.node_id
+        if driver is None:
+            return 0, (0, NOBODY), member
+        term_and_leader = driver.replica.core.term_and_leader
+        return driver.environment.revision, (term_and_leader[0], NOBODY) if driver.halted else term_and_leader, member
+
+    @property
+    def environment(self) -> Environment:
+        """The LMDB database that holds the applied state. Do not keep it beyond the current event loop iteration.
+
+        Raises RequestError if the member cannot serve requests.
+        """
+        return self.active_driver().environment
+
+    @property
+    def node_id(self) -> NodeId:
+        return self.directory.identity.node_id
+
+    @property
+    def cluster_id(self) -> str | None:
+        return self.directory.identity.cluster_id
+
+    def active_driver(self) -> Driver:
+        driver = self.driver
+        if self.participation.disabled is not None:
+            raise self.participation.disabled.rejection
+        if self.participation.removed:
+            raise RequestError("removed", "this member was removed from the cluster; use another member")
+        if driver is None or driver.halted:
+            why = "this member is starting or stopping; use another member, or try again shortly"
+            raise RequestError("not_ready", why, retry_after_seconds=1.0)
+        if self.directory.identity.cluster_id is None:
+            raise RequestError(
+                "idle", "this member does not belong to a cluster yet; bootstrap it, or add it to a cluster"
+            )
+        if driver.integrity.is_unusable:
+            raise DamagedState(driver.integrity.explanation)
+        return driver
 
     # -- lifecycle --------------------------------------------------------------------------------------------------
 
@@ -294,17 +430,22 @@ class Node(NodeState):
             async with self.admin.lifecycle:
                 if self.driver is driver and not self.stopping:
                     try:
-                        await stop_participating(self, self)
+                        await stop_participating(self)
                     except Exception as e:
                         self.fatal(f"the member failed: {e!r}")
                     else:
-                        restart_participating(self, self)
+                        restart_participating(self)
 
         self.notify_changed()
         self._run_shielded(restart(self.driver))
 
+    def fatal(self, why: str) -> None:
+        log.critical("fatal", why=why)
+        self._on_fatal(why)
+
     def notify_changed(self) -> None:
-        super().notify_changed()
+        self.changed.set()
+        self.changed = asyncio.Event()
         self.clients.refresh()
         if self.drain.has_started and self.driver is not None and self.driver.execution is not None:
             self.driver.execution.tickets.wake_all()  # The waiting commands must move to another member too.
@@ -353,6 +494,38 @@ class Node(NodeState):
         await self.driver.close()
 
     # -- clients ----------------------------------------------------------------------------------------------------
+
+    def read(self) -> asyncio.Future[int]:
+        """Starts a linearizable read.
+
+        The future resolves to the applied index once the local state is recent enough for the read.
+        """
+        future: asyncio.Future[int] = self.loop.create_future()
+        try:
+            self.read_for(future)
+        except RequestError as e:
+            future.set_exception(e)
+        return future
+
+    def read_for(self, waiter: ReadWaiter) -> None:
+        """Starts a linearizable read. `waiter` receives the applied index or a RequestError.
+
+        If this method raises RequestError, `waiter` is never called.
+        """
+        self.metrics.reads += 1
+        self.active_driver().read(waiter)
+
+    def apply_now(self) -> None:
+        """Starts to apply committed entries without the usual delay, because a client needs their effects."""
+        if self.driver is not None:
+            self.driver.apply_now()
+
+    def maintain(self) -> bool:
+        """Runs one short step of the state machine's maintenance. Returns True if more is due.
+
+        The step deletes no revision that a request is still reading (see pins.py).
+        """
+        return self.driver is not None and self.driver.maintain(self.pins.lowest)
 
     def propose(
         self,
@@ -434,7 +607,7 @@ class Node(NodeState):
     async def restore(
         self, request_id: str, cluster_id: str, min_voters: int, backup: RestoreSource
     ) -> tuple[str, RestoreRecord]:
-        return await restore_cluster(self, self, request_id, cluster_id, min_voters, backup)
+        return await restore_cluster(self, request_id, cluster_id, min_voters, backup)
 
     async def change_configuration(
         self, voters: Sequence[Member], learners: Sequence[Member], if_config: str, timeout_seconds: float
@@ -482,20 +655,20 @@ class Node(NodeState):
         return self.active_driver().snapshots.opened_newest(fresh=fresh, inspect=inspect)
 
     async def reset(self, request_id: str, node_id: NodeId, recovered_as: str | None = None) -> tuple[NodeId, str]:
-        return await reset(self, self, request_id, node_id, recovered_as)
+        return await reset(self, request_id, node_id, recovered_as)
 
     async def freeze(self, request_id: str, cluster_id: str, survivor: NodeId | None = None) -> FreezeResult:
-        was_frozen = await self._run_shielded(freeze(self, self, request_id, cluster_id, survivor))
+        was_frozen = await self._run_shielded(freeze(self, request_id, cluster_id, survivor))
         return await wait_until_frozen(self, request_id, was_frozen=was_frozen)
 
     async def unfreeze(self, request_id: str) -> None:
-        await self._run_shielded(unfreeze(self, self, request_id))
+        await self._run_shielded(unfreeze(self, request_id))
 
     async def recover_cluster(
         self, request_id: str, cluster_id: str, min_voters: int, jump: RevisionJump = DEFAULT_JUMP
     ) -> force_new_cluster.NewCluster:
         return await self._run_shielded(
-            force_new_cluster.recover_cluster(self, self, request_id, cluster_id, min_voters, jump)
+            force_new_cluster.recover_cluster(self, request_id, cluster_id, min_voters, jump)
         )
 
     def _run_shielded(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
@@ -609,4 +782,4 @@ class Node(NodeState):
             self.identity_writer.save_divergence(self.participation.disabled)
             self.notify_changed()
             if disabled.survives_restart and self.driver is not None:
-                self._run_shielded(repair_if_damaged(self, self, self.driver))
+                self._run_shielded(repair_if_damaged(self, self.driver))

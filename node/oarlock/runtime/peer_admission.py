@@ -8,16 +8,20 @@ blocks votes) and 16 (cluster ID binding).
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from oarlock.event_logging import log
 from oarlock.peers.handshake import Handshake, HandshakeKind, HandshakeResult
 from oarlock.raft.types import NodeId
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.node_state import NodeState
 from oarlock.storage.errors import OutOfSpace
 
+if TYPE_CHECKING:
+    from oarlock.runtime.node import Node
 
-async def admit_peer(node: NodeState, handshake: Handshake) -> HandshakeResult:
+
+async def admit_peer(node: Node, handshake: Handshake) -> HandshakeResult:
     """Decides whether to accept the peer that sent `handshake`."""
     driver = node.driver
     if driver is None or driver.halted or node.stopping:
@@ -45,7 +49,7 @@ def is_removed(driver: Driver | None, node_id: NodeId) -> bool:
     return driver is not None and node_id in driver.core.committed_placed.configuration.tombstones
 
 
-async def _join(node: NodeState, handshake: Handshake) -> None:
+async def _join(node: Node, handshake: Handshake) -> None:
     """Joins the peer's cluster by storing the cluster ID on disk. Does nothing if this member is already in a cluster.
 
     Raises RequestError or OutOfSpace, in which case the member has not joined.

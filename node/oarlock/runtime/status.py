@@ -6,16 +6,18 @@ The results are immutable values, which the API layer converts to its wire forma
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import NodeId, PlacedConfiguration, SnapshotMeta
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState
-from oarlock.runtime.node_state import NodeState, Participation
 from oarlock.runtime.startup.log_summary import LogSummary
 from oarlock.storage.quarantine import Quarantine
+
+if TYPE_CHECKING:
+    from oarlock.runtime.node import Node, Participation
 
 State = Literal[
     "Idle",
@@ -105,7 +107,7 @@ class NodeStatus:
     restricted_tables: tuple[str, ...] = ()
 
 
-def status_of(node: NodeState) -> NodeStatus:
+def status_of(node: Node) -> NodeStatus:
     """Returns the complete status at one instant.
 
     This is cheap enough to call once a second. Probes use `is_ready` instead.
@@ -227,7 +229,7 @@ def _peers(driver: Driver, now: float) -> dict[NodeId, PeerReplicationStatus]:
     }
 
 
-def state_of(node: NodeState) -> tuple[State, str]:
+def state_of(node: Node) -> tuple[State, str]:
     """Returns the member's state and an explanation, which is normally empty for Participating."""
     if node.participation.disabled is not None and not (
         node.participation.removed and node.participation.disabled.state == "Outdated"
@@ -310,7 +312,7 @@ def why_version_waits(driver: Driver) -> str:
     )
 
 
-def is_ready(node: NodeState) -> bool:
+def is_ready(node: Node) -> bool:
     """Returns whether clients may be routed to this member.
 
     A voter is ready if it is Participating or Isolated. An isolated voter still serves stale reads, and rejects other
@@ -325,7 +327,7 @@ def is_ready(node: NodeState) -> bool:
     return state_of(node)[0] in ("Participating", "Isolated")
 
 
-def contact_age(node: NodeState, now: float) -> float | None:
+def contact_age(node: Node, now: float) -> float | None:
     """Returns the seconds since this member last had contact with a leader. The leader itself returns 0.
 
     A member that has not had any contact yet returns the time since its startup. If it still has had no contact after

@@ -24,7 +24,7 @@ from oarlock.typed.runtime_state import KEPT_RESULT_BYTES, RuntimeState
 from oarlock.typed.user_errors import contained_exits
 
 
-class TypedMachine(RuntimeState):
+class TypedMachine:
     """Wraps a `Machine` subclass so that it implements the low-level `oarlock.machine.interface.StateMachine`.
 
     `Member`, `LocalMember` and `oarlock serve --machine` create this adapter themselves, so applications rarely need
@@ -48,8 +48,14 @@ class TypedMachine(RuntimeState):
         `skip` holds the `Context.index` of each call to skip, like `oarlock serve --skip`. `skip` applies only to log
         entries from before cluster version 3. `work_clock` returns the time in seconds, and is used to time commands.
         """
-        super().__init__(cls, skip, work_clock)
-        self.name = cls.__name__
+        self.cls, self.name = cls, cls.__name__
+        self.runtime = RuntimeState(cls, skip, work_clock)
+        self.hold = ""  # why the member pauses before it replays its log (legacy/watchdog.py)
+
+    @property
+    def activation_failure(self) -> str:
+        """The reason why this member last failed to activate `class_version`, or an empty string."""
+        return self.runtime.activation_failure
 
     @property
     def class_version(self) -> int:
@@ -69,7 +75,7 @@ class TypedMachine(RuntimeState):
 
     def executor(self, term: int) -> TypedExecutor:
         """Returns the object that executes commands while this member is the leader of `term`."""
-        return TypedExecutor(self, term)
+        return TypedExecutor(self.runtime, term)
 
     def check(self, trees: Trees) -> None:
         """Raises `CannotApply` if this member's class is incompatible with the cluster's active class version."""
@@ -102,7 +108,7 @@ class TypedMachine(RuntimeState):
 
     def begin(self, trees: Trees) -> TypedSession:
         """Returns a session that applies commands in the write transaction `trees`."""
-        return TypedSession(self, trees)
+        return TypedSession(self.runtime, trees)
 
     def head(self, trees: Trees) -> StateSummary:
         """Returns the revision, the digest and the class version of the state."""
@@ -139,7 +145,7 @@ class TypedMachine(RuntimeState):
     def active_version(self, trees: Trees) -> ActiveVersion:
         """Returns the `ActiveVersion` of the state, which rejects calls that the active class version cannot handle."""
         version = metadata.read_metadata(trees).version
-        return self.active_versions.for_version(version, metadata.read_encoded_schema(trees), StoredRows(trees))
+        return self.runtime.active_versions.for_version(version, metadata.read_encoded_schema(trees), StoredRows(trees))
 
     def view(self, trees: Trees, time_ms: int, wall_ms: int = 0, source: RowSource | None = None) -> Machine:
         """Returns a read-only instance of the class, which is valid while the transaction `trees` is open.
@@ -153,7 +159,7 @@ class TypedMachine(RuntimeState):
     def view_factory(self, trees: Trees, time_ms: int, wall_ms: int) -> Callable[[RowSource], Machine]:
         """Returns a function that works like `view` in any thread, and reads only from the source that it is given."""
         current, stored = metadata.read_metadata(trees), StoredRows(trees)
-        active = self.active_versions.for_version(current.version, metadata.read_encoded_schema(trees), stored)
+        active = self.runtime.active_versions.for_version(current.version, metadata.read_encoded_schema(trees), stored)
         active.check_defaults(stored)
 
         def create(source: RowSource) -> Machine:

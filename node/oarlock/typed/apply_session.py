@@ -12,6 +12,7 @@ Invariants (safety rule 40, execution on the leader):
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
+from functools import cached_property
 
 from oarlock.cluster_versions import EXECUTES_SINCE
 from oarlock.event_logging import log
@@ -27,34 +28,38 @@ from oarlock.typed.runtime_state import RuntimeState
 ROWS_PER_STEP = 256  # the number of rows between two points at which the event loop may run
 
 
-class TypedSession(LegacySession):
+class TypedSession:
     """Applies a custom state machine's log entries in one write transaction, as `machine.interface.Session` specifies.
 
-    The base class `LegacySession` handles the entries that were written before cluster version 3.
+    It passes the entries that were written before cluster version 3 to a `LegacySession`.
     """
 
     def __init__(self, machine: RuntimeState, trees: Trees) -> None:
-        super().__init__(machine, trees)
+        self._machine, self._state = machine, metadata.WritableState(trees)
         self._execution = self._stored_execution = metadata.read_execution(trees)
         self._parts = StagedParts(trees)
 
+    @cached_property
+    def _legacy(self) -> LegacySession:
+        return LegacySession(self._machine, self._state)
+
     def apply(self, payload: bytes, context: ApplyContext) -> Result | Generator[None, None, Result]:
         if context.cluster_version < EXECUTES_SINCE:
-            return self.apply_legacy_call(payload, context)
+            return self._legacy.apply(payload, context)
         executed = decode_execution(payload)
         # The leader did not execute this call, because it expected the token or the idempotency key to determine the
         # result.
         if executed is None:
-            return Result(Status.CONFLICT, self._revision)
+            return Result(Status.CONFLICT, self._state.revision)
         if isinstance(executed, Part):
             self._parts.add(executed)
-            return Result(Status.OK, self._revision)
+            return Result(Status.OK, self._state.revision)
         if not self._can_apply(executed):
-            return Result(Status.CONFLICT, self._revision)
+            return Result(Status.CONFLICT, self._state.revision)
         if executed.parts or len(executed.writes) > ROWS_PER_STEP:
             return self._write_in_steps(executed)
         for key, value in executed.writes:
-            self._rows.write(key, value)
+            self._state.rows.write(key, value)
         return self._record_execution(executed)
 
     def upgrade(self, data: bytes, context: ApplyContext) -> Iterator[None]:
@@ -64,16 +69,16 @@ class TypedSession(LegacySession):
         case, nothing is changed.
         """
         entry = decode_version_entry(data)
-        self._changed.everything = True  # A query can read the active version.
+        self._state.changed.everything = True  # A query can read the active version.
         if context.cluster_version < EXECUTES_SINCE:
-            yield from self.apply_legacy_upgrade(entry, context)
+            yield from self._legacy.upgrade(entry, context)
         elif entry.migration is not None and self._can_apply(entry.migration):
             self._check_class(entry)
             yield from self._write_in_steps(entry.migration)
-            if entry.version != self._version:
+            if entry.version != self._state.version:
                 log.info("class_version_raised", machine=self._machine.cls.__name__, version=entry.version)
-            self._version = entry.version
-            metadata.write_schema(self._trees, entry.schema)
+            self._state.version = entry.version
+            metadata.write_schema(self._state.trees, entry.schema)
 
     def _check_class(self, entry: VersionEntry) -> None:
         check_version(self._machine.cls, entry.version, entry.schema)
@@ -84,7 +89,7 @@ class TypedSession(LegacySession):
         The state must still be the state that the leader ran the command on. If the changes were split into `Part`
         records, this member must have stored all of those records.
         """
-        if executed.base != Base(*self._execution, self._commands, self._version):
+        if executed.base != Base(*self._execution, self._state.commands, self._state.version):
             return False
         return not executed.parts or self._parts.are_complete(executed)
 
@@ -93,21 +98,21 @@ class TypedSession(LegacySession):
             for count, (key, value) in enumerate(writes):
                 if count % ROWS_PER_STEP == 0:
                     yield
-                self._rows.write(key, value)
+                self._state.rows.write(key, value)
         return self._record_execution(executed)
 
     def _record_execution(self, executed: Executed) -> Result:
         if self._parts.count:
             self._parts.discard()
-        self._execution, self._commands = (executed.term, executed.serial), executed.commands
-        self._revision += executed.visible
+        self._execution, self._state.commands = (executed.term, executed.serial), executed.commands
+        self._state.revision += executed.visible
         if (timings := self._machine.times.get(executed.name)) is not None:
             timings.count += 1
-        return Result(executed.status, self._revision, executed.body)
+        return Result(executed.status, self._state.revision, executed.body)
 
     def finish(self) -> None:
-        super().finish()
+        self._state.finish()
         if self._execution != self._stored_execution:
-            metadata.write_execution(self._trees, self._execution)
+            metadata.write_execution(self._state.trees, self._execution)
         for listener in self._machine.on_changes:
-            listener(self._changed)
+            listener(self._state.changed)

@@ -13,9 +13,10 @@ from msgspec import Struct
 from oarlock.machine.checksums import decoded
 from oarlock.machine.interface import StateSummary, Trees
 from oarlock.machine.records import PAGES
+from oarlock.typed.rows.changed_keys import ChangedKeys
 from oarlock.typed.rows.digest import DIGEST_BYTES
 from oarlock.typed.rows.source import FAILED_TIMERS
-from oarlock.typed.rows.stored import HEAD, HEAD_RECORDS, ROWS, stored_length
+from oarlock.typed.rows.stored import HEAD, HEAD_RECORDS, ROWS, RowWriter, stored_length
 
 TREES = (ROWS, HEAD, PAGES)
 
@@ -101,3 +102,21 @@ def read_schema(trees: Trees) -> dict[str, str]:
 
 def write_schema(trees: Trees, schema: Mapping[str, str]) -> None:
     HEAD_RECORDS.put(trees, _SCHEMA, _encoder.encode(schema))
+
+
+class WritableState:
+    """The rows and the counters within one write transaction. `finish` writes the counters and the digest."""
+
+    __slots__ = ("changed", "commands", "failed", "revision", "rows", "trees", "version")
+
+    def __init__(self, trees: Trees) -> None:
+        before = read_metadata(trees)
+        self.trees = trees
+        self.revision, self.commands = before.revision, before.commands
+        self.version, self.failed = before.version, before.failed
+        self.changed = ChangedKeys()
+        self.rows = RowWriter(trees, before.digest, self.changed)
+
+    def finish(self) -> None:
+        head = TypedMetadata(self.revision, self.commands, self.version, self.failed, self.rows.finish())
+        write_metadata(self.trees, head)

@@ -26,7 +26,7 @@ class ReplayMachine(TypedMachine):
         """Accepts any schema."""
 
     def begin(self, trees: Trees) -> TypedSession:
-        return _ReplaySession(self, trees)
+        return _ReplaySession(self.runtime, trees)
 
 
 class _ReplaySession(TypedSession):

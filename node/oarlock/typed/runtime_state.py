@@ -5,6 +5,7 @@ Nothing here is replicated. The command thread updates the statistics, and the e
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -40,9 +41,18 @@ class CommandTimings:
 
 
 class RuntimeState:
-    """The base class of `TypedMachine`. It holds the user's class, the command statistics and the blocked calls."""
+    """The part of a `TypedMachine` that its sessions and executors share.
 
-    def __init__(self, cls: type[Machine], skip: frozenset[int], work_clock: Callable[[], float]) -> None:
+    It holds the user's class, the command statistics and the blocked calls. A subclass can override the methods that
+    log failures.
+    """
+
+    def __init__(
+        self,
+        cls: type[Machine],
+        skip: frozenset[int] = frozenset(),
+        work_clock: Callable[[], float] = time.perf_counter,
+    ) -> None:
         self.cls, self.skip, self.clock = cls, skip, work_clock
         self.times = {name: CommandTimings() for name in cls._commands}
         self.active_versions = ActiveVersions(cls)
@@ -52,7 +62,6 @@ class RuntimeState:
         self.activation_failure = ""  # why the last attempt to activate this member's version failed
         # This holds the name, the index and the start time of the running call from before cluster version 3.
         self.running_legacy_call: tuple[str, int, float] | None = None
-        self.hold = ""  # why the member pauses before it replays its log (legacy/watchdog.py)
         self.on_changes: list[Callable[[ChangedKeys], None]] = []  # called just before a transaction commits
 
     def record_time(self, name: str, index: int, seconds: float) -> None:

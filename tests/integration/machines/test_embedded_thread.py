@@ -296,7 +296,7 @@ def test_ready_waits_for_absent_members_until_its_timeout_or_the_stop(tmp_path: 
 
 def test_skip_reaches_the_state_machine(tmp_path: Path) -> None:
     with cluster(tmp_path, 1, skip=[2]) as (member,):
-        assert member._lifecycle.machine.skip == {2}
+        assert member._lifecycle.machine.runtime.skip == {2}
         assert [member.do(Tally.add, 1) for _ in range(2)] == [1, 2]  # Only replayed calls are skipped.
     for wrong in (2, "2", [0]):
         with pytest.raises(ValueError, match="positive integers"):

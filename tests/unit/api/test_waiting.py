@@ -47,7 +47,7 @@ async def test_one_job_executes_only_the_oldest_of_many_waiters(member):
     others = [take(member) for _ in range(999)]
     await parked(member, 1000)
     assert member.node.driver.replica.core.last_index == before, "waiting writes nothing to the log"
-    times = member.node.machine.times["take"]
+    times = member.node.machine.runtime.times["take"]
     executions = times.executions
     await add(member)
     assert await outcome(oldest) == 0

@@ -58,7 +58,7 @@ async def test_equal_subscriptions_share_one_evaluation_and_one_result(board: Li
     for recorder in (first, second, second):
         board.hub.close(recorder.subscription)
     assert (board.metrics.live_queries, board.metrics.live_queries_distinct, board.node.on_applied) == (0, 0, [])
-    assert (board.node.machine.on_changes, board.hub._evaluator._total_bytes) == ([], 0)
+    assert (board.node.machine.runtime.on_changes, board.hub._evaluator._total_bytes) == ([], 0)
 
 
 async def test_new_subscriber_does_not_receive_an_outdated_shared_result(board: LiveBoard) -> None:
@@ -167,14 +167,14 @@ async def test_every_query_is_evaluated_after_a_version_is_activated(tmp_path: P
     machine = TypedMachine(Board)
     async with running_member(tmp_path, bootstrap=False, machine=machine) as member:
         board, changes = LiveBoard(member, machine), []
-        machine.on_changes.append(changes.append)
+        machine.runtime.on_changes.append(changes.append)
         await member.node.bootstrap("test", "test", 1)
         await until(member.node, lambda: member.node.ready and member.node.environment.class_version)
         (activation, *_) = [changed for changed in changes if changed.everything]
         board.watch("points", player=1)
         await board.settled()
         before = board.metrics.live_query_evaluations
-        machine.on_changes[-1](activation)
+        machine.runtime.on_changes[-1](activation)
         await board.do("note", name="unrelated", text="")
         await board.settled()
         assert board.metrics.live_query_evaluations == before + 1

@@ -61,7 +61,7 @@ def test_the_log_limits_only_the_failures_of_timers_that_are_kept():
     for now[0], is_kept, expected in ((0, True, 100), (59, True, 0), (59, False, 101), (60, True, 100)):
         with patch.object(runtime_state, "log") as log:
             for index in range(101):
-                machine.timer_failed("pay", index, ValueError(), "", is_kept=is_kept)
+                machine.runtime.timer_failed("pay", index, ValueError(), "", is_kept=is_kept)
         assert log.error.call_count == expected
 
 
@@ -100,7 +100,7 @@ def test_a_timeout_is_not_retried_automatically(member):
     member.do(Billing.schedule, ["a"], attempts=3)
     with member.read() as state:
         ((_, data),) = scan(state._rows.source, timers.TIMERS)
-    member._machine.blocked.add("pay", Timeout(timers.decode_timer(data).arguments, 0, TOO_LONG))
+    member._machine.runtime.blocked.add("pay", Timeout(timers.decode_timer(data).arguments, 0, TOO_LONG))
     (timer,) = fail(member)
     assert (timer.attempts, "time limit" in timer.error) == (1, True)
 

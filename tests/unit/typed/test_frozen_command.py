@@ -29,10 +29,10 @@ def test_the_outermost_command_on_the_stack_is_suspended(tmp_path):
     path, machine = tmp_path / "stacks", TypedMachine(Dumps)
     with LocalMember(Dumps) as member:
         member.do(Dumps.outer, str(path))
-    suspend_frozen_command(machine, path.read_text())
-    assert "global interpreter lock" in machine.blocked.rejection("outer", b"", 0)
-    assert not machine.blocked.timeout_of("outer", b"", 0), "its timers would be removed instead of postponed"
-    assert not machine.blocked.is_suspended("run", 0)
+    suspend_frozen_command(machine.runtime, path.read_text())
+    assert "global interpreter lock" in machine.runtime.blocked.rejection("outer", b"", 0)
+    assert not machine.runtime.blocked.timeout_of("outer", b"", 0), "its timers would be removed instead of postponed"
+    assert not machine.runtime.blocked.is_suspended("run", 0)
 
 
 def test_stacks_without_an_execution_name_no_command(tmp_path):

@@ -114,7 +114,7 @@ def test_a_failing_timer_changes_nothing_and_does_not_delay_others(seats):
         seats.advance(10)
     seats.advance(10)
     assert (seats.query(Seats.history), seats.query(Seats.holder, "broken")) == ([("a", 2.0)], "ann")
-    assert seats._machine.times["release"].timer_failures == 1
+    assert seats._machine.runtime.times["release"].timer_failures == 1
 
 
 def test_a_pending_timer_is_part_of_the_state_digest(seats):

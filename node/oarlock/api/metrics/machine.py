@@ -28,7 +28,7 @@ class MachineScrape:
     def __init__(self, machine: TypedMachine, driver: Driver | None, status: NodeStatus) -> None:
         self.machine, self.driver, self.status = machine, driver, status
         self.is_leader = status.role == Role.LEADER
-        self.timings = machine.times.copy()
+        self.timings = machine.runtime.times.copy()
         self.timers: object = NO_SERIES
         self.failed_timers: object = NO_SERIES
         self.timer_lag_seconds: object = NO_SERIES
@@ -180,6 +180,6 @@ MACHINE_METRICS: Sequence[Metric[MachineScrape]] = (
         "Number of times that the member failed to activate a new version of the class, for example because `migrate` "
         "raised an exception.",
         unit="attempts",
-        read=lambda scrape: scrape.machine.activation_failures,
+        read=lambda scrape: scrape.machine.runtime.activation_failures,
     ),
 )

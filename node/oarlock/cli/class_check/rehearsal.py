@@ -25,12 +25,13 @@ from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.errors import CannotActivate, VersionNotActive
 from oarlock.typed.metadata import read_metadata
 from oarlock.typed.rows.stored import StoredRows
+from oarlock.typed.runtime_state import RuntimeState
 from oarlock.typed.tables import TableField
 from oarlock.typed.user_errors import describe, is_a
 
 
-class _RehearsedMachine(TypedMachine):
-    """A `TypedMachine` that keeps the failure of an activation instead of logging it."""
+class _FailureRecorder(RuntimeState):
+    """A `RuntimeState` that keeps the failure of an activation instead of logging it."""
 
     problem: Problem | None = None
 
@@ -44,7 +45,8 @@ class _RehearsedMachine(TypedMachine):
 
 def rehearse(cls: type[Machine], copy: Path, backup_version: int) -> Report:
     """Checks `cls` against the verified state file `copy`, which it changes. Raises StateOutOfSpace or lmdb.Error."""
-    machine, report = _RehearsedMachine(cls), Report(cls.__name__, backup_version, cls.version)
+    machine, report = TypedMachine(cls), Report(cls.__name__, backup_version, cls.version)
+    machine.runtime = recorder = _FailureRecorder(cls)
     try:
         environment = Environment.open(copy, machine, read_ahead=True)
     except CannotApply as error:
@@ -56,8 +58,8 @@ def rehearse(cls: type[Machine], copy: Path, backup_version: int) -> Report:
             before = _count_rows(cls, StoredRows(trees))
         report.activation_seconds = _activate(machine, environment)
         with environment.reader() as trees:
-            if machine.problem is not None:
-                report.problems.append(machine.problem)
+            if recorder.problem is not None:
+                report.problems.append(recorder.problem)
             elif read_metadata(trees).version != cls.version:  # Only a failure before cluster version 3 is permanent.
                 detail = f"the migration to version {backup_version} has already failed; use a higher `version`"
                 report.problems.append(Problem("activation_failed", detail))

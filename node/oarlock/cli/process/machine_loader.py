@@ -40,7 +40,8 @@ def watch_commands(machine: StateMachine, data_dir: Path) -> None:
     from oarlock.typed.legacy.watchdog import start_watchdog
 
     if isinstance(machine, TypedMachine):
-        start_watchdog(machine, data_dir, threading.Event())  # The watchdog runs until the process exits.
+        # The watchdog runs until the process exits.
+        machine.hold = start_watchdog(machine.runtime, data_dir, threading.Event())
 
 
 def suspend_frozen(machine: StateMachine, stacks: str) -> None:
@@ -53,7 +54,7 @@ def suspend_frozen(machine: StateMachine, stacks: str) -> None:
     from oarlock.typed.frozen_command import suspend_frozen_command
 
     if isinstance(machine, TypedMachine):
-        suspend_frozen_command(machine, stacks)
+        suspend_frozen_command(machine.runtime, stacks)
 
 
 def load(machine_spec: str) -> type[UserMachine]:

@@ -9,18 +9,21 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from oarlock.peers.log_page import EntryId, LogPage
 from oarlock.raft.types import Entry
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.node_state import NodeState
 from oarlock.storage.errors import LogUnavailable
+
+if TYPE_CHECKING:
+    from oarlock.runtime.node import Node
 
 PAGE_BYTES = 2 << 20
 CONFIRM_SECONDS = 1.0
 
 
-async def read_page(node: NodeState, after: int | None) -> LogPage:
+async def read_page(node: Node, after: int | None) -> LogPage:
     """Returns the entries after the index `after`, which defaults to the applied index. Raises RequestError."""
     wall_ms, is_confirmed = node.host.wall_ms(), False
     # A member without a quorum still returns its entries, because it may have the only copy.
@@ -40,7 +43,7 @@ async def read_page(node: NodeState, after: int | None) -> LogPage:
     )
 
 
-async def _read_entries(node: NodeState, after: int, applied: EntryId) -> tuple[EntryId | None, list[Entry] | None]:
+async def _read_entries(node: Node, after: int, applied: EntryId) -> tuple[EntryId | None, list[Entry] | None]:
     if after >= applied.index:
         return applied if after == applied.index else None, []
     log_tail, previous = node.active_driver().log_tail, None

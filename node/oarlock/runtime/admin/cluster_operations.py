@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -19,12 +20,14 @@ from oarlock.raft.state import Role
 from oarlock.raft.types import Configuration, Entry, EntryKind, HardState, Member, NodeId
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import AdminConflict, RequestError, no_leader, not_leader, overloaded, unknown_outcome
-from oarlock.runtime.node_state import NodeState
 from oarlock.storage.errors import OutOfSpace
 from oarlock.storage.identity import BootstrapRecord
 
+if TYPE_CHECKING:
+    from oarlock.runtime.node import Node
 
-async def bootstrap(node: NodeState, request_id: str, cluster_id: str, min_voters: int) -> str:
+
+async def bootstrap(node: Node, request_id: str, cluster_id: str, min_voters: int) -> str:
     """Makes this Idle member the only voter of a new cluster, and returns the full cluster ID.
 
     Repeating a request returns the same result. The full ID is `cluster_id` plus a random suffix that is generated
@@ -64,7 +67,7 @@ async def bootstrap(node: NodeState, request_id: str, cluster_id: str, min_voter
     return full_cluster_id
 
 
-async def finish_bootstrap(node: NodeState) -> None:
+async def finish_bootstrap(node: Node) -> None:
     """Writes the first log entry, a configuration with only this member. Does nothing if no bootstrap is pending.
 
     Raises RequestError if the disk fails or is full. The bootstrap then stays pending. It is finished when the request
@@ -78,7 +81,7 @@ async def finish_bootstrap(node: NodeState) -> None:
             raise RequestError("out_of_space", why, outcome="unknown") from None
 
 
-async def _finish_bootstrap(node: NodeState) -> None:
+async def _finish_bootstrap(node: Node) -> None:
     identity, driver = node.directory.identity, node.driver
     record = identity.bootstrap
     if record is None or record.done or driver is None or driver.halted:
@@ -98,7 +101,7 @@ async def _finish_bootstrap(node: NodeState) -> None:
 
 
 async def change_configuration(
-    node: NodeState, voters: Sequence[Member], learners: Sequence[Member], if_config: str, timeout_seconds: float
+    node: Node, voters: Sequence[Member], learners: Sequence[Member], if_config: str, timeout_seconds: float
 ) -> str:
     """Changes the membership, and returns the ID of the final configuration once it is committed.
 
@@ -142,7 +145,7 @@ async def change_configuration(
     return core.committed_placed.id
 
 
-async def transfer(node: NodeState, target: NodeId, timeout_seconds: float) -> tuple[NodeId, int]:
+async def transfer(node: Node, target: NodeId, timeout_seconds: float) -> tuple[NodeId, int]:
     """Transfers leadership, and returns the new leader and its term once they are known. Raises RequestError."""
     core = _require_leader(node)
     if target == core.node_id:
@@ -165,7 +168,7 @@ async def transfer(node: NodeState, target: NodeId, timeout_seconds: float) -> t
     return core.leader, core.term
 
 
-async def barrier(node: NodeState, timeout_seconds: float) -> tuple[int, int]:
+async def barrier(node: Node, timeout_seconds: float) -> tuple[int, int]:
     """Waits until this member has applied every entry that was committed before the call.
 
     Returns the index and term of the applied state. Raises RequestError.
@@ -179,7 +182,7 @@ async def barrier(node: NodeState, timeout_seconds: float) -> tuple[int, int]:
     return applied.index, applied.term
 
 
-def _require_driver(node: NodeState) -> Driver:
+def _require_driver(node: Node) -> Driver:
     if node.driver is None or node.participation.disabled is not None:
         why = (
             node.participation.disabled.why
@@ -190,14 +193,14 @@ def _require_driver(node: NodeState) -> Driver:
     return node.driver
 
 
-def _require_leader(node: NodeState) -> Core:
+def _require_leader(node: Node) -> Core:
     core = _require_driver(node).core
     if core.role is not Role.LEADER:
         raise not_leader(core.leader)
     return core
 
 
-async def _dial(node: NodeState, newcomer: Member) -> None:
+async def _dial(node: Node, newcomer: Member) -> None:
     """Connects to a new member, and checks that the member has the expected node ID.
 
     The check runs before the membership change is proposed, so that a nonexistent member is never added. See also
@@ -214,7 +217,7 @@ async def _dial(node: NodeState, newcomer: Member) -> None:
         raise RequestError("member_unreachable", why) from None
 
 
-def _certificate_hint(node: NodeState, newcomer: Member, error: PeerUnreachable) -> str:
+def _certificate_hint(node: Node, newcomer: Member, error: PeerUnreachable) -> str:
     """Returns a hint that the new member may have rejected the leader's certificate, or "" if that is unlikely.
 
     The hint is needed because a member that rejects a certificate disconnects without giving a reason.
@@ -232,7 +235,7 @@ def _certificate_hint(node: NodeState, newcomer: Member, error: PeerUnreachable)
 
 
 async def _wait_until(
-    node: NodeState, predicate: Callable[[], bool], timeout_seconds: float, poll_seconds: float = 0.25
+    node: Node, predicate: Callable[[], bool], timeout_seconds: float, poll_seconds: float = 0.25
 ) -> bool:
     """Waits for the predicate `predicate` to hold, checking whenever `node.changed` is set and every `poll_seconds`."""
     deadline = node.host.monotonic() + timeout_seconds

@@ -9,23 +9,26 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from oarlock.event_logging import log
 from oarlock.machine.errors import StateOutOfSpace
 from oarlock.machine.scrub import Scrub
-from oarlock.runtime.admin.reset import Lifecycle, restart_participating, stop_participating
+from oarlock.runtime.admin.reset import restart_participating, stop_participating
 from oarlock.runtime.client_lifecycle import STREAM_END_SECONDS
 from oarlock.runtime.cold_reads import FaultBudget
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState
 from oarlock.runtime.integrity.result_check import DIVERGED, raise_alarm
 from oarlock.runtime.integrity.scrubber import STEP_BYTES, store_record
-from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.sharing.scheduler import SCRUBBING
 from oarlock.storage.integrity_record import IntegrityRecord
 
+if TYPE_CHECKING:
+    from oarlock.runtime.node import Node
 
-async def repair_if_damaged(node: NodeState, lifecycle: Lifecycle, driver: Driver) -> None:
+
+async def repair_if_damaged(node: Node, driver: Driver) -> None:
     """Scrubs the state of the halted `driver`. If it is damaged, restarts the member without that state."""
     await driver.applier.close()  # This ends any job or swap that the halt has interrupted.
     scrub = Scrub(driver.environment)
@@ -34,7 +37,7 @@ async def repair_if_damaged(node: NodeState, lifecycle: Lifecycle, driver: Drive
             if node.driver is not driver or node.stopping:
                 return
             if driver.integrity.damaged:
-                await _restart_without_state(node, lifecycle, driver)
+                await _restart_without_state(node, driver)
                 return
             try:
                 with suppress(DamagedState):
@@ -45,11 +48,11 @@ async def repair_if_damaged(node: NodeState, lifecycle: Lifecycle, driver: Drive
         await node.scheduler.turn(SCRUBBING)
 
 
-async def _restart_without_state(node: NodeState, lifecycle: Lifecycle, driver: Driver) -> None:
+async def _restart_without_state(node: Node, driver: Driver) -> None:
     record = IntegrityRecord(driver.environment.path.name, driver.integrity.damaged, is_diverged=True)
     disabled = node.participation.disabled
     await asyncio.sleep(STREAM_END_SECONDS)  # An open watch could be ahead of the repaired state, and skip events.
-    await stop_participating(node, lifecycle)
+    await stop_participating(node)
     try:
         await asyncio.to_thread(raise_alarm, node.directory, DIVERGED)
         await asyncio.to_thread(store_record, node.directory, record)  # One of the two marks is always durable.
@@ -57,4 +60,4 @@ async def _restart_without_state(node: NodeState, lifecycle: Lifecycle, driver: 
         disabled = None
     except (OSError, RuntimeError) as error:
         log.warning("state_repair_failed", why=str(error))
-    restart_participating(node, lifecycle, disabled)
+    restart_participating(node, disabled)

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from oarlock.event_logging import log
 from oarlock.machine.environment import Environment
@@ -22,11 +22,10 @@ from oarlock.machine.verify import inspect
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import NOBODY, Configuration, HardState, Member, NodeId, SnapshotMeta
 from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
-from oarlock.runtime.admin.reset import Lifecycle, restart_participating, stop_participating
+from oarlock.runtime.admin.reset import restart_participating, stop_participating
 from oarlock.runtime.checkpoints.durable_state import DurableState, open_checkpoint, roll_back
 from oarlock.runtime.errors import OUTDATED, RequestError, disabled_by, disk_error, stopping
 from oarlock.runtime.injected_dependencies import Host
-from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.replica.state_hash_comparison import job_length
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.startup.crash_recovery import OpenedLog, copy_snapshot, open_log
@@ -38,6 +37,9 @@ from oarlock.storage.frame import Frame
 from oarlock.storage.snapshots import SnapshotStore, digest_file
 from oarlock.storage.wal import Wal
 
+if TYPE_CHECKING:
+    from oarlock.runtime.node import Node
+
 
 class NewCluster(NamedTuple):
     cluster_id: str  # the effective cluster ID, including its random suffix
@@ -46,7 +48,7 @@ class NewCluster(NamedTuple):
 
 
 async def recover_cluster(
-    node: NodeState, lifecycle: Lifecycle, request_id: str, cluster_id: str, min_voters: int, jump: RevisionJump
+    node: Node, request_id: str, cluster_id: str, min_voters: int, jump: RevisionJump
 ) -> NewCluster:
     """Creates a new cluster from this member's data. Repeating a request returns the same result.
 
@@ -81,16 +83,16 @@ async def recover_cluster(
         full_cluster_id = f"{cluster_id}+{node.host.token()}"
         own_member = Member(node.directory.new_node_id(), node.settings.peer_url, node.settings.client_url)
         configuration = Configuration(voters=(own_member,), min_voters=min_voters if min_voters > 1 else 0)
-        await stop_participating(node, lifecycle)
+        await stop_participating(node)
         try:
             access_at = await _prepare_in_thread(node, configuration, jump)
         except BaseException:
             with contextlib.suppress(OSError):  # If this fails, the cleanup happens at the next attempt or restart.
                 await asyncio.to_thread(node.directory.discard_successor)
-            restart_participating(node, lifecycle)
+            restart_participating(node)
             raise
-        await _switch_to_successor(node, lifecycle, request_id, own_member.id, full_cluster_id, access_at)
-        restart_participating(node, lifecycle)
+        await _switch_to_successor(node, request_id, own_member.id, full_cluster_id, access_at)
+        restart_participating(node)
         succession = node.directory.identity.succession
         assert succession is not None, "`switch_to_successor` records the recovery in the identity file"
         log.warning(
@@ -99,7 +101,7 @@ async def recover_cluster(
         return NewCluster(full_cluster_id, own_member.id, succession.quarantine)
 
 
-async def _prepare_in_thread(node: NodeState, configuration: Configuration, jump: RevisionJump) -> int:
+async def _prepare_in_thread(node: Node, configuration: Configuration, jump: RevisionJump) -> int:
     """Runs `prepare` in a thread, and converts its errors to RequestError."""
     try:
         return await asyncio.to_thread(
@@ -115,9 +117,7 @@ async def _prepare_in_thread(node: NodeState, configuration: Configuration, jump
         raise disk_error("the new cluster's data could not be written", e) from e
 
 
-async def _switch_to_successor(
-    node: NodeState, lifecycle: Lifecycle, request_id: str, node_id: NodeId, cluster_id: str, access_at: int
-) -> None:
+async def _switch_to_successor(node: Node, request_id: str, node_id: NodeId, cluster_id: str, access_at: int) -> None:
     """Switches the data directory to the new cluster. Raises RequestError.
 
     If the disk fails partway through, the process exits. On restart, the member finishes or discards the switch.
@@ -134,7 +134,7 @@ async def _switch_to_successor(
             if error.code != "out_of_space" or node.directory.identity is not previous_identity:
                 node.fatal(f"{error.message}; on restart, the member finishes or discards the partial recovery")
             else:
-                restart_participating(node, lifecycle)
+                restart_participating(node)
             raise error from e
 
 

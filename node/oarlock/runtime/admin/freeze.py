@@ -11,17 +11,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from oarlock.event_logging import log
 from oarlock.raft.types import NodeId
 from oarlock.runtime import copy_detection
-from oarlock.runtime.admin.reset import Lifecycle, restart_participating, stop_participating
+from oarlock.runtime.admin.reset import restart_participating, stop_participating
 from oarlock.runtime.errors import FROZEN, OUTDATED, AdminConflict, RequestError, disabled_by, disk_error, stopping
-from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.startup.log_summary import LogSummary, read_log_summary
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.identity import FreezeRecord
+
+if TYPE_CHECKING:
+    from oarlock.runtime.node import Node
 
 
 class FreezeResult(NamedTuple):
@@ -30,9 +32,7 @@ class FreezeResult(NamedTuple):
     log_summary: LogSummary
 
 
-async def freeze(
-    node: NodeState, lifecycle: Lifecycle, request_id: str, cluster_id: str, survivor: NodeId | None
-) -> bool:
+async def freeze(node: Node, request_id: str, cluster_id: str, survivor: NodeId | None) -> bool:
     """Stops all of this member's work until it is unfrozen or its cluster is recovered.
 
     The member records the ID of the request that froze it. If the member is already frozen under a different ID,
@@ -62,13 +62,13 @@ async def freeze(
         was_frozen = record.request_id == request_id
         await _save_freeze_record(node, FreezeRecord(request_id, (survivor if was_frozen else None) or record.survivor))
         if node.participation.disabled is not FROZEN:
-            await stop_participating(node, lifecycle)
+            await stop_participating(node)
             log.warning("member_frozen", request_id=request_id)
-            restart_participating(node, lifecycle)
+            restart_participating(node)
         return was_frozen
 
 
-async def wait_until_frozen(node: NodeState, request_id: str, *, was_frozen: bool) -> FreezeResult:
+async def wait_until_frozen(node: Node, request_id: str, *, was_frozen: bool) -> FreezeResult:
     """Waits until the frozen member has read its log, and returns the result of the freeze. Raises RequestError."""
     while True:
         record = node.directory.identity.frozen
@@ -83,7 +83,7 @@ async def wait_until_frozen(node: NodeState, request_id: str, *, was_frozen: boo
         await node.changed.wait()
 
 
-async def _save_freeze_record(node: NodeState, record: FreezeRecord) -> None:
+async def _save_freeze_record(node: Node, record: FreezeRecord) -> None:
     try:
         await node.identity_writer.update(frozen=record)
     except RequestError:  # The quorum may have been lost because disks are full. Release the reserved space and retry.
@@ -93,7 +93,7 @@ async def _save_freeze_record(node: NodeState, record: FreezeRecord) -> None:
 
 
 async def start_frozen(
-    node: NodeState, retry_until_space: Callable[[Callable[[], Awaitable[LogSummary]]], Awaitable[LogSummary]]
+    node: Node, retry_until_space: Callable[[Callable[[], Awaitable[LogSummary]]], Awaitable[LogSummary]]
 ) -> None:
     """Starts a member that is frozen for a quorum recovery. The member reads its log, but does not run Raft."""
     node.participation.disabled = FROZEN
@@ -116,7 +116,7 @@ async def start_frozen(
     node.notify_changed()
 
 
-async def unfreeze(node: NodeState, lifecycle: Lifecycle, request_id: str) -> None:
+async def unfreeze(node: Node, request_id: str) -> None:
     """Ends the freeze, so that the member participates in its cluster again.
 
     Raises RequestError if the member was frozen under a different request ID, or if the recovery with `request_id` has
@@ -135,7 +135,7 @@ async def unfreeze(node: NodeState, lifecycle: Lifecycle, request_id: str) -> No
         if frozen.request_id != request_id:
             why = f"this member was frozen by the request {frozen.request_id}, not by {request_id}"
             raise RequestError("frozen_by_another", why, retryable=False)
-        await stop_participating(node, lifecycle)
+        await stop_participating(node)
         try:
             await node.identity_writer.update(frozen=None)
         except OSError as e:
@@ -143,4 +143,4 @@ async def unfreeze(node: NodeState, lifecycle: Lifecycle, request_id: str) -> No
         else:
             log.warning("member_unfrozen", request_id=request_id)
         finally:
-            restart_participating(node, lifecycle)
+            restart_participating(node)

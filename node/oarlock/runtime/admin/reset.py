@@ -9,25 +9,18 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-from typing import Protocol
+from typing import TYPE_CHECKING
 
 from oarlock.event_logging import log
 from oarlock.raft.types import NodeId
 from oarlock.runtime.errors import FROZEN, AdminConflict, Disabled, RequestError, disk_error, stopping
-from oarlock.runtime.node_state import NodeState
 from oarlock.storage.quarantine import QuarantineCause
 
-
-class Lifecycle(Protocol):
-    """The methods that stop and restart a member's work."""
-
-    async def stop_driver(self) -> None: ...
-    def start_driver(self) -> None: ...
+if TYPE_CHECKING:
+    from oarlock.runtime.node import Node
 
 
-async def reset(
-    node: NodeState, lifecycle: Lifecycle, request_id: str, node_id: NodeId, recovered_as: str | None = None
-) -> tuple[NodeId, str]:
+async def reset(node: Node, request_id: str, node_id: NodeId, recovered_as: str | None = None) -> tuple[NodeId, str]:
     """Quarantines this member's data, and restarts the member as Idle with a new node ID.
 
     Returns the new node ID and the name of the quarantine. Repeating a request returns the same result.
@@ -47,12 +40,12 @@ async def reset(
             raise RequestError("wrong_node", f"this member is {node.node_id}, not {node_id}", retryable=False)
         if node.stopping:
             raise stopping()
-        result = await _quarantine_and_restart(node, lifecycle, request_id, *_quarantine_cause(node, recovered_as))
+        result = await _quarantine_and_restart(node, request_id, *_quarantine_cause(node, recovered_as))
         node.drain.cancel()  # The drain was requested for the previous node ID.
         return result
 
 
-def _quarantine_cause(node: NodeState, recovered_as: str | None) -> tuple[QuarantineCause, str]:
+def _quarantine_cause(node: Node, recovered_as: str | None) -> tuple[QuarantineCause, str]:
     """Returns the reason why the member's data can be quarantined. Raises RequestError if the cluster may need it.
 
     The reason determines whether the quarantine may later be deleted automatically. If several reasons apply, this
@@ -107,9 +100,9 @@ def _quarantine_cause(node: NodeState, recovered_as: str | None) -> tuple[Quaran
 
 
 async def _quarantine_and_restart(
-    node: NodeState, lifecycle: Lifecycle, request_id: str, cause: QuarantineCause, detail: str
+    node: Node, request_id: str, cause: QuarantineCause, detail: str
 ) -> tuple[NodeId, str]:
-    await stop_participating(node, lifecycle)
+    await stop_participating(node)
     previous_identity = node.directory.identity
     async with node.identity_writer.lock:  # A concurrent identity update would otherwise restore the old node ID.
         try:
@@ -124,24 +117,24 @@ async def _quarantine_and_restart(
                 if node.participation.disabled is not None and node.participation.disabled.survives_restart
                 else None
             )
-            restart_participating(node, lifecycle, disabled)  # The member keeps its previous identity.
+            restart_participating(node, disabled)  # The member keeps its previous identity.
             raise error from e
     log.warning("member_reset", quarantine=quarantine.name, why=cause, node_id=node.node_id)
-    restart_participating(node, lifecycle)
+    restart_participating(node)
     return node.node_id, quarantine.name
 
 
-async def stop_participating(node: NodeState, lifecycle: Lifecycle) -> None:
+async def stop_participating(node: Node) -> None:
     """Stops the member's work until `restart_participating` is called.
 
     The caller must hold the lock `admin.lifecycle`.
     """
-    await lifecycle.stop_driver()
+    await node.stop_driver()
     node.transport.drop_all()
     node.driver = None
 
 
-def restart_participating(node: NodeState, lifecycle: Lifecycle, disabled: Disabled | None = None) -> None:
+def restart_participating(node: Node, disabled: Disabled | None = None) -> None:
     """Restarts the member from the current contents of its data directory."""
     node.participation.log_summary, node.participation.stale, node.admin.received_digest = None, None, ""
     if node.participation.examined_id != node.node_id:  # A new node ID means that any copied data was quarantined.
@@ -152,5 +145,5 @@ def restart_participating(node: NodeState, lifecycle: Lifecycle, disabled: Disab
     node.participation.removed = False
     node.disk.quarantines, node.disk.quarantines_known = (), False
     node.reported.divergence = frozenset()
-    lifecycle.start_driver()
+    node.start_driver()
     node.notify_changed()

@@ -11,20 +11,21 @@ import asyncio
 import hashlib
 from collections.abc import AsyncIterator
 from contextlib import suppress
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from oarlock.event_logging import log
 from oarlock.machine.errors import CannotApply, CannotRestore, StateOutOfSpace, WrongState
 from oarlock.machine.restore import RestoredState
 from oarlock.raft.types import Configuration, Member
 from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
-from oarlock.runtime.admin.reset import Lifecycle
 from oarlock.runtime.errors import RequestError, disk_error, overloaded, stopping
-from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.startup import restore_staging
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.filesystem import CHUNK_BYTES
 from oarlock.storage.identity import BootstrapRecord, RestoreRecord
+
+if TYPE_CHECKING:
+    from oarlock.runtime.node import Node
 
 POLL_SECONDS = 0.25
 
@@ -39,7 +40,7 @@ class RestoreSource(NamedTuple):
     jump: RevisionJump = DEFAULT_JUMP
 
 
-async def receive_backup(node: NodeState, digest: str, size_bytes: int, parts: AsyncIterator[bytes]) -> None:
+async def receive_backup(node: Node, digest: str, size_bytes: int, parts: AsyncIterator[bytes]) -> None:
     """Stores an uploaded backup for `restore_cluster`, replacing any previous upload.
 
     Raises RequestError, and any error that `parts` raises.
@@ -69,7 +70,7 @@ async def receive_backup(node: NodeState, digest: str, size_bytes: int, parts: A
     log.info("backup_received", bytes=size_bytes, digest=digest)
 
 
-async def discard_unused_backup(node: NodeState) -> None:
+async def discard_unused_backup(node: Node) -> None:
     """Deletes an uploaded backup if the member belongs to a cluster and therefore cannot use it. Raises OSError."""
     if node.admin.received_digest and node.cluster_id is not None and not node.admin.restoring.locked():
         async with node.admin.restoring:
@@ -77,7 +78,7 @@ async def discard_unused_backup(node: NodeState) -> None:
             await asyncio.to_thread(restore_staging.discard, node.directory)
 
 
-async def _write(node: NodeState, parts: AsyncIterator[bytes]) -> tuple[str, int]:
+async def _write(node: Node, parts: AsyncIterator[bytes]) -> tuple[str, int]:
     """Hashes and writes the upload in a thread, and returns its digest and size."""
     files, digest, size = node.directory.files, hashlib.sha256(), 0
     handle = await asyncio.to_thread(restore_staging.start_upload, node.directory)
@@ -103,7 +104,7 @@ async def _write(node: NodeState, parts: AsyncIterator[bytes]) -> tuple[str, int
 
 
 async def restore_cluster(
-    node: NodeState, lifecycle: Lifecycle, request_id: str, cluster_id: str, min_voters: int, backup: RestoreSource
+    node: Node, request_id: str, cluster_id: str, min_voters: int, backup: RestoreSource
 ) -> tuple[str, RestoreRecord]:
     """Makes this Idle member the only voter of a new cluster whose initial state is the backup.
 
@@ -112,7 +113,7 @@ async def restore_cluster(
     """
     async with node.admin.restoring:
         if node.directory.identity.bootstrap is None:
-            await _bootstrap(node, lifecycle, request_id, cluster_id, min_voters, backup)
+            await _bootstrap(node, request_id, cluster_id, min_voters, backup)
         identity = node.directory.identity
         bootstrap = identity.bootstrap
         restored = bootstrap.restored if bootstrap is not None else None
@@ -133,9 +134,7 @@ async def restore_cluster(
         return identity.cluster_id, restored
 
 
-async def _bootstrap(
-    node: NodeState, lifecycle: Lifecycle, request_id: str, cluster_id: str, min_voters: int, backup: RestoreSource
-) -> None:
+async def _bootstrap(node: Node, request_id: str, cluster_id: str, min_voters: int, backup: RestoreSource) -> None:
     """Prepares the restored state, stores the new cluster in the identity file, and begins the member's restart."""
     _check_idle(node)
     if node.admin.received_digest != backup.digest:
@@ -166,14 +165,14 @@ async def _bootstrap(
         with node.auth.joining():
             if not await node.identity_writer.update(identity, **changes):
                 return  # The member was added to a cluster, reset or bootstrapped in the meantime.
-            await lifecycle.stop_driver()
+            await node.stop_driver()
             node.transport.drop_all()
             node.driver, node.auth.switched_at = None, restored.access_at
-        lifecycle.start_driver()
+        node.start_driver()
     log.info("cluster_restored", cluster_id=node.cluster_id, revision=restored.revision, keys=restored.keys)
 
 
-async def _prepare(node: NodeState, configuration: Configuration, backup: RestoreSource) -> RestoredState:
+async def _prepare(node: Node, configuration: Configuration, backup: RestoreSource) -> RestoredState:
     """Converts the uploaded backup into the new cluster's initial state. Raises RequestError.
 
     If the backup itself is rejected, the uploaded file is kept for another attempt. After any other error, the file is
@@ -209,7 +208,7 @@ async def _prepare(node: NodeState, configuration: Configuration, backup: Restor
     return restored
 
 
-def _check_idle(node: NodeState) -> None:
+def _check_idle(node: Node) -> None:
     """Raises RequestError unless the member is Idle and has finished starting."""
     if node.participation.disabled is not None:
         raise node.participation.disabled.rejection
@@ -224,7 +223,7 @@ def _still_starting_error() -> RequestError:
     return RequestError("replaying", "this member is still starting; try again shortly")
 
 
-async def _check_free_space(node: NodeState, size_bytes: int) -> None:
+async def _check_free_space(node: Node, size_bytes: int) -> None:
     """Raises RequestError unless the backup fits on the disk twice: as a snapshot and as the state file."""
     needed_bytes, free = (
         2 * size_bytes + node.settings.tuning.low_space_bytes,
@@ -238,6 +237,6 @@ async def _check_free_space(node: NodeState, size_bytes: int) -> None:
         raise RequestError("out_of_space", why, retryable=False)
 
 
-async def _discard(node: NodeState) -> None:
+async def _discard(node: Node) -> None:
     with suppress(OSError):  # If this fails, the files are deleted at the next startup.
         await asyncio.to_thread(restore_staging.discard, node.directory)

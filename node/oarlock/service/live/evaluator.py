@@ -101,7 +101,7 @@ class Evaluator:
             self._reserve(len(encoded))
             if not self._queries:
                 self._environment = environment
-                self._calls.machine.on_changes.append(self._record_changes)
+                self._calls.machine.runtime.on_changes.append(self._record_changes)
             query = self._queries[call.name, encoded] = SharedQuery(call, encoded)
             self._node.metrics.live_queries_distinct += 1
         if environment is not self._environment:
@@ -128,7 +128,7 @@ class Evaluator:
         for queries in (self._due, self._throttled, self._time_dependent, self._revision_dependent):
             queries.pop(query, None)
         if not self._queries:
-            self._calls.machine.on_changes.remove(self._record_changes)
+            self._calls.machine.runtime.on_changes.remove(self._record_changes)
             self._changes, self._environment, self._changed_at = [], None, {}
 
     def _reserve(self, size_bytes: int) -> None:

@@ -24,7 +24,7 @@ from oarlock.codec.legacy.schema import parameters
 from oarlock.errors import Rejected
 from oarlock.event_logging import log
 from oarlock.machine.command import Result, Status
-from oarlock.machine.interface import ApplyContext, Trees
+from oarlock.machine.interface import ApplyContext
 from oarlock.typed import metadata
 from oarlock.typed.calls import Call
 from oarlock.typed.compatibility import check_version
@@ -33,46 +33,39 @@ from oarlock.typed.legacy.context import LegacyContext
 from oarlock.typed.legacy.migration import run_migration
 from oarlock.typed.legacy.recursion_limit import with_equal_frames
 from oarlock.typed.log_entries import UNDECODABLE, CommandEntry, VersionEntry, decode_command_entry, encode_failure
-from oarlock.typed.metadata import TypedMetadata
+from oarlock.typed.metadata import WritableState
 from oarlock.typed.rows.buffer import Rows
-from oarlock.typed.rows.changed_keys import ChangedKeys
 from oarlock.typed.rows.source import Changes
-from oarlock.typed.rows.stored import RowWriter
 from oarlock.typed.runtime_state import KEPT_RESULT_BYTES, RuntimeState
 from oarlock.typed.user_errors import is_a, text_attribute
 
 
 class LegacySession:
-    def __init__(self, machine: RuntimeState, trees: Trees) -> None:
-        self._machine, self._trees = machine, trees
-        before = metadata.read_metadata(trees)
-        self._revision, self._commands = before.revision, before.commands
-        self._version, self._failed = before.version, before.failed
-        self._changed = ChangedKeys()
-        self._rows = RowWriter(trees, before.digest, self._changed)
+    def __init__(self, machine: RuntimeState, state: WritableState) -> None:
+        self._machine, self._state = machine, state
         self._schema: dict[str, str] | None = None  # It is read when the first call needs it.
         self._buffer: Rows  # the rows of the current call or migration
 
-    def apply_legacy_call(self, payload: bytes, context: ApplyContext) -> Result:
+    def apply(self, payload: bytes, context: ApplyContext) -> Result:
         try:
             entry = decode_command_entry(payload)
         except UNDECODABLE:
-            return Result(Status.INVALID, self._revision)
-        if not self._version:
-            return Result(Status.NO_VERSION, self._revision)
+            return Result(Status.INVALID, self._state.revision)
+        if not self._state.version:
+            return Result(Status.NO_VERSION, self._state.revision)
         if self._schema is None:
-            self._schema = metadata.read_schema(self._trees)
+            self._schema = metadata.read_schema(self._state.trees)
         machine, call = self._machine, self._machine.cls._legacy_declarations.commands.get(entry.name)
-        if call is None or call.since > self._version or (self._schema and entry.name not in self._schema):
-            return Result(Status.UNKNOWN_COMMAND, self._revision)
-        self._commands += 1
-        index = self._commands
+        if call is None or call.since > self._state.version or (self._schema and entry.name not in self._schema):
+            return Result(Status.UNKNOWN_COMMAND, self._state.revision)
+        self._state.commands += 1
+        index = self._state.commands
         if entry.name in machine.times:
             machine.times[entry.name].count += 1
         if index in machine.skip:
             # This message is stored in the command's result, so its wording must stay as in release 0.2.0.
             body = encode_failure("machine_error", "nothing, as it was skipped,", index)
-            return Result(Status.FAILED, self._revision, body)
+            return Result(Status.FAILED, self._state.revision, body)
         started_at = machine.clock()
         machine.running_legacy_call = (entry.name, index, started_at)
         try:
@@ -94,11 +87,11 @@ class LegacySession:
         if self._buffer.failure is not None:
             raise self._buffer.failure
         self._write(changes)
-        return Result(Status.OK, self._revision, body)
+        return Result(Status.OK, self._state.revision, body)
 
     def _call(self, call: Call, entry: CommandEntry, context: ApplyContext, index: int) -> tuple[bytes, Changes]:
-        state, signature = self._new_instance(index, context, self._version), call.signature
-        self._buffer.is_legacy_class = self._version == self._machine.cls.version
+        state, signature = self._new_instance(index, context, self._state.version), call.signature
+        self._buffer.is_legacy_class = self._state.version == self._machine.cls.version
         legacy, result = signature.legacy, None
         try:
             arguments: Any = (legacy or signature).decode(self._declared_arguments(entry))
@@ -122,7 +115,7 @@ class LegacySession:
     def _declared_arguments(self, entry: CommandEntry) -> bytes:
         """Returns the call's encoded arguments. Omits any argument that the active class version does not declare."""
         schema = (self._schema or {}).get(entry.name)
-        if schema is None or self._version == self._machine.cls.version:
+        if schema is None or self._state.version == self._machine.cls.version:
             return entry.arguments
         arguments = msgspec.msgpack.decode(entry.arguments)
         declared = parameters(schema)
@@ -132,8 +125,8 @@ class LegacySession:
 
     def _write(self, changes: Changes) -> None:
         for key, _, value in changes:
-            self._rows.write(key, value)
-        self._revision += bool(changes)
+            self._state.rows.write(key, value)
+        self._state.revision += bool(changes)
 
     def _failure_result(self, name: str, index: int, error: BaseException) -> Result:
         if self._buffer.failure is not None:
@@ -141,26 +134,26 @@ class LegacySession:
         if is_a(error, Rejected):
             # A missing message is not replaced with `str(error)`, which may differ between members.
             code, message = text_attribute(error, "code"), text_attribute(error, "message")
-            return Result(Status.REJECTED, self._revision, encode_failure(code, message, index))
+            return Result(Status.REJECTED, self._state.revision, encode_failure(code, message, index))
         self._machine.failed(name, index, error)
-        return Result(Status.FAILED, self._revision, encode_failure("machine_error", type(error).__name__, index))
+        return Result(Status.FAILED, self._state.revision, encode_failure("machine_error", type(error).__name__, index))
 
     def _new_instance(self, index: int, context: ApplyContext, version: int) -> Machine:
         seed = f"{index} {context.term}.{context.index} {context.wall_ms}"
-        self._buffer = Rows(self._rows, writable=True, legacy=True)
+        self._buffer = Rows(self._state.rows, writable=True, legacy=True)
         inputs = LegacyContext(index, context.time_ms / 1000, context.wall_ms / 1000, version, seed)
         return self._machine.cls._at(self._buffer, inputs)
 
-    def apply_legacy_upgrade(self, entry: VersionEntry, context: ApplyContext) -> Iterator[None]:
+    def upgrade(self, entry: VersionEntry, context: ApplyContext) -> Iterator[None]:
         """Activates a version of the class. If its migration fails, the rows and the active version do not change."""
-        if entry.version <= max(self._version, self._failed):
+        if entry.version <= max(self._state.version, self._state.failed):
             return
         check_version(self._machine.cls, entry.version, entry.schema)
-        if self._version:
-            self._commands += 1
-            index, changes = self._commands, None
+        if self._state.version:
+            self._state.commands += 1
+            index, changes = self._state.commands, None
             steps = run_migration(
-                lambda: self._new_instance(index, context, entry.version), self._version, entry.version
+                lambda: self._new_instance(index, context, entry.version), self._state.version, entry.version
             )
             while changes is None:
                 try:
@@ -169,15 +162,11 @@ class LegacySession:
                     if self._buffer.failure is not None:
                         raise self._buffer.failure from None
                     self._machine.migration_failed(entry.version, error)
-                    self._failed = entry.version
+                    self._state.failed = entry.version
                     return
                 if changes is None:
                     yield
             self._write(changes)
-        self._version, self._schema = entry.version, dict(entry.schema)
-        metadata.write_schema(self._trees, entry.schema)
+        self._state.version, self._schema = entry.version, dict(entry.schema)
+        metadata.write_schema(self._state.trees, entry.schema)
         log.info("class_version_raised", machine=self._machine.cls.__name__, version=entry.version)
-
-    def finish(self) -> None:
-        head = TypedMetadata(self._revision, self._commands, self._version, self._failed, self._rows.finish())
-        metadata.write_metadata(self._trees, head)

@@ -21,15 +21,17 @@ POLL_SECONDS = 1.0
 RECORD_FILE = "stuck-command"
 
 
-def start_watchdog(machine: RuntimeState, data_dir: Path, stopped: threading.Event) -> None:
+def start_watchdog(machine: RuntimeState, data_dir: Path, stopped: threading.Event) -> str:
     """Starts a thread that watches for stuck commands until the event `stopped` is set.
 
-    A command may have been recorded as stuck before the member restarted. In that case, this function first sets
-    `machine.hold` to a message about the command. The member then pauses before it replays the command.
+    A command may have been recorded as stuck before the member restarted. In that case, this function returns a message
+    about the command, and otherwise an empty string. The caller stores the result in `TypedMachine.hold`, so that the
+    member pauses before it replays the command.
     """
     record_file = data_dir / RECORD_FILE
-    machine.hold = _read_hold_reason(record_file, machine)
+    hold = _read_hold_reason(record_file, machine)
     threading.Thread(target=_watch, args=(machine, record_file, stopped), name="commands", daemon=True).start()
+    return hold
 
 
 def _read_hold_reason(record_file: Path, machine: RuntimeState) -> str:
