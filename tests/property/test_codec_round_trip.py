@@ -109,7 +109,8 @@ def test_values_arguments_and_results_read_back_unchanged(declared: Declared, da
 
         body = signature.encode_result(value)
         assert signature.decode_result(body) == value
-        assert signature.result_from_json(json.loads(signature.result_json(body))) == value
+        response = json.loads(b'{"result":%b}' % signature.result_response(body))
+        assert signature.result_from_json(response["result"]) == value
         assert signature.result_from_json(json.loads(signature.value_json(value))) == value
 
 

@@ -369,20 +369,16 @@ class Signature:
         """Decodes the return value of a command or query. Raises ValueError if it does not have the declared type."""
         return self._results.decode(body)
 
-    def result_json(self, body: bytes) -> bytes:
-        """Returns the JSON for an encoded result.
-
-        A newer version of the class may have produced the result, so its type may differ from the type that this
-        version declares. A result that does not match the declared type is converted without using that type.
-        """
-        return self._results.body_json(body)
-
     def value_json(self, value: Any) -> bytes:
         """Encodes a query's return value as JSON. The value does not have to match the declared return type."""
         return self._results.value_json(value)
 
     def result_response(self, body: bytes) -> bytes:
-        """Works like `value_response` for an encoded result."""
+        """Works like `value_response` for an encoded result.
+
+        A newer version of the class may have produced the result, so its type may differ from the type that this
+        version declares. A result that does not match the declared type is converted without using that type.
+        """
         return self._results.body_json(body, with_details=True)
 
     def value_response(self, value: Any) -> bytes:

@@ -69,10 +69,9 @@ ETCD_BUCKETS: Final = (
 )
 """All of etcd's buckets, in key order."""
 
-# These keys are in the meta bucket. The values of the first two are revision keys.
+# These keys are in the meta bucket. Their values are revision keys.
 SCHEDULED_COMPACTION: Final = b"scheduledCompactRev"
 FINISHED_COMPACTION: Final = b"finishedCompactRev"
-CONSISTENT_INDEX: Final = b"consistent_index"
 
 CLUSTER_VERSION: Final = b"clusterVersion"
 """A key in the cluster bucket. Its value is etcd's version, such as 3.6.0."""

@@ -288,12 +288,6 @@ class LeaseTable:
             self._running_sum.add(pack(lease), difference, difference > 0)
 
 
-def scan_lease_digest(trees: Trees) -> bytes:
-    """Recomputes `LeaseMetadata.digest` from all leases. It is used in tests."""
-    total = sum(record_digest(lease, data) for lease, data in LEASE_RECORDS.scan(trees))
-    return (total % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")
-
-
 def record_digest(packed_lease: bytes, data: bytes) -> int:
     return int.from_bytes(blake2b(packed_lease + data, digest_size=DIGEST_BYTES).digest(), "big")
 

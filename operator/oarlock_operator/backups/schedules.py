@@ -48,10 +48,6 @@ class ScheduledBackup:
     cluster_id: str = ""  # the cluster that was backed up
     unchecked: bool = False
 
-    @property
-    def in_progress(self) -> bool:
-        return not (self.verified or self.unchecked or self.failed)
-
 
 def translate_schedule(schedule: str, *, both_days: bool = False) -> str:
     """Translates the schedule of a CronJob into the syntax of Debian's cron, which cronsim implements.

@@ -97,7 +97,7 @@ def test_retention_honors_keep_last_and_max_age(
     assert hours is None or all(now - one.at <= timedelta(hours=hours) for one in left[1:])
     if keep is None and hours is None:
         assert left == whole
-    assert not any(one.in_progress for one in gone)
+    assert all(one.verified or one.failed for one in gone), "a running one is gone"
     assert sum(one.failed for one in made if one not in gone) <= FAILED_KEPT
 
 

@@ -33,7 +33,15 @@ from oarlock.kv.commands import (
     Txn,
     encode,
 )
-from oarlock.kv.leases import keys_of, lease_digest, list_leases, queue_of, scan_lease_digest
+from oarlock.kv.encoding import DIGEST_BYTES, DIGEST_MODULUS
+from oarlock.kv.leases import (
+    LEASE_RECORDS,
+    keys_of,
+    lease_digest,
+    list_leases,
+    queue_of,
+    record_digest,
+)
 from oarlock.kv.machine import scan_digest
 from oarlock.kv.metadata import read_metadata
 from oarlock.machine import Environment
@@ -43,7 +51,8 @@ def check(environment: Environment, model: Model, states: list[dict[bytes, KeyVa
     with environment.reader() as trees:
         head = read_metadata(trees)
         assert (head.revision, scan_digest(trees)) == (len(states) - 1, head.digest)
-        assert (lease_digest(trees) or bytes(16)) == scan_lease_digest(trees)
+        total = sum(record_digest(lease, data) for lease, data in LEASE_RECORDS.scan(trees))
+        assert (lease_digest(trees) or bytes(16)) == (total % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")
         for revision, state in enumerate(states):
             assert list(list_page(trees, revision=revision).items) == [item for _, item in sorted(state.items())]
             for key in KEYS:

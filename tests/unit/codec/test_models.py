@@ -34,7 +34,7 @@ def read_back(declared: Any, value: Any) -> Any:
 
 def response(declared: Any, value: Any) -> Any:
     signature = echo(declared)
-    text = signature.result_json(signature.encode_result(value))
+    text = signature.result_response(signature.encode_result(value))
     assert text == signature.value_json(value)
     return json.loads(text)
 
@@ -135,8 +135,8 @@ def test_secrets_are_stored_and_sent_but_not_returned() -> None:
     assert read_back(Account, account) == account
     assert signature.from_json(signature.to_json({"value": account})) == {"value": account}
     assert response(Account, account) == response(Any, account) == {"password": "**********"}
-    assert echo(int).result_json(signature.encode_result(account)) == b'{"password":"**********"}'
-    assert echo(int).result_json(echo(SecretStr).encode_result(account.password)) == b'"**********"'
+    assert echo(int).result_response(signature.encode_result(account)) == b'{"password":"**********"}'
+    assert echo(int).result_response(echo(SecretStr).encode_result(account.password)) == b'"**********"'
 
 
 def test_serializers_shape_responses_and_their_failure_fails_the_result() -> None:

@@ -246,7 +246,7 @@ def test_fingerprint_of_a_retry_ignores_generated_defaults() -> None:
 @pytest.mark.parametrize("declared", [list[Flag], list[Any], Any])
 def test_responses_hold_every_field(declared: Any) -> None:
     signature, expected = echo(declared), b'[{"name":"a","enabled":false}]'
-    assert signature.result_json(signature.encode_result([Flag("a")])) == expected
+    assert signature.result_response(signature.encode_result([Flag("a")])) == expected
     assert signature.value_json([Flag("a")]) == expected
 
 
@@ -254,14 +254,14 @@ def test_untyped_result_is_reduced_to_lists_dicts_and_scalars() -> None:
     signature = echo(Any)
     body = signature.encode_result((Deposit(1), {2}, UUID(int=0), {(1, 2): Level.LOW}))
     assert signature.decode_result(body) == [{"amount": 1}, [2], str(UUID(int=0)), {(1, 2): 1}]
-    assert json.loads(signature.result_json(body))[3] == [[[1, 2], 1]]
+    assert json.loads(signature.result_response(body))[3] == [[[1, 2], 1]]
     with pytest.raises(ValueError, match=re.escape("`echo()[0]`")):
         signature.encode_result([object()])
 
 
 def test_response_holds_floats_that_are_not_finite_as_strings() -> None:
     signature = echo(list[float | None])
-    text = signature.result_json(signature.encode_result([math.inf, None, math.nan]))
+    text = signature.result_response(signature.encode_result([math.inf, None, math.nan]))
     assert text == b'["Infinity",null,"NaN"]'
     assert repr(signature.result_from_json(json.loads(text))) == "[inf, None, nan]"
 
@@ -279,7 +279,6 @@ def test_only_a_query_may_return_a_different_type() -> None:
 
 
 def test_result_of_a_newer_class_is_returned_untyped() -> None:
-    assert echo(Level).result_json(echo(int).encode_result(2)) == b"2"
-    assert (
-        echo(Deposit).result_json(echo(Deposit | Transfer).encode_result(Transfer(1, "a"))) == b'{"amount":1,"to":"a"}'
-    )
+    assert echo(Level).result_response(echo(int).encode_result(2)) == b"2"
+    transfer = echo(Deposit | Transfer).encode_result(Transfer(1, "a"))
+    assert echo(Deposit).result_response(transfer) == b'{"amount":1,"to":"a"}'
