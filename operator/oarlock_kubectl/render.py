@@ -9,6 +9,7 @@ from rich.table import Column, Table
 from rich.text import Text
 from rich.tree import Tree
 
+from oarlock.quorum_size import spare_voters
 from oarlock.stdio import printable
 from oarlock.wire.admin_models import Role
 from oarlock.wire.machine_summary import MachineSummary, describe_machine, summarize_machine
@@ -139,7 +140,7 @@ def count_tolerated_failures(observed: ObservedCluster) -> int | None:
     if observed.leader is None:
         return None
     voters = observed.voters()
-    return sum(observed.is_participating(voter) for voter in voters) - (len(voters) // 2 + 1)
+    return spare_voters(len(voters), available=sum(map(observed.is_participating, voters)))
 
 
 def describe_blocker(observed: ObservedCluster) -> str:

@@ -20,6 +20,7 @@ from tests.operator import oracles
 from tests.operator.fake.cluster import NAME, Crash, Oracle
 from tests.operator.fake.faults import CALM, Chaos, FaultRates
 
+from oarlock.quorum_size import quorum
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller.reconcile import Reconciler
@@ -27,7 +28,6 @@ from oarlock_operator.k8s.caching_client import CachingClient
 from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.k8s.namespaces import NamespaceAccess
 from oarlock_operator.k8s.read_cache import Query, ReadCache
-from oarlock_operator.state.observed import quorum
 
 WEATHERS = (
     CALM,

@@ -15,13 +15,13 @@ from tests.operator.fake import tls
 from tests.operator.fake.controllers import OUT_OF_SERVICE, PROTECTION, host_of, ready, refusal
 from tests.operator.fake.raft import Disk, Group, Oracle
 
+from oarlock.quorum_size import quorum
 from oarlock.wire import admin_models as admin
 from oarlock.wire.admin_models import Drain, State
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.resources.admin_secret import TOKEN, tokens_in
 from oarlock_operator.resources.services import POD_NAME
-from oarlock_operator.state.observed import quorum
 
 if TYPE_CHECKING:
     from tests.operator.fake.cluster import Sim

@@ -15,9 +15,9 @@ from hypothesis import strategies as st
 from tests.operator.fake.cluster import NAME, Crash, Sim
 from tests.operator.planner.support import told
 
+from oarlock.quorum_size import quorum
 from oarlock_operator import names
 from oarlock_operator.controller.reconcile import Reconciler
-from oarlock_operator.state.observed import quorum
 
 ORDINALS = st.integers(0, 4)
 DEED = st.one_of(

@@ -11,7 +11,7 @@ from typing import Final
 
 from oarlock.admin.client import NON_VOTING_STATES, SEARCH_SECONDS, AdminClient
 from oarlock.errors import CallError
-from oarlock.raft.quorum import majority
+from oarlock.quorum_size import spare_voters
 from oarlock.wire.admin_models import State, StatusResponse
 from oarlock.wire.serving import explain_unable_to_serve, is_intact
 
@@ -90,7 +90,7 @@ def wait_for_remaining_voters(admin: AdminClient, leaving_id: str) -> list[str]:
     if leaving is None or leaving.state is not State.PARTICIPATING:
         return []
     remaining = [node_id for node_id in voters if node_id != leaving_id]
-    spare = len(remaining) - majority(len(remaining))
+    spare = spare_voters(len(remaining), available=len(remaining))
     while True:
         unchecked, problems = [], []
         for node_id in remaining:

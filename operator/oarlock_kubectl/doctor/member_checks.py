@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 from decimal import Decimal
 
+from oarlock.quorum_size import quorum
 from oarlock.wire.admin_models import State
 from oarlock.wire.machine_summary import describe_failed_timers, describe_restriction
 from oarlock_kubectl.doctor.finding import Finding, format_kubectl, format_kubectl_raft
@@ -52,7 +53,7 @@ def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
     losses = {voter: loss for voter in voters if (loss := find_disk_loss(observed, voter))}
     lost = {voter: loss.why for voter, loss in losses.items()}
     absent = {voter: why for voter in voters if voter not in lost and (why := _explain_absence(observed, voter))}
-    needed = len(voters) // 2 + 1
+    needed = quorum(len(voters))
     evidence = (
         ". ".join(f"{voter}: {why}" for voter, why in {**lost, **absent}.items())
         or "all voters respond, so an election is in progress"

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from oarlock.cluster_scope import scope_of
+from oarlock.quorum_size import quorum
 from oarlock.tls import certificate_infos, matches_host
 from oarlock.wire.admin_models import ConfigurationModel, StatusResponse
 from oarlock.wire.recovery_decision import members_of
@@ -20,7 +21,7 @@ from oarlock.wire.recovery_decision import members_of
 from .. import names
 from ..api.base import Manifest
 from ..resources.common import is_orphaned, is_owned
-from ..state.observed import ObservedState, Pod, quorum, read_key_pair, voters_of
+from ..state.observed import ObservedState, Pod, read_key_pair, voters_of
 from ..state.pod_status import find_member_container
 
 

@@ -10,11 +10,12 @@ cluster has a `minAvailable` of 1. Such a cluster tolerates no failure anyway, a
 
 from __future__ import annotations
 
+from oarlock.quorum_size import quorum
 from oarlock.wire.admin_models import ConfigurationModel
 
 from .. import names
 from ..api.base import Manifest
-from ..state.observed import Cluster, quorum
+from ..state.observed import Cluster
 from .common import build_child
 
 

@@ -20,6 +20,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
+from oarlock.quorum_size import spare_voters
 from oarlock.wire.admin_models import State, StatusResponse
 
 from .. import names
@@ -83,4 +84,4 @@ def prove_disk_loss(evidence: DiskEvidence) -> DiskLoss | None:
 
 def is_quorum_lost(voters: Collection[str], lost: Collection[str]) -> bool:
     """Returns True if the voters that still have their disks are not a majority."""
-    return 2 * sum(voter not in lost for voter in voters) <= len(voters)
+    return spare_voters(len(voters), available=sum(voter not in lost for voter in voters)) < 0

@@ -329,8 +329,3 @@ class ObservedState:
 
 def voters_of(configuration: ConfigurationModel) -> frozenset[str]:
     return frozenset(member.id for member in configuration.voters)
-
-
-def quorum(voters: int) -> int:
-    """Returns the size of a majority (Raft paper, section 5.2)."""
-    return voters // 2 + 1

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 
+from oarlock.quorum_size import quorum, spare_voters
 from oarlock.wire.admin_models import State
 from oarlock.wire.machine_summary import describe_failed_timers, describe_restriction
 
@@ -21,7 +22,7 @@ from ..planner.children import list_name_conflicts
 from ..planner.rules import divergence, wait_for_detach
 from ..planner.rules.volume_replacement import find_obstacle
 from ..resources.pvc import describe_expansion, explain_too_small, is_shrink_requested, read_requested_class
-from ..state.observed import ObservedState, Pod, Volume, quorum, voters_of
+from ..state.observed import ObservedState, Pod, Volume, voters_of
 
 RECENT_SECONDS = 600.0
 MIGRATION_FAILED = "MigrationFailed"
@@ -200,7 +201,7 @@ def report_degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValu
     if damage := _describe_damage(world):
         return make_condition(True, "StateDamaged", f"{damage} {_describe_unreachable(world)}".strip())
     if absent := sorted(voters - diagnosis.participating):
-        spare = len(diagnosis.participating) - quorum(len(voters))
+        spare = spare_voters(len(voters), available=len(diagnosis.participating))
         rest = f"{spare} more failure{'s' if spare > 1 else ''}" if spare > 0 else "no further failure"
         if diagnosis.leader is None:
             return make_condition(
@@ -335,7 +336,7 @@ def describe_expansions(world: ObservedState, diagnosis: Diagnosis) -> str:
 
 def _explain_even_voters(voters: int) -> str:
     """Explains that an even number of voters is allowed, but raises the quorum without adding fault tolerance."""
-    tolerated = voters - quorum(voters)
+    tolerated = spare_voters(voters, available=voters)
     more = {0: "no failures", 1: "one failure"}.get(tolerated, f"{tolerated} failures")
     return (
         f"A cluster of {voters} voters tolerates {more}, the same as a cluster of {voters - 1}. A cluster of "

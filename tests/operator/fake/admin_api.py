@@ -11,6 +11,7 @@ from tests.operator.fake import recovery, tls
 from tests.operator.fake.auth import AccessCalls
 from tests.operator.fake.raft import Disk, Group
 
+from oarlock.quorum_size import quorum
 from oarlock.wire import admin_models
 from oarlock.wire.admin_models import Drain, MemberModel, Role, State
 from oarlock.wire.recovery_steps import AdminCall
@@ -18,7 +19,7 @@ from oarlock.wire.token import token_id
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.api.base import Manifest
-from oarlock_operator.state.observed import Endpoint, quorum
+from oarlock_operator.state.observed import Endpoint
 from oarlock_operator.state.tls_stage import stage_of_template
 
 if TYPE_CHECKING:

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from tests.operator.builders import CLUSTER_ID, answer, configuration, member, node_id, volume, world
 from tests.operator.planner.support import decide, reason, voters
 
+from oarlock.quorum_size import quorum
 from oarlock.wire.admin_models import State
 from oarlock_operator.controller import events
 from oarlock_operator.diagnosis.diagnose import ClusterHealth, diagnose
@@ -27,7 +28,7 @@ from oarlock_operator.planner.actions import (
 from oarlock_operator.planner.children import Apply, DeleteChild, plan_children
 from oarlock_operator.planner.operation_record import with_operation_record
 from oarlock_operator.planner.plan import IDLE, plan
-from oarlock_operator.state.observed import ObservedState, quorum
+from oarlock_operator.state.observed import ObservedState
 
 
 def test_a_healthy_cluster_is_left_alone() -> None:

@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.operator.builders import NOW, REVISION, answer, configuration, node_id, volume, world
 
+from oarlock.quorum_size import quorum
 from oarlock.wire.admin_models import State
 from oarlock_operator import names
 from oarlock_operator.api.status import OperationStatus, RolloutStatus
@@ -23,7 +24,7 @@ from oarlock_operator.planner.operation_record import with_operation_record
 from oarlock_operator.planner.plan import plan
 from oarlock_operator.planner.rules.rolling_update import ERROR_DEADLINE_SECONDS, START_DEADLINE_SECONDS
 from oarlock_operator.resources import statefulset
-from oarlock_operator.state.observed import Crash, ObservedState, quorum
+from oarlock_operator.state.observed import Crash, ObservedState
 from oarlock_operator.status import conditions
 
 OLD = "demo-older-revision"

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import cached_property
 
+from oarlock.quorum_size import spare_voters
 from oarlock.wire.admin_models import ConfigurationModel, PeerModel, Role, State, StatusResponse
 from oarlock.wire.machine_summary import MachineSummary, summarize_machine
 
@@ -147,7 +148,7 @@ class Observation:
         """
         groups = [group for group in (self.configuration.voters, self.configuration.outgoing) if group]
         return min(
-            (sum(self.is_available(member.id) for member in group) - (len(group) // 2 + 1) for group in groups),
+            (spare_voters(len(group), available=sum(self.is_available(m.id) for m in group)) for group in groups),
             default=-1,
         )
 

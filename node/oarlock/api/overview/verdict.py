@@ -7,6 +7,7 @@ from typing import Final
 
 from oarlock.api.overview.observation import Observation
 from oarlock.api.overview.wording import format_duration, pluralize
+from oarlock.quorum_size import spare_voters
 from oarlock.wire.admin_models import State
 from oarlock.wire.overview_models import Level, OverviewProblem, Verdict
 
@@ -42,7 +43,7 @@ def _assess(observation: Observation, problems: Sequence[OverviewProblem]) -> tu
         since = f" for {format_duration(seconds)}" if seconds is not None and seconds >= 1 else ""
         return "critical", f"No leader{since}: {_explain_missing_leader(observation)}"
     voters = len(observation.voters)
-    if 2 * sum(map(observation.is_unreachable, observation.voters)) >= voters:
+    if spare_voters(voters, available=voters - sum(map(observation.is_unreachable, observation.voters))) < 0:
         return "critical", f"Losing the quorum: {_missing_voters(observation)}"
     if min_voters := observation.configuration.min_voters:
         return "warning", f"Forming: writes are rejected until the cluster has {pluralize(min_voters, 'voter')}"

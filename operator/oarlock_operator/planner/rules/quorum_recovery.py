@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from oarlock.quorum_size import quorum
 from oarlock.wire.admin_models import State
 
 from ... import names
@@ -26,7 +27,7 @@ from ...api.status import BootstrapStatus, RecoveryStatus
 from ...diagnosis.diagnose import ClusterHealth, Diagnosis, iter_members, iter_statuses, list_foreign_claims
 from ...diagnosis.disk_loss import explain_stranded, is_permanently_gone
 from ...diagnosis.pod_diagnostics import explain_unreachable
-from ...state.observed import Cluster, MemberObservation, ObservedState, quorum, voters_of
+from ...state.observed import Cluster, MemberObservation, ObservedState, voters_of
 from ..actions import Decision, Recover, Unfreeze, Wait, WriteBootstrap, WriteRecovery
 from .bootstrap import list_predecessor_claims, record_volume_uid
 from .rolling_update import format_timestamp, repair_pods

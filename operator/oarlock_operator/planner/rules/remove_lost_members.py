@@ -7,11 +7,12 @@ does a cluster with 2 of 2. Members are removed one at a time, and only while th
 
 from __future__ import annotations
 
+from oarlock.quorum_size import quorum
 from oarlock.wire.admin_models import State
 
 from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, explain_early_removal, iter_members, iter_statuses
 from ...diagnosis.storage_class import needs_new_class
-from ...state.observed import ObservedState, quorum, voters_of
+from ...state.observed import ObservedState, voters_of
 from ..actions import Configure, Decision, Reset, Transfer, Wait
 from .volume_replacement import find_obstacle
 

@@ -19,13 +19,14 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Literal
 
+from oarlock.quorum_size import quorum
 from oarlock.wire.admin_models import State
 
 from ...api.spec import Resources
 from ...api.status import OperationStatus, RolloutStatus
 from ...diagnosis.diagnose import Diagnosis, list_blocked_claims
 from ...diagnosis.pod_names import explain_stale_names
-from ...state.observed import MemberObservation, ObservedState, Pod, quorum, voters_of
+from ...state.observed import MemberObservation, ObservedState, Pod, voters_of
 from ...state.pod_status import find_member_container
 from .. import pod_templates
 from ..actions import Decision, RemovePod, Transfer, Wait, WriteOperation, WriteRollout
