@@ -1,6 +1,6 @@
 """Computes the status that a member reports about itself.
 
-The results are immutable values, which the API layer converts to its wire format.
+The results are immutable values. The API layer copies their attributes to the wire models' fields of the same name.
 """
 
 from __future__ import annotations

@@ -19,7 +19,7 @@ from tests.simulation.infrastructure.network import Network
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop, Violated, World
 
-from oarlock.api.admin.status import frozen_response, status_response
+from oarlock.api.admin.status import frozen_response, member_status
 from oarlock.kv.commands import encode_put
 from oarlock.runtime.errors import RequestError
 from oarlock.storage.identity import Identity, decode_identity
@@ -356,7 +356,7 @@ class Recoveries:
         match call.path.partition("?")[0]:
             case "/admin/status":
                 self._ids.add(node.node_id)
-                return status_response(node.status(), node.settings, node.tokens, None)
+                return member_status(node)
             case "/admin/barrier":
                 index, term = await node.barrier(5.0)
                 return BarrierResponse(index=index, term=term)

@@ -1,12 +1,18 @@
-"""Converts a member's status from the runtime's immutable values to the wire models. No function changes any state."""
+"""Converts a member's status from the runtime's immutable values to the wire models. No function changes any state.
+
+A field of a wire model gets the value of the runtime's attribute with the same name. This module therefore names only
+the fields that have a different source or form.
+"""
 
 from __future__ import annotations
 
-from oarlock.peers.tokens import ClusterTokens
-from oarlock.raft.types import Member, NodeId, PlacedConfiguration
+from typing import TypeVar
+
+from pydantic import BaseModel
+
+from oarlock.raft.types import NodeId, PlacedConfiguration
 from oarlock.runtime.admin.freeze import FreezeResult
 from oarlock.runtime.node import Node
-from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.status import NodeStatus
 from oarlock.storage.quarantine import Quarantine
 from oarlock.tls import Credentials, certificate_infos
@@ -25,103 +31,49 @@ from oarlock.wire.admin_models import (
     ReplayModel,
     Role,
     SnapshotModel,
-    State,
     StatusResponse,
     StorageModel,
 )
 from oarlock.wire.client_models import ClientStatusResponse, ClusterMember, ClusterResponse
 from oarlock.wire.token import token_id
 
+_Model = TypeVar("_Model", bound=BaseModel)
+
+
+def _convert(model: type[_Model], source: object, /, **given: object) -> _Model:
+    """Takes each field that is not `given` from `source`. A missing attribute is an error, and never gets a default."""
+    return model(**{name: getattr(source, name) for name in model.model_fields if name not in given}, **given)
+
 
 def member_status(node: Node) -> StatusResponse:
     """Returns the response of `GET /admin/status`."""
-    drain = Drain(node.drain.stage)
-    return status_response(node.status(), node.settings, node.tokens, node.credentials, _activity_model(node), drain)
-
-
-def status_response(
-    status: NodeStatus,
-    settings: NodeSettings,
-    tokens: ClusterTokens,
-    credentials: Credentials | None,
-    activity: ActivityModel | None = None,
-    drain: Drain = Drain.NONE,
-) -> StatusResponse:
-    """Returns the full status for the admin API. `settings` contains the URLs that this member advertises."""
-    storage = status.storage
-    return StatusResponse(
-        state=State(status.state),
-        reason=status.reason,
-        cluster_id=status.cluster_id,
-        node_id=status.node_id,
-        name=status.name,
-        incarnation=status.incarnation,
-        peer_url=settings.peer_url,
-        client_url=settings.client_url,
+    status, credentials = node.status(), node.credentials
+    quarantines = [_quarantine_model(quarantine) for quarantine in status.storage.quarantines]
+    return _convert(
+        StatusResponse,
+        status,
+        peer_url=node.settings.peer_url,
+        client_url=node.settings.client_url,
         version=__version__,
-        cluster_version=status.cluster_version,
-        role=Role(status.role.replace("_", "-")),
-        term=status.term,
-        leader=status.leader or None,
-        leader_contact_age_seconds=status.leader_contact_age_seconds,
-        commit_index=status.commit_index,
-        applied_index=status.applied_index,
-        last_index=status.last_index,
-        last_term=status.last_term,
+        role=_role(status),
         configuration=_latest_configuration_model(status),
-        state_hash=status.state_hash,
-        revision=status.revision,
-        revision_options=True,
-        checks_promotion=True,
-        peers={
-            peer: PeerModel(
-                match_index=progress.match_index,
-                contact_age_seconds=progress.contact_age_seconds,
-                progress=progress.progress,
-                diverged=progress.diverged,
-            )
-            for peer, progress in status.peers.items()
-        },
+        peers={peer: _convert(PeerModel, progress) for peer, progress in status.peers.items()},
         replay=_replay_model(status),
-        storage=StorageModel(
-            healthy=storage.healthy,
-            free_bytes=storage.free_bytes,
-            wal_bytes=storage.wal_bytes,
-            cut_bytes=storage.cut_bytes,
-            low_on_space=storage.low_on_space,
-            failure=storage.failure,
-            quarantines=[_quarantine_model(quarantine) for quarantine in storage.quarantines],
-            quarantines_known=storage.quarantines_known,
-            integrity=storage.integrity,
-            repair_alarm=storage.repair_alarm,
-        ),
+        storage=_convert(StorageModel, status.storage, quarantines=quarantines),
         snapshot=_snapshot_model(status),
-        retains_snapshots=status.retains_snapshots,
-        taking_snapshot=status.taking_snapshot,
-        state_bytes=status.state_bytes,
-        pod_uid=status.pod_uid,
-        volume_uid=status.volume_uid,
-        failed_timers=status.failed_timers,
-        class_version=status.class_version,
-        class_version_failure=status.class_version_failure,
-        held_cluster_version=status.held_cluster_version,
-        member_class_version=status.member_class_version,
-        held_class_version=status.held_class_version,
-        restricted_tables=list(status.restricted_tables),
-        pending_class_version=status.pending_class_version,
-        access_rights=status.access_rights,
-        frozen_by=status.frozen_by,
-        recovered_from=status.recovered_from,
-        scope=status.scope,
-        copied_from=status.copied_from,
-        duplicates=list(status.duplicates),
-        tokens=[token_id(token) for token in tokens.known],
+        tokens=[token_id(token) for token in node.tokens.known],
         certificate=_certificate_model(credentials),
         client_authorities=_client_ca_ids(credentials),
         token_ca=credentials.client_ca.token_authorities.decode() if credentials and credentials.client_ca else "",
-        activity=activity,
-        drain=drain,
+        activity=_activity_model(node),
+        drain=Drain(node.drain.stage),
+        revision_options=True,
+        checks_promotion=True,
     )
+
+
+def _role(status: NodeStatus) -> Role:
+    return Role(status.role.replace("_", "-"))
 
 
 def _activity_model(node: Node) -> ActivityModel | None:
@@ -160,22 +112,7 @@ def events_response(node: Node) -> EventsResponse:
 
 def client_status_response(status: NodeStatus) -> ClientStatusResponse:
     """Returns the status for clients, which contains no information about disks or peers."""
-    return ClientStatusResponse(
-        state_bytes=status.state_bytes,
-        state=State(status.state),
-        reason=status.reason,
-        cluster_id=status.cluster_id,
-        node_id=status.node_id,
-        version=__version__,
-        cluster_version=status.cluster_version,
-        role=Role(status.role.replace("_", "-")),
-        term=status.term,
-        leader=status.leader or None,
-        leader_contact_age_seconds=status.leader_contact_age_seconds,
-        commit_index=status.commit_index,
-        applied_index=status.applied_index,
-        revision=status.revision,
-    )
+    return _convert(ClientStatusResponse, status, version=__version__, role=_role(status))
 
 
 def cluster_response(status: NodeStatus) -> ClusterResponse:
@@ -200,24 +137,16 @@ def cluster_response(status: NodeStatus) -> ClusterResponse:
         cluster_id=status.cluster_id,
         configuration_id=entry.id if entry is not None else None,
         committed=status.configuration_committed,
-        leader=status.leader or None,
+        leader=status.leader,
         term=status.term,
         members=members,
     )
 
 
 def _quarantine_model(quarantine: Quarantine) -> QuarantineModel:
-    reason = quarantine.reason
-    if reason is None:
+    if quarantine.reason is None:
         return QuarantineModel(name=quarantine.name, size_bytes=quarantine.size_bytes)
-    return QuarantineModel(
-        name=quarantine.name,
-        size_bytes=quarantine.size_bytes,
-        why=reason.why,
-        detail=reason.detail,
-        node_id=reason.node_id,
-        expendable=reason.expendable,
-    )
+    return _convert(QuarantineModel, quarantine.reason, name=quarantine.name, size_bytes=quarantine.size_bytes)
 
 
 def _client_ca_ids(credentials: Credentials | None) -> list[str]:
@@ -268,16 +197,12 @@ def _configuration_model(entry: PlacedConfiguration, *, committed: bool) -> Conf
     return ConfigurationModel(
         id=entry.id,
         committed=committed,
-        voters=[_member_model(m) for m in configuration.voters],
-        learners=[_member_model(m) for m in configuration.learners],
-        outgoing=[_member_model(m) for m in configuration.outgoing],
+        voters=[_convert(MemberModel, m) for m in configuration.voters],
+        learners=[_convert(MemberModel, m) for m in configuration.learners],
+        outgoing=[_convert(MemberModel, m) for m in configuration.outgoing],
         tombstones=list(configuration.tombstones),
         min_voters=configuration.min_voters,
     )
-
-
-def _member_model(member: Member) -> MemberModel:
-    return MemberModel(id=member.id, peer_url=member.peer_url, client_url=member.client_url, promote=member.promote)
 
 
 def _replay_model(status: NodeStatus) -> ReplayModel | None:
@@ -291,10 +216,4 @@ def _snapshot_model(status: NodeStatus) -> SnapshotModel | None:
     if meta is None:  # Report a failure of the first snapshot too, because the log cannot shrink without a snapshot.
         detail = status.snapshot_failure
         return SnapshotModel(index=0, term=0, size_bytes=0, digest="", failure=detail) if detail else None
-    return SnapshotModel(
-        index=meta.index,
-        term=meta.term,
-        size_bytes=meta.size_bytes,
-        digest=meta.digest,
-        failure=status.snapshot_failure,
-    )
+    return _convert(SnapshotModel, meta, failure=status.snapshot_failure)
