@@ -10,17 +10,13 @@ import typer
 from oarlock.cli.output import USAGE, CommandError
 
 KEEP_REVISIONS_VARIABLE = "OARLOCK_KEEP_REVISIONS"
+KEEP_REVISIONS_HELP = (
+    "Number of recent revisions to keep in addition to the last five minutes of history. With the value 'all', clients"
+    " must compact the history themselves. With a number, fewer revisions are kept if the history exceeds its size"
+    " limit. With any value, only the last five minutes are kept if a member's disk is too small."
+)
 
-KeepRevisions = Annotated[
-    str,
-    typer.Option(
-        envvar=KEEP_REVISIONS_VARIABLE,
-        metavar="N",
-        help="Number of recent revisions to keep in addition to the last five minutes of history. With the value"
-        " 'all', clients must compact the history themselves. With a number, fewer revisions are kept if the history"
-        " exceeds its size limit. With any value, only the last five minutes are kept if a member's disk is too small.",
-    ),
-]
+KeepRevisions = Annotated[str, typer.Option(envvar=KEEP_REVISIONS_VARIABLE, metavar="N", help=KEEP_REVISIONS_HELP)]
 
 
 def parse_keep_revisions(text: str) -> int | None:

@@ -26,7 +26,14 @@ from oarlock.embedded.host_server import HostServer
 from oarlock.embedded.lifecycle import POLL_SECONDS, Lifecycle
 from oarlock.embedded.live_queries import LiveQueries
 from oarlock.embedded.threaded import ThreadedMember
-from oarlock.runtime.settings import NodeSettings, RetainSnapshots
+from oarlock.runtime.settings import (
+    DEFAULT_COMMAND_TIMEOUT_SECONDS,
+    DEFAULT_QUERY_TIMEOUT_SECONDS,
+    MAX_TIMEOUT_SECONDS,
+    MIN_TIMEOUT_SECONDS,
+    NodeSettings,
+    RetainSnapshots,
+)
 from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.calls import accepts_command_keyword
 from oarlock.typed.failed_timers import AsyncFailedTimers
@@ -100,8 +107,8 @@ class Member(Generic[M]):
         timeout: float = REQUEST_SECONDS,
         scope: str = "",
         skip: Iterable[int] = (),
-        command_timeout: float = 30.0,
-        query_timeout: float = 5.0,
+        command_timeout: float = DEFAULT_COMMAND_TIMEOUT_SECONDS,
+        query_timeout: float = DEFAULT_QUERY_TIMEOUT_SECONDS,
         metrics: bool = False,
         console: bool = False,
         hold_cluster_version: bool = False,
@@ -111,8 +118,11 @@ class Member(Generic[M]):
         """Configures the member. The data directory is not opened before `start`."""
         check_scope(scope)
         for option, seconds in (("command_timeout", command_timeout), ("query_timeout", query_timeout)):
-            if not isinstance(seconds, (int, float)) or not 1 <= seconds <= 86400:
-                raise ValueError(f"{option} must be a number of seconds from 1 to 86400, not {seconds!r}")
+            if not isinstance(seconds, (int, float)) or not MIN_TIMEOUT_SECONDS <= seconds <= MAX_TIMEOUT_SECONDS:
+                raise ValueError(
+                    f"{option} must be a number of seconds from {MIN_TIMEOUT_SECONDS} to {MAX_TIMEOUT_SECONDS},"
+                    f" not {seconds!r}"
+                )
         if retain_snapshots not in list(RetainSnapshots):
             raise ValueError(f"retain_snapshots must be 'auto', 'always' or 'never', not {retain_snapshots!r}")
         url, join = url.rstrip("/"), [join_url.rstrip("/") for join_url in join]

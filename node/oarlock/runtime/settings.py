@@ -1,6 +1,7 @@
 """Defines the settings that a member receives at startup.
 
-Durations are in seconds and sizes are in bytes. No setting changes while the member runs.
+Durations are in seconds and sizes are in bytes. No setting changes while the member runs. A field that is declared with
+`option` is also an option of `oarlock serve`.
 """
 
 from __future__ import annotations
@@ -10,10 +11,15 @@ from enum import StrEnum
 from pathlib import Path
 
 from oarlock.cluster_scope import scope_of
+from oarlock.runtime.options import Section, Unit, option
 
 DEFAULT_KEEP_REVISIONS = 10_000
 MIN_HISTORY_SECONDS = 300
 DEFAULT_REQUEST_MEMORY_BYTES = 512 << 20  # the memory budget of a member whose memory is not limited
+DEFAULT_COMMAND_TIMEOUT_SECONDS = 30.0
+DEFAULT_QUERY_TIMEOUT_SECONDS = 5.0  # less than a client's default timeout, so that the client receives the error
+MIN_TIMEOUT_SECONDS, MAX_TIMEOUT_SECONDS = 1, 86_400  # the range of these two timeouts
+DEFAULT_ADMISSION_SECONDS = 4.0
 
 
 class RetainSnapshots(StrEnum):
@@ -59,32 +65,133 @@ class NodeSettings:
     client_url: str  # the URL at which clients reach this member's client port
     token: str = field(repr=False)  # the initial cluster token for the peer port; `Node.tokens` has the current token
     advertise_ip: str = ""  # Peers try this address before the host name in `peer_url`.
-    election_timeout_seconds: float = 1.0  # T; each actual timeout is chosen randomly from [T, 2T)
-    heartbeat_seconds: float = 0.1
-    # A snapshot is due after `snapshot_entries` entries. It is also due when the log since the last snapshot exceeds
-    # both `snapshot_wal_bytes` and a quarter of that snapshot's size. See safety rule 20 (snapshot scheduling).
-    snapshot_entries: int = 100_000
-    snapshot_wal_bytes: int = 64 << 20
-    retain_snapshots: RetainSnapshots = RetainSnapshots.AUTO
-    log_tail_bytes: int = 256 << 20  # how much of the log stays on disk for lagging peers; see rule 48 (log tail)
-    command_timeout_seconds: float = 30.0  # the time limit for one command of a custom state machine
-    query_timeout_seconds: float = 5.0  # less than a client's default timeout, so that the client receives the error
-    watch_progress_seconds: float = 10.0  # the interval of progress notifications in etcd's Watch service
-    allow_auth_setup: bool = False  # whether clients may set up, enable and disable authentication through etcd's API
-    etcd_metrics: bool = False  # whether /metrics includes etcd's metric names, and is also on the client port
-    console: bool = True  # whether the client port serves the web console
     pod_uid: str = ""
     scope: str = ""  # where this cluster is installed; if empty, it is derived from `peer_url` where possible
     accepted_tokens: tuple[str, ...] = field(default=(), repr=False)  # additional tokens, accepted during a rotation
     further_peers: tuple[str, ...] = ()  # peer URLs to try for members that do not respond at their configured URLs
     # As the leader, the member keeps this many revisions even if they are older than five minutes. None keeps them all.
     keep_revisions: int | None = DEFAULT_KEEP_REVISIONS
-    keep_history_seconds: int = MIN_HISTORY_SECONDS  # As the leader, the member keeps all history of this period.
-    hold_cluster_version: bool = False  # whether the cluster must keep its version; see rule 34 (mixed versions)
-    hold_class_version: bool = False  # whether a custom state machine must keep its active version
-    admission_seconds: float = 4.0  # how long a write may wait for admission; less than the request timeout
+    admission_seconds: float = DEFAULT_ADMISSION_SECONDS  # a write's longest wait for admission; below its timeout
     request_memory_bytes: int = DEFAULT_REQUEST_MEMORY_BYTES  # the memory budget; see safety rule 53 (fair sharing)
     tuning: Tuning = field(default_factory=Tuning)
+
+    command_timeout_seconds: float = option(
+        "--command-timeout",
+        Section.MACHINE,
+        "Seconds after which the leader aborts a state machine command. Migrations have no time limit.",
+        default=DEFAULT_COMMAND_TIMEOUT_SECONDS,
+        min=MIN_TIMEOUT_SECONDS,
+        max=MAX_TIMEOUT_SECONDS,
+    )
+    query_timeout_seconds: float = option(
+        "--query-timeout",
+        Section.MACHINE,
+        "Seconds after which the member aborts a state machine query. The state file can grow while a query runs.",
+        default=DEFAULT_QUERY_TIMEOUT_SECONDS,
+        min=MIN_TIMEOUT_SECONDS,
+        max=MAX_TIMEOUT_SECONDS,
+    )
+    election_timeout_seconds: float = option(
+        "--election-timeout-ms",
+        Section.RAFT,
+        "Election timeout T in milliseconds. A follower starts an election if it receives nothing from the leader for"
+        " a random time between T and 2T.",
+        default=1.0,
+        unit=Unit.MILLISECONDS,
+        min=50,
+        max=60_000,
+    )
+    heartbeat_seconds: float = option(
+        "--heartbeat-ms",
+        Section.RAFT,
+        "Heartbeat interval in milliseconds. It must be at most a third of the election timeout.",
+        default=0.1,
+        unit=Unit.MILLISECONDS,
+        min=10,
+        max=10_000,
+    )
+    # The next two settings implement safety rule 20 (snapshot scheduling).
+    snapshot_entries: int = option(
+        "--snapshot-entries", Section.RAFT, "Take a snapshot after this many log entries.", default=100_000, min=1
+    )
+    snapshot_wal_bytes: int = option(
+        "--snapshot-wal-mib",
+        Section.RAFT,
+        "Take a snapshot when the log has grown by this many MiB. The threshold rises to a quarter of the last"
+        " snapshot's size if that is larger.",
+        default=64 << 20,
+        unit=Unit.MIB,
+        min=1,
+    )
+    # See safety rule 48 (log tail).
+    log_tail_bytes: int = option(
+        "--log-tail-mib",
+        Section.RAFT,
+        "Keep the last ten minutes of the log on disk, up to this many MiB, so that a member that was away can catch"
+        " up without a snapshot. With 0, such a member receives a snapshot where possible.",
+        default=256 << 20,
+        unit=Unit.MIB,
+        min=0,
+    )
+    retain_snapshots: RetainSnapshots = option(
+        "--retain-snapshots",
+        Section.RAFT,
+        "Whether to keep two snapshots, from which the member can repair its state without a peer. With 'auto', it"
+        " keeps them if it is the only voter or its state is small (up to 256 to 384 MiB). Otherwise, it takes a"
+        " snapshot only when a peer or a client needs one. Below cluster version 5, it always keeps them.",
+        default=RetainSnapshots.AUTO,
+    )
+    keep_history_seconds: int = option(
+        "--keep-history-seconds",
+        Section.HISTORY,
+        "Keep all history of this many seconds, regardless of --keep-revisions. Only the last five minutes are kept"
+        " if a member's disk is too small.",
+        default=MIN_HISTORY_SECONDS,
+        min=MIN_HISTORY_SECONDS,
+        max=1_000_000_000,
+    )
+    watch_progress_seconds: float = option(
+        "--watch-progress-ms",
+        Section.CLIENT_FEATURES,
+        "Interval in milliseconds between progress notifications on an idle etcd watch. Only watches that set"
+        " progress_notify receive these notifications.",
+        default=10.0,
+        unit=Unit.MILLISECONDS,
+        min=100,
+        max=3_600_000,
+    )
+    console: bool = option(
+        "--console", Section.CLIENT_FEATURES, "Serve the web console at /console on the client port.", default=True
+    )
+    allow_auth_setup: bool = option(
+        "--allow-auth-setup",
+        Section.COMPATIBILITY,
+        "As in etcd, let any client create users and enable authentication while it is disabled, and let"
+        " administrators disable it. Until authentication is enabled, any client can make itself an administrator.",
+        default=False,
+    )
+    etcd_metrics: bool = option(
+        "--etcd-metrics",
+        Section.COMPATIBILITY,
+        "Also export metrics under etcd's main metric names, such as etcd_server_has_leader, for use by existing"
+        " alerts. The client port then also serves /metrics.",
+        default=False,
+    )
+    # See safety rule 34 (mixed versions).
+    hold_cluster_version: bool = option(
+        "--hold-cluster-version",
+        Section.COMPATIBILITY,
+        "Keep the active cluster version after an upgrade, so that the members can return to their previous release."
+        " The version rises once no member has this option.",
+        default=False,
+    )
+    hold_class_version: bool = option(
+        "--hold-class-version",
+        Section.COMPATIBILITY,
+        "Do not activate a new version of the --machine class, so that the members can return to the previous class."
+        " The version is activated once no member has this option.",
+        default=False,
+    )
 
     @property
     def effective_scope(self) -> str:

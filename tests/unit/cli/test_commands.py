@@ -16,9 +16,10 @@ from typer.testing import CliRunner
 from oarlock import __version__
 from oarlock.api.server import bind
 from oarlock.cli.app import build_app
-from oarlock.cli.commands.serve import STOP_SECONDS, ListenAddress
+from oarlock.cli.commands.serve import STOP_SECONDS
 from oarlock.cli.inputs import ip_argument
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
+from oarlock.cli.process.serve_options import ListenAddress
 from oarlock.tls import Mode
 
 WANTED = {

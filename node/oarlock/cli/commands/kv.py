@@ -12,7 +12,6 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from oarlock.api.http.limits import Limits
 from oarlock.cli.connections import connect
 from oarlock.cli.inputs import argument_bytes, read_body, too_large
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
@@ -21,10 +20,9 @@ from oarlock.cli.safe_text import json_text, number, text_field
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import key_path, query_of
-from oarlock.request_limits import CEILING_REQUEST_BYTES
+from oarlock.request_limits import CEILING_REQUEST_BYTES, KEY_BYTES
 from oarlock.stdio import printable
 
-LIMITS = Limits()
 PAGE_KEYS = 1000  # A member returns at most this many keys in one response.
 
 KeyArgument = Annotated[str, typer.Argument(help="The key. It may contain slashes.", show_default=False)]
@@ -55,8 +53,8 @@ class _Page(msgspec.Struct):
 def key_bytes(argument: str, description: str = "the key") -> bytes:
     """Returns the bytes of a key or a prefix. Raises CommandError if it is too long."""
     raw = argument_bytes(argument)
-    if len(raw) > LIMITS.max_key_bytes:
-        raise too_large(description, LIMITS.max_key_bytes)
+    if len(raw) > KEY_BYTES:
+        raise too_large(description, KEY_BYTES)
     return raw
 
 

@@ -1,0 +1,42 @@
+"""The options of `oarlock serve` reach their fields, in the units of those fields."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import typer
+
+from oarlock.api.http.limits import Limits
+from oarlock.cli.app import build_app
+from oarlock.cli.process.serve_options import ServeConfiguration, read_configuration
+from oarlock.runtime.settings import NodeSettings
+
+TOKEN = "0123456789abcdef0123456789abcdef"
+DEFAULTS = NodeSettings("a", Path("data"), "http://127.0.0.1:2380", "http://127.0.0.1:2379", TOKEN)
+
+
+def configured(directory: Path, options: str = "") -> ServeConfiguration:
+    (directory / "token").write_text(TOKEN)
+    required = ["--name=a", "--data-dir=data", f"--cluster-token-file={directory / 'token'}"]
+    command = typer.main.get_command(build_app("serve")).commands["serve"]
+    return read_configuration(command.make_context("serve", [*required, *options.split()]).params)
+
+
+def test_defaults_of_the_options_are_the_defaults_of_the_fields(tmp_path: Path) -> None:
+    configuration = configured(tmp_path, "--request-memory-mib=512")
+    assert (configuration.settings, configuration.limits) == (DEFAULTS, Limits())
+
+
+def test_values_are_converted_to_seconds_and_bytes(tmp_path: Path) -> None:
+    options = "--heartbeat-ms=100 --election-timeout-ms=300 --log-tail-mib=3 --request-timeout-ms=2500 --no-console"
+    configuration = configured(tmp_path, f"{options} --request-memory-mib=64")
+    assert configuration.limits == Limits(request_seconds=2.5)
+    assert configuration.settings == replace(
+        DEFAULTS,
+        election_timeout_seconds=0.3,
+        log_tail_bytes=3 << 20,
+        admission_seconds=2.0,
+        console=False,
+        request_memory_bytes=64 << 20,
+    )
