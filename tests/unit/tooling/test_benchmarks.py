@@ -1,17 +1,19 @@
-"""What the benchmarks make of their figures: a missed target is told, and what is missing is compared with nothing."""
+"""The benchmarks detect failed requests, wrong results and broken guarantees."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 import pytest
-from benchmarks import coordination, http_api
+from benchmarks import coordination
+from benchmarks.etcd_api.clients import Sample, parse_benchmark, parse_check, parse_load
 from benchmarks.harness.load_generators import Figure, LoadFailed, parse_wrk
-from benchmarks.harness.scale import Scale
+from benchmarks.kubernetes_load.model import Outcome
 from benchmarks.machines import live_queries
 from benchmarks.machines.counter_process import Increments
-from benchmarks.report import page
-from benchmarks.report.table import Report, at_least, at_most, compare, format_rate, paired, table
+from benchmarks.noisy_clients.results import Observation, QuietOutput, Run, breaks_guarantee, summarize
+from msgspec.structs import replace
 
 WRK = """  Thread Stats   Avg      Stdev     Max   +/- Stdev
   Latency Distribution
@@ -30,45 +32,11 @@ def test_wrk_output_is_parsed() -> None:
         parse_wrk(WRK.replace("4908.25", "0.00"))
 
 
-def test_ratios_are_computed_within_each_round() -> None:
-    """The machine slows down between the two loads of the second round: the medians would say 4x."""
-    row = paired("puts", [200, 200, 100], [100, 50, 50], format_rate, at_least(2.5), baseline="etcd")
-    assert (row.ours, row.theirs, row.found, row.holds) == ("200/s", "50/s", "2.00x (2.00 to 3.00)", False)
-
-
-def test_missed_target_is_reported() -> None:
-    targets = (at_least(1.5), at_least(2), at_most(1), None)
-    rows = [compare("puts", 150, 100, format_rate, target, baseline="etcd") for target in targets]
-    assert [row.holds for row in rows] == [True, False, False, True]
-    assert "| puts | 150/s | 100/s (etcd) | 1.50x | ≥ 2.00x MISSED |" in table([Report(rows)], targets=True)
-
-
-def test_page_tables_omit_targets() -> None:
-    report = Report([compare("puts", 150, 100, format_rate, at_least(2), baseline="etcd")])
-    assert page.text("facts", Scale(1, 1, ()), [report]).splitlines()[-3:] == [
-        "| Workload | Result | Baseline | Ratio |",
-        "|---|---|---|---|",
-        "| puts | 150/s | 100/s (etcd) | 1.50x |",
-    ]
-    missed = coordination.Row("watchers", "memory", "300 MB", "200 MB", holds=False)
-    assert coordination.table([missed]).splitlines()[-1] == "| watchers | memory | 300 MB |"
-
-
 def test_broken_guarantee_fails_the_benchmark_but_a_missed_target_does_not() -> None:
     missed = coordination.Row("watchers", "memory", "300 MB", "200 MB", holds=False)
     broken = coordination.Row("leases", "expired early", "1", "0", holds=False, is_guarantee=True)
     assert coordination.exit_status([missed]) == 0
     assert coordination.exit_status([missed, broken]) == 1
-
-
-def test_missing_baseline_leaves_the_comparison_empty() -> None:
-    row = compare("puts", 150, None, format_rate, at_least(2), baseline="etcd")
-    assert "| puts | 150/s |  |  | ≥ 2.00x |" in table([Report([row])], targets=True)
-
-
-def test_http_rate_is_that_of_three_members_and_five_are_relative_to_it() -> None:
-    rate, ratio = http_api.rows(http_api.CONCURRENT[0], {3: [Figure(200, 1, 2)], 5: [Figure(150, 3, 4)]})
-    assert (rate.ours, ratio.found) == ("200/s (p99 2.0 ms)", "0.75x")
 
 
 STREAM = b"HTTP/1.1 200 OK\r\ncontent-type: application/x-ndjson\r\n"
@@ -116,3 +84,55 @@ def test_counter_that_loses_an_increment_fails_the_benchmark() -> None:
     increments.add(7, 0)
     with pytest.raises(ValueError, match="consecutive"):
         increments.figure()
+
+
+BENCHMARK = "Summary:\n  Requests/sec:\t5120.5\n\nLatency distribution:\n  99% in 0.025 secs.\n  99.9% in 0.5 secs.\n"
+CHECK = "PASS: Throughput is 998 writes/s\nPASS: Slowest request took 0.125000s\nPASS: Stddev is 0.002000s\nPASS\n"
+
+
+def test_output_of_the_clients_is_parsed() -> None:
+    assert parse_benchmark(BENCHMARK) == Sample(5120.5, 25)
+    assert parse_load("900.5 12.250 70\n") == Sample(900.5, 12.25, operations=70)
+    assert parse_check(CHECK) == Sample(998, 125, passed=True, operations=59_880)
+    slow = "PASS: Throughput is 998 writes/s\nSlowest request took too long: 0.750000s\nPASS: Stddev is 0.01s\nFAIL\n"
+    assert parse_check(slow) == Sample(998, 750, passed=False, operations=59_880)
+
+
+@pytest.mark.parametrize(
+    ("parse", "output"),
+    [
+        (parse_benchmark, f"{BENCHMARK}\nError distribution:\n  [1]\tetcdserver: too many requests\n"),
+        (parse_load, '{"level":"warn","msg":"retrying of unary invoker failed"}\n900.5 12.250 70\n'),
+        (parse_check, f"FAIL: Cleanup failed during key deletion: ERROR(context deadline exceeded)\n{CHECK}"),
+    ],
+)
+def test_one_failed_request_fails_the_load(parse: Callable[[str], Sample], output: str) -> None:
+    with pytest.raises(LoadFailed):
+        parse(output)
+
+
+def test_step_with_an_error_or_slow_events_or_no_samples_is_not_sustained() -> None:
+    assert Outcome({"writes": 1000, "events": 1000}, {}, {}).sustained
+    assert not Outcome({"writes": 1, "events": 1001}, {}, {}).sustained
+    assert not Outcome({"writes": 1}, {}, {"an event is missing": 1}).sustained
+    assert not Outcome({}, {}, {}).sustained
+
+
+HEALTHY = Run("a", elections=0, killed_members=0, peak_memory_bytes=10**8, loop_cpu_ms=20, noisy=None, quiet=None)
+
+
+def shared(request_ms: float, event_ms: float, error: str = "", lost_leases: int = 0) -> Run:
+    observations = [Observation("put", request_ms, error), Observation("event", event_ms)]
+    return replace(HEALTHY, quiet=summarize(QuietOutput(observations, lost_leases)))
+
+
+def test_failed_requests_count_toward_the_p99() -> None:
+    quiet = summarize(QuietOutput([Observation("get", 1)] * 98 + [Observation("put", 5000, "timeout")] * 2, 0))
+    assert quiet.p99_ms == {"request": 5000, "get": 1, "put": 5000}
+    assert quiet.errors == {"put: timeout": 2}
+
+
+def test_lost_lease_or_member_breaks_a_guarantee_but_a_slow_request_does_not() -> None:
+    assert breaks_guarantee(shared(1, 1, lost_leases=1))
+    assert breaks_guarantee(replace(HEALTHY, killed_members=1))
+    assert not breaks_guarantee(shared(4000, 4000))

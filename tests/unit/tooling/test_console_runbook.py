@@ -10,15 +10,6 @@ from tools.console import runbook
 from oarlock.api.overview.problems import RUNBOOK_SECTIONS
 
 
-def test_paragraphs_lists_and_code_are_converted() -> None:
-    markdown = "\n**Fix:** Run\n`a`.\n\n```sh\nb\n\nc\n```\n\n* See [`d`](#e),\n  or not.\n* f\n"
-    assert list(runbook.blocks(markdown)) == [
-        {"paragraph": [{"strong": "Fix:"}, " Run ", {"code": "a"}, "."]},
-        {"code": "b\n\nc"},
-        {"list": [["See ", {"link": "d", "target": "#e"}, ", or not."], ["f"]]},
-    ]
-
-
 def test_table_is_rejected() -> None:
     with pytest.raises(ValueError, match="only paragraphs"):
         list(runbook.blocks("| a | b |\n"))

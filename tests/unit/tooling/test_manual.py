@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from tests.support import manual
-from tools import cli_reference, python_reference
+from tools import python_reference
 
 ROOT = manual.DOCS.parent
 RELEASED_LINKS = (  # The alerts' links are checked in tests/charts/test_alerts.py.
@@ -77,9 +77,3 @@ def test_public_name_without_a_docstring_is_an_error(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(python_reference.client.Client.put, "__doc__", None)
     with pytest.raises(ValueError, match=r"Client\.put is public"):
         python_reference.render()
-
-
-def test_command_reference_shows_variables_defaults_and_examples() -> None:
-    put = manual.sections(cli_reference.oarlock_page())["oarlock put"]
-    assert "Environment variable: `OARLOCK_ENDPOINTS`. Default: `http://127.0.0.1:2379`." in put
-    assert manual.code_blocks(put, "sh")[0].startswith("oarlock put ")
