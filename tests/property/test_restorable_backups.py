@@ -97,4 +97,4 @@ def test_extent_with_a_wrong_number_of_pages_is_still_damage(tmp_path: Path, cha
     (at,) = [at for at in range(0, len(data) - 22, 2) if struct.unpack_from("=Q8xQ", data, at) == (first, pages)]
     struct.pack_into("=Q", data, at + 16, pages + change)
     (tmp_path / "backup").write_bytes(data)
-    assert check_backup(tmp_path / "backup").verdict == "damaged"
+    assert check_backup(tmp_path / "backup").kind == "damaged"
