@@ -16,7 +16,7 @@ from tools.markdown import GENERATED, escape
 import oarlock
 from oarlock import client, embedded, testing, typed
 from oarlock.client import aio, aio_leases, sync, sync_leases, waiting
-from oarlock.embedded import events, member, state_view, threaded
+from oarlock.embedded import calls, events, member, threaded
 from oarlock.typed import failed_timers
 
 HEAD = """\
@@ -65,7 +65,7 @@ SECTIONS: tuple[tuple[str, str, tuple[Any, ...]], ...] = (
     (
         "Embedded members",
         "Import `Member`, `Peer` and `problem` from `oarlock.embedded`. A `Member` returns the other objects.",
-        (embedded.Member, embedded.Peer, embedded.problem, member.Once, member.Waiting, state_view.StateView),
+        (embedded.Member, embedded.Peer, embedded.problem, member.Once, member.Waiting, calls.StateView),
     ),
     (
         "Embedded members in synchronous programs",

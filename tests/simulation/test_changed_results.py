@@ -27,7 +27,7 @@ from tests.simulation.infrastructure.process import Process
 from tests.simulation.scripted import ScriptedCluster, running_cluster
 from tests.support.disk.fake_filesystem import healthy
 
-from oarlock.archive.writing.position import Position
+from oarlock.archive.writing.follower import Position
 from oarlock.kv.metadata import KEYS
 from oarlock.machine.errors import StateDamaged
 from oarlock.raft.types import Member

@@ -19,8 +19,7 @@ from tests.simulation.scenario import Scenario, opened
 
 from oarlock.kv import KeyValue
 from oarlock.machine.command import Result
-from oarlock.peers.address_book import PeerAddresses
-from oarlock.peers.transport import _Peer
+from oarlock.peers.transport import PeerAddresses, _Peer
 from oarlock.raft.core import Core
 from oarlock.runtime.errors import StateDiverged, disabled_by
 

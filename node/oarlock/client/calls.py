@@ -22,8 +22,7 @@ from oarlock.client.encoding import (
 )
 from oarlock.client.endpoints import Endpoints, parse_urls
 from oarlock.client.responses import Item, check_response, error_of, item_in, item_of, result_of, text_in, was_found
-from oarlock.client.retries import Retrier, Steps, WriteIdentity, sent_at, uuid7
-from oarlock.client.slow_queries import QUICK_SECONDS, wait_while_responsive
+from oarlock.client.retries import QUICK_SECONDS, Retrier, Steps, WriteIdentity, sent_at, uuid7, wait_while_responsive
 from oarlock.client.typed_calls import Method, encode_call
 
 __all__ = ["JSON", "TIMEOUT_SECONDS", "Calls", "FenceSource", "KeyListing", "LockEntry", "uuid7"]

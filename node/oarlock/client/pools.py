@@ -21,7 +21,6 @@ from collections import deque
 from collections.abc import Callable, Hashable
 from typing import Generic, TypeVar
 
-from oarlock.client.tokens import clean_token
 from oarlock.version import __version__
 
 H = TypeVar("H")
@@ -32,12 +31,29 @@ IDLE_SECONDS = 5.0  # httpx does not reuse a connection that has been idle for l
 inherited: list[object] = []
 """In a forked child, this list keeps the parent's connections from being garbage collected, which would close them."""
 
+_BYTE_ORDER_MARKS = ("\ufeff", "\udcef\udcbb\udcbf")  # the second is how an ASCII locale decodes the UTF-8 mark
+
 
 def default_headers(token: str | None) -> dict[str, str]:
     """Returns the headers of every request. Raises ValueError for an unusable token."""
     secret = clean_token(os.environ.get("OARLOCK_CLIENT_TOKEN", "") if token is None else token)
     headers = {"user-agent": USER_AGENT, "accept-encoding": "identity"}  # a compressing proxy would delay watch events
     return headers | ({"authorization": f"Bearer {secret}"} if secret else {})
+
+
+def clean_token(text: str) -> str:
+    """Returns the token without a byte-order mark or surrounding whitespace. The result may be empty.
+
+    Raises ValueError if the token cannot be sent in an HTTP header. No error message contains the token.
+    """
+    for mark in _BYTE_ORDER_MARKS:
+        text = text.removeprefix(mark)
+    token = text.strip()
+    if len(token.split()) > 1:
+        raise ValueError("the client token contains a space or a line break; give exactly one token, on one line")
+    if not token.isascii() or not token.isprintable():
+        raise ValueError("the client token contains a character that is not visible ASCII; copy the token again")
+    return token
 
 
 class Pools(Generic[H]):

@@ -5,9 +5,8 @@ synchronous program calls `Member.in_thread`, which returns a `ThreadedMember`.
 """
 
 from oarlock.embedded.cluster_admin import Peer
-from oarlock.embedded.error_handler import problem
 from oarlock.embedded.events import Event
-from oarlock.embedded.member import Member
+from oarlock.embedded.member import Member, problem
 from oarlock.embedded.threaded import ThreadedMember
 
 __all__ = ["Event", "Member", "Peer", "ThreadedMember", "problem"]

@@ -2,6 +2,11 @@
 
 This is the only module of the package that encodes calls and decodes results. One timeout covers all attempts of a
 call, and `retries.py` decides whether there is another attempt.
+
+The view that `Member.read` returns is backed by an LMDB read transaction, and LMDB cannot reuse old pages while that
+transaction might still read them. A long transaction would therefore make the state file grow. To uphold safety rule 25
+(short read transactions), the view closes automatically in the next iteration of the event loop. A read after an
+`await` raises an error, which explains that the view is closed.
 """
 
 from __future__ import annotations
@@ -12,20 +17,22 @@ import random
 import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, cast
+from types import TracebackType
+from typing import Any, Generic, TypeVar, cast
 
 from oarlock.client.retries import uuid7
 from oarlock.embedded.lifecycle import Lifecycle, public_error
 from oarlock.embedded.retries import KeyBudget, WriteAttempts, is_temporary
-from oarlock.embedded.state_view import StateView
 from oarlock.errors import Error, MachineError, NotYet, Rejected
 from oarlock.event_logging import log
 from oarlock.machine import Result, Status
 from oarlock.machine.environment import Environment
+from oarlock.machine.errors import is_damage
 from oarlock.machine.idempotency import uuid7_ms
 from oarlock.machine.interface import Trees
+from oarlock.machine.shared_transaction import Reader
 from oarlock.raft.types import NOBODY
-from oarlock.runtime.errors import RequestError, no_leader, unknown_outcome
+from oarlock.runtime.errors import DamagedState, RequestError, no_leader, unknown_outcome
 from oarlock.runtime.node import Node
 from oarlock.runtime.queries.jobs import Group
 from oarlock.service.consensus import Consensus
@@ -47,6 +54,12 @@ LAST_PAUSE_SECONDS = 0.5
 LAST_ATTEMPT_SECONDS = 0.5
 CHECK_SECONDS = 0.25  # how often a pending command checks whether the leader has changed
 _KEY = re.compile(r"[!-~]{1,255}")
+
+M = TypeVar("M", bound=Machine)
+
+VIEW_CLOSED = (
+    "this view of the state is closed; read it only inside `async with member.read()`, and do not `await` there"
+)
 
 
 def checked_key(key: str) -> str:
@@ -371,3 +384,43 @@ class _Timer:
                 await node.changed.wait()
         self._pause_seconds = min(2 * self._pause_seconds, LAST_PAUSE_SECONDS)
         return self.remaining_seconds() > 0
+
+
+class StateView(Generic[M]):
+    """An async context manager that provides a read-only instance of the state machine. `Member.read` returns it."""
+
+    def __init__(self, view: Callable[[Trees], Machine], confirm_read: Callable[[], Awaitable[Environment]]) -> None:
+        self._view, self._confirm_read = view, confirm_read
+        self._reader: Reader | None = None
+        self._state: Machine
+
+    async def __aenter__(self) -> M:
+        environment = self._environment = await self._confirm_read()
+        reader = environment.reader()
+        trees = reader.__enter__()
+        try:
+            self._state = state = self._view(trees)
+        except BaseException as error:
+            reader.__exit__(None, None, None)
+            self._raise_if_damage(error)
+            raise
+        self._reader = reader
+        asyncio.get_running_loop().call_soon(self._close)
+        return state  # type: ignore[return-value]  # it is an instance of the class that was passed to Member
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._close()
+        self._raise_if_damage(error)
+
+    def _raise_if_damage(self, error: BaseException | None) -> None:
+        if error is not None and is_damage(error):
+            self._environment.on_damage(error)
+            raise public_error(DamagedState()) from error
+
+    def _close(self) -> None:
+        if self._reader is not None:
+            self._state._rows.closed_reason = VIEW_CLOSED
+            self._reader.__exit__(None, None, None)
+            self._reader = None

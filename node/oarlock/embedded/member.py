@@ -9,13 +9,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ipaddress
+import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Any, Concatenate, Generic, Literal, ParamSpec, TypeVar
 from urllib.parse import urlsplit
 
+from starlette.requests import Request
+from starlette.responses import Response
+
+from oarlock.api.framework.app_factory import problem_response
 from oarlock.api.http.asgi import Receive, Scope, Send
+from oarlock.api.http.errors import ApiError
 from oarlock.cluster_scope import check_scope
 from oarlock.embedded import cluster_admin
 from oarlock.embedded.app import NO_TOKEN
@@ -26,6 +32,7 @@ from oarlock.embedded.host_server import HostServer
 from oarlock.embedded.lifecycle import POLL_SECONDS, Lifecycle
 from oarlock.embedded.live_queries import LiveQueries
 from oarlock.embedded.threaded import ThreadedMember
+from oarlock.errors import Error, Rejected
 from oarlock.runtime.settings import (
     DEFAULT_COMMAND_TIMEOUT_SECONDS,
     DEFAULT_QUERY_TIMEOUT_SECONDS,
@@ -37,6 +44,7 @@ from oarlock.runtime.settings import (
 from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.calls import accepts_command_keyword
 from oarlock.typed.failed_timers import AsyncFailedTimers
+from oarlock.typed.user_errors import plain_rejection, retry_after_ms
 from oarlock.wire.token import decode_token
 
 M = TypeVar("M", bound=Machine)
@@ -455,3 +463,23 @@ def _parse_skip(skip: Iterable[int]) -> frozenset[int]:
     if indexes is None or not all(type(index) is int and index > 0 for index in indexes):
         raise ValueError(f"skip must be a list of positive integers, such as [42], not {skip!r}")
     return frozenset(indexes)
+
+
+async def problem(request: Request, error: Exception) -> Response:
+    """A FastAPI or Starlette exception handler that returns an `Error` as problem details (RFC 9457).
+
+        app.add_exception_handler(oarlock.Error, oarlock.problem)
+
+    The response has the error's HTTP status. Its JSON body includes `code`, `detail`, `retryable` and `outcome`. Any
+    other exception is raised again.
+    """
+    if not isinstance(error, Error):
+        raise error
+    pause_ms = retry_after_ms(error, time.time())
+    extra = {"retry_after_seconds": pause_ms / 1000} if pause_ms else None
+    if isinstance(error, Rejected):  # A query may raise a subclass that lacks some attributes.
+        error = plain_rejection(error)
+    response = ApiError(
+        error.code, error.message, status=error.status, retryable=error.retryable, outcome=error.outcome, extra=extra
+    )
+    return problem_response(response)

@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
+from oarlock.event_logging import log
 from oarlock.raft.state import Role
 from oarlock.runtime.auth_gate import UNKNOWN
 from oarlock.runtime.client_lifecycle import (
@@ -33,6 +34,9 @@ if TYPE_CHECKING:
     from oarlock.runtime.node import Node
 
 POLL_SECONDS: Final = 0.01
+
+DrainStage: TypeAlias = Literal["none", "announced", "draining", "drained"]
+"""See `wire.admin_models.Drain`."""
 
 
 class ClientGate:
@@ -163,3 +167,59 @@ def _is_catching_up(driver: Driver) -> bool:
     if core.known_commit is None or core.awaited_snapshot is not None:
         return True
     return core.known_commit - driver.environment.applied.index > LAG_ENTRIES
+
+
+class ClientDrain:
+    """Tracks a request to move a member's clients to other members.
+
+    An administrator's drain expires unless it is renewed, so an abandoned removal does not leave the member without
+    clients. The drain that precedes a stop never expires.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, on_change: Callable[[], None]) -> None:
+        self.stage: DrainStage = "none"
+        self._loop, self._on_change = loop, on_change
+        self._delay: asyncio.TimerHandle | None = None
+        self._expiry: asyncio.TimerHandle | None = None
+        self._is_permanent = False
+
+    @property
+    def has_started(self) -> bool:
+        return self.stage in ("draining", "drained")
+
+    def request(self, delay_seconds: float, ttl_seconds: float) -> None:
+        """Announces a drain that starts after `delay_seconds`, or renews the current drain. A TTL of 0 cancels it."""
+        if self._is_permanent or not ttl_seconds:
+            self.cancel()
+            return
+        if self._expiry is not None:
+            self._expiry.cancel()
+        self._expiry = self._loop.call_later(ttl_seconds, self.cancel)
+        if self.stage == "none":
+            self._delay = self._loop.call_later(delay_seconds, self._start)
+            self._enter("announced")
+
+    def start_permanently(self) -> None:
+        self._is_permanent = True
+        self._start()
+
+    def finish(self) -> None:
+        """Records that the connections that were open at the start of the drain have closed."""
+        if self.stage == "draining":
+            self._enter("drained")
+
+    def cancel(self) -> None:
+        for timer in (self._delay, self._expiry):
+            if timer is not None:
+                timer.cancel()
+        if not self._is_permanent and self.stage != "none":
+            self._enter("none")
+
+    def _start(self) -> None:
+        if not self.has_started:
+            self._enter("draining")
+
+    def _enter(self, stage: DrainStage) -> None:
+        self.stage = stage
+        log.info("client_drain_changed", stage=stage)
+        self._on_change()

@@ -25,22 +25,22 @@ from oarlock.machine import errors as machine_errors
 from oarlock.machine.command import MEMBER, Command, Result
 from oarlock.machine.environment import Environment
 from oarlock.machine.interface import StateMachine
-from oarlock.peers.handshake import Handshake, LocalIdentity
+from oarlock.peers.handshake import Handshake, HandshakeKind, HandshakeResult, LocalIdentity
 from oarlock.peers.messages import PeerMessage
 from oarlock.peers.options import PeerOptions
 from oarlock.peers.tokens import ClusterTokens
 from oarlock.peers.transport import Transport
+from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, Member, NodeId, SnapshotMeta
 from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
-from oarlock.runtime import copy_detection, peer_admission
+from oarlock.runtime import copy_detection
 from oarlock.runtime.admin import cluster_operations, force_new_cluster
 from oarlock.runtime.admin.divergence_check import repair_if_damaged
 from oarlock.runtime.admin.freeze import FreezeResult, freeze, start_frozen, unfreeze, wait_until_frozen
 from oarlock.runtime.admin.reset import reset, restart_participating, stop_participating
 from oarlock.runtime.admin.restore import RestoreSource, receive_backup, restore_cluster
 from oarlock.runtime.auth_gate import AuthGate
-from oarlock.runtime.client_drain import ClientDrain
-from oarlock.runtime.client_gate import ClientGate
+from oarlock.runtime.client_gate import ClientDrain, ClientGate
 from oarlock.runtime.cold_reads import ColdReads, PageLoader
 from oarlock.runtime.defragmentation.defragmenter import Defragmented
 from oarlock.runtime.driver import Driver
@@ -56,7 +56,6 @@ from oarlock.runtime.housekeeping import (
 from oarlock.runtime.identity_writer import IdentityWriter
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.integrity import result_check
-from oarlock.runtime.leadership_handover import finish_writes, transfer_leadership
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.pins import Pins
 from oarlock.runtime.queries.runner import QueryRunner
@@ -73,9 +72,10 @@ from oarlock.runtime.startup.repair_jump import recover_with_jump
 from oarlock.runtime.status import NodeStatus, is_ready, status_of
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.directory import DataDirectory
-from oarlock.storage.errors import Corrupt
+from oarlock.storage.errors import Corrupt, OutOfSpace
 from oarlock.storage.identity import RestoreRecord
 from oarlock.tls import Credentials
+from oarlock.transfer_target import choose_transfer_target
 
 T = TypeVar("T")
 
@@ -84,6 +84,8 @@ HANDOVER_SECONDS = 2.0
 # If a command hung, the member waits this long before replaying it, so that a user can read the remedy in the status.
 HOLD_SECONDS = 30.0
 NO_SPACE_SECONDS = 1.0  # the interval between startup attempts while the host is out of disk space or other resources
+
+HANDOVER_POLL_SECONDS = 0.01  # Polling is acceptable because it happens only once, at shutdown.
 
 
 @dataclass(slots=True)
@@ -163,8 +165,8 @@ class Node:
             local_id=lambda: self.directory.identity.node_id,
             tokens=self.tokens,
             on_message=self._received,
-            admit=lambda handshake: peer_admission.admit_peer(self, handshake),
-            is_removed=lambda node_id: peer_admission.is_removed(self.driver, node_id),
+            admit=self.admit_peer,
+            is_removed=self._is_removed,
             on_connected=self._connected,
             on_disconnected=self._disconnected,
             on_reply_stream_closed=self._reply_stream_closed,
@@ -454,7 +456,7 @@ class Node:
         """Fails the readiness probe and transfers leadership. The member continues to serve every request."""
         self.stop_requested = True
         if self.driver is not None:
-            await transfer_leadership(self.driver, max(HANDOVER_SECONDS, self.settings.election_timeout_seconds))
+            await _transfer_leadership(self.driver, max(HANDOVER_SECONDS, self.settings.election_timeout_seconds))
 
     async def stop(self) -> None:
         """Shuts the member down cleanly.
@@ -469,8 +471,8 @@ class Node:
             driver = self.driver
             if driver is not None:
                 deadline = driver.now() + HANDOVER_SECONDS
-                await transfer_leadership(driver, HANDOVER_SECONDS)
-                await finish_writes(driver, deadline - driver.now())
+                await _transfer_leadership(driver, HANDOVER_SECONDS)
+                await _finish_writes(driver, deadline - driver.now())
             self.queries.close()
             await self.stop_driver()
             await self.transport.close()
@@ -684,6 +686,59 @@ class Node:
 
     # -- peers ------------------------------------------------------------------------------------------------------
 
+    async def admit_peer(self, handshake: Handshake) -> HandshakeResult:
+        """Decides whether to accept the peer that sent `handshake`.
+
+        An Idle member joins the first cluster that contacts it, and stores the cluster ID durably before it responds.
+        Before it stores the ID, it writes a first record (a frame) to its log. A member with a cluster ID therefore
+        always has at least one record. If such a member finds its log empty, the log must have been lost. See safety
+        rules 10 (membership never blocks votes) and 16 (cluster ID binding).
+        """
+        driver = self.driver
+        if driver is None or driver.halted or self.stopping:
+            return HandshakeResult.NOT_READY
+        if self._is_removed(handshake.node_id):
+            return HandshakeResult.REMOVED
+        if self.cluster_id is None and handshake.kind in (HandshakeKind.CONTROL, HandshakeKind.DATA):
+            try:
+                await self._join(handshake)
+            except (RequestError, OutOfSpace) as e:
+                log.error("join_failed", cluster_id=handshake.cluster_id, why=str(e))
+                return HandshakeResult.NOT_READY
+        if self.cluster_id not in (None, handshake.cluster_id):
+            return HandshakeResult.WRONG_CLUSTER
+        if self.cluster_id is not None:
+            self.auth.record_switch(
+                handshake.access_at
+            )  # This must happen before any entry of that cluster is applied.
+        return HandshakeResult.OK
+
+    def _is_removed(self, node_id: NodeId) -> bool:
+        """Returns whether the committed configuration has a tombstone for `node_id`.
+
+        See safety rule 10 (membership never blocks votes).
+        """
+        return self.driver is not None and node_id in self.driver.core.committed_placed.configuration.tombstones
+
+    async def _join(self, handshake: Handshake) -> None:
+        """Joins the peer's cluster by storing the cluster ID on disk. Does nothing if the member is in a cluster.
+
+        Raises RequestError or OutOfSpace, in which case the member has not joined.
+        """
+        while (identity := self.directory.identity).cluster_id is None:
+            driver = self.driver
+            if driver is None or driver.halted:
+                raise RequestError("not_ready", "this member is stopping or being reset")
+            await driver.initialize_log()
+            changes = {"cluster_id": handshake.cluster_id, "access_at": handshake.access_at}
+            with self.auth.joining():
+                has_joined = await self.identity_writer.update(identity, **changes)  # False after a concurrent change
+                if has_joined:
+                    self.auth.record_switch(handshake.access_at)
+            if has_joined:
+                log.info("cluster_joined", cluster_id=handshake.cluster_id)
+                self.notify_changed()
+
     def _identity(self) -> LocalIdentity:
         identity, settings = self.directory.identity, self.settings
         machine = self.machine
@@ -783,3 +838,47 @@ class Node:
             self.notify_changed()
             if disabled.survives_restart and self.driver is not None:
                 self._run_shielded(repair_if_damaged(self, self.driver))
+
+
+async def _transfer_leadership(driver: Driver, timeout_seconds: float) -> None:
+    """Transfers leadership if this member is the leader. Writes that arrive meanwhile go to the next leader.
+
+    The target is the most up-to-date follower. With a transfer, clients wait for one round trip instead of an election
+    timeout. The transfer is best effort, and never delays the shutdown beyond its timeout.
+    """
+    core, settings, now = driver.core, driver.settings, driver.now()
+    if core.role is not Role.LEADER or driver.halted:
+        return
+    voters = {member.id for member in core.placed.configuration.voters}
+    peers = [
+        (peer.id, peer.match, None if peer.contact_at is None else now - peer.contact_at)
+        for peer in core.peers.values()
+    ]
+    target = choose_transfer_target(peers, voters)
+    if target is None:
+        return
+    try:
+        core.transfer(target, now)
+    except Exception as e:
+        log.warning("leadership_not_transferred", why=str(e))
+        return
+    driver.wake()
+    await _wait(driver, lambda: not core.transferring and core.leader != NOBODY, timeout_seconds)
+    if core.role is not Role.LEADER:
+        # A follower forwards writes to this member until it learns of the new leader, and needs them to be returned.
+        await asyncio.sleep(min(2 * settings.heartbeat_seconds, now + timeout_seconds - driver.now()))
+
+
+async def _finish_writes(driver: Driver, timeout_seconds: float) -> None:
+    """Rejects new writes, and waits for the writes in flight."""
+    writes = driver.replica.writes
+    deadline = driver.now() + timeout_seconds
+    await _wait(driver, lambda: not driver.admission.waiting, timeout_seconds / 2)
+    writes.draining = True
+    await _wait(driver, lambda: not writes.in_flight_bytes, deadline - driver.now())
+
+
+async def _wait(driver: Driver, is_done: Callable[[], bool], timeout_seconds: float) -> None:
+    deadline = driver.now() + timeout_seconds
+    while not is_done() and driver.now() < deadline and not driver.halted:  # noqa: ASYNC110
+        await asyncio.sleep(HANDOVER_POLL_SECONDS)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import copy
+import html
+import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -20,7 +22,6 @@ from oarlock.stores.interface import (
     ObjectExists,
     StoreError,
 )
-from oarlock.stores.s3_errors import parse
 
 if TYPE_CHECKING:
     from obstore.store import ClientConfig
@@ -33,6 +34,8 @@ IDENTITIES = (
     ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),  # IAM roles for service accounts
     ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),  # EKS Pod Identity
 )
+
+MAX_ERROR_CHARACTERS = 500
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +104,7 @@ class Bucket:
 
         Later uploads then omit the checksums.
         """
-        if self._writer is not self._store and parse(error).rejects("checksum"):
+        if self._writer is not self._store and _parse_error(error).rejects("checksum"):
             self._writers.pop()
             raise ChecksumsRejected(str(self._convert_error(error))) from error
 
@@ -116,7 +119,7 @@ class Bucket:
             try:
                 await obstore.put_async(self._writer, self._key(name), data, mode="create")
             except BaseError as error:
-                if not parse(error).rejects("if-none-match", "conditional"):
+                if not _parse_error(error).rejects("if-none-match", "conditional"):
                     raise
                 await obstore.put_async(self._writer, self._key(name), data)
         except AlreadyExistsError as error:
@@ -137,9 +140,9 @@ class Bucket:
         try:
             return int((await obstore.get_async(self._store, self._key(name), options={"range": (0, 1)})).meta["size"])
         except (BaseError, OSError) as error:
-            if parse(error).no_such_object:
+            if _parse_error(error).no_such_object:
                 return None
-            if parse(error).status == 416:  # An empty object has no first byte.
+            if _parse_error(error).status == 416:  # An empty object has no first byte.
                 return 0
             raise self._convert_error(error) from error
 
@@ -196,11 +199,11 @@ class Bucket:
         try:
             await obstore.delete_async(self._store, self._key(name))
         except (BaseError, OSError) as error:
-            if not parse(error).no_such_object:
+            if not _parse_error(error).no_such_object:
                 raise self._convert_error(error) from error
 
     def _convert_error(self, error: Exception) -> StoreError:
-        return StoreError(f"{self.location}: {parse(error)}")
+        return StoreError(f"{self.location}: {_parse_error(error)}")
 
 
 def create_s3_client(destination: BucketSettings, environment: Mapping[str, str], **settings: Any) -> S3Store:
@@ -234,7 +237,9 @@ def create_s3_client(destination: BucketSettings, environment: Mapping[str, str]
             **settings,
         )
     except (BaseError, ValueError) as error:
-        raise StoreError(f"the settings for the bucket {destination.bucket} are not valid: {parse(error)}") from error
+        raise StoreError(
+            f"the settings for the bucket {destination.bucket} are not valid: {_parse_error(error)}"
+        ) from error
 
 
 class _Interruptible:
@@ -259,3 +264,58 @@ class _Interruptible:
             if not self._reading.cancelled():
                 return self._reading.result()
         raise StoreError("the upload was interrupted")
+
+
+@dataclass(frozen=True, slots=True)
+class S3Error:
+    """An S3 error. `status` is 0 if there was no HTTP response. `code` is empty if there was no S3 error document."""
+
+    status: int
+    code: str
+    message: str
+    method: str = ""
+
+    def __str__(self) -> str:
+        if not self.code:
+            return self.message
+        request = f"{self.method} failed with " if self.method else ""
+        status = f" (HTTP {self.status})" if self.status else ""
+        return f"{request}{self.code}{status}{f': {self.message}' if self.message else ''}"
+
+    @property
+    def no_such_object(self) -> bool:
+        """True if this error means that the object is missing.
+
+        The HTTP status 404 alone is not enough, because a missing bucket also causes a 404. Some servers also return
+        404 for an unknown access key ID.
+        """
+        return self.status == 404 and self.code in ("", "NoSuchKey", "NotFound")
+
+    def rejects(self, *feature: str) -> bool:
+        """Returns True if this error suggests that the store does not support a request header.
+
+        `feature` lists the lowercase words that an error message about that header would contain.
+        """
+        if self.status == 501 or self.code in ("NotImplemented", "InvalidArgument"):
+            return True
+        return self.status == 400 and any(word in f"{self.code} {self.message}".lower() for word in feature)
+
+
+def _parse_error(error: Exception) -> S3Error:
+    """Parses the text of obstore's exceptions, which have no structured fields."""
+    text, _, debug = (str(error) or type(error).__name__).partition("\n\nDebug source:")
+    status = _find_first_match(r"status code: (\d{3})", text)
+    code = _find_first_match(r"<Code>(.*?)</Code>", text)
+    message = html.unescape(_find_first_match(r"<Message>(.*?)</Message>", text))
+    if not code:  # Only the debug text contains the cause of a failed connection.
+        cause = _find_first_match(r"(InvalidCertificate\(\s*\w+)", debug).replace("(", ": ") or _find_first_match(
+            r'(?:message|error): "(.*?)"', debug
+        )
+        message = f"{text}: {cause}" if cause and cause not in text else text
+    message = " ".join(message.split())[:MAX_ERROR_CHARACTERS]
+    return S3Error(int(status or 0), code, message, _find_first_match(r"performing ([A-Z]+) ", text))
+
+
+def _find_first_match(pattern: str, text: str) -> str:
+    match = re.search(pattern, text, re.DOTALL)
+    return match[1] if match else ""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import inspect
+import sys
 import typing
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -18,7 +19,6 @@ import msgspec
 
 from oarlock.codec.removal import without_mark
 from oarlock.typed import class_constants
-from oarlock.typed.annotations import evaluate, own_annotations
 from oarlock.typed.calls import Call, mark_of
 from oarlock.typed.class_constants import GuardedAttribute
 from oarlock.typed.indexes import Index, IndexField
@@ -61,9 +61,9 @@ def own_declarations(cls: type, scope: Mapping[str, Any], *, in_mixin: bool) -> 
     `scope` has the local names that are visible where the class is defined.
     """
     declarations: dict[str, Declaration] = {}
-    for name, annotation in own_annotations(cls).items():
+    for name, annotation in _own_annotations(cls).items():
         with _name_attribute_in_errors(cls, name):
-            declared, is_removed = without_mark(evaluate(cls, annotation, scope))
+            declared, is_removed = without_mark(_evaluate_annotation(cls, annotation, scope))
             declaration = _annotated_declaration(cls, name, declared, in_mixin=in_mixin)
             if isinstance(declaration, Field):
                 declaration.is_removed = is_removed
@@ -164,3 +164,36 @@ def _name_attribute_in_errors(cls: type, name: str) -> Iterator[None]:
         yield
     except (TypeError, ValueError, NameError, msgspec.ValidationError) as error:
         raise TypeError(f"{cls.__name__}.{name}: {error}") from None
+
+
+def _evaluate_annotation(cls: type, declared: Any, scope: Mapping[str, Any]) -> Any:
+    """Evaluates a string annotation of `cls` if it contains "Table" or "Value".
+
+    Returns any other annotation unchanged.
+    """
+    if not isinstance(declared, str) or ("Table" not in declared and "Value" not in declared):
+        return declared
+    module = sys.modules.get(cls.__module__)
+    # This evaluates the program's own source, as `typing.get_type_hints` does.
+    return eval(declared, dict(vars(module)) if module else {}, dict(scope))  # noqa: S307
+
+
+def _own_annotations(cls: type) -> dict[str, Any]:
+    """Returns the annotations in the body of `cls`, without inherited ones.
+
+    If an annotation refers to a name that is not defined yet, it is returned as a string.
+    """
+    if sys.version_info >= (3, 14):  # Annotations are evaluated on demand, so they may use names that are undefined.
+        from annotationlib import Format, get_annotations
+
+        try:
+            return get_annotations(cls)
+        except NameError:
+            texts = get_annotations(cls, format=Format.STRING)
+            values = get_annotations(cls, format=Format.FORWARDREF)
+            return {name: texts[name] if _is_unresolved(value) else value for name, value in values.items()}
+    return inspect.get_annotations(cls)
+
+
+def _is_unresolved(declared: Any) -> bool:
+    return isinstance(declared, typing.ForwardRef) or any(map(_is_unresolved, typing.get_args(declared)))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from oarlock_kubectl.doctor import backup_and_user_checks, copy_checks, member_checks, object_checks, operator_checks
+from oarlock_kubectl.doctor import backup_and_user_checks, member_checks, object_checks, operator_checks
 from oarlock_kubectl.doctor.finding import Finding
 from oarlock_kubectl.doctor.remedies import suggest_remedies
 from oarlock_kubectl.observed_state import ObservedCluster
@@ -14,8 +14,8 @@ from oarlock_operator.api.status import Condition
 Check = Callable[[ObservedCluster], Iterator[Finding]]
 
 CHECKS: tuple[Check, ...] = (
-    copy_checks.check_duplicates,
-    copy_checks.check_restored,
+    member_checks.check_duplicates,
+    member_checks.check_restored,
     member_checks.check_quorum,
     member_checks.check_states,
     member_checks.check_contact,
@@ -79,7 +79,7 @@ FINDING_BY_REASON = {
 
 def examine(observed: ObservedCluster) -> list[Finding]:
     """Returns every problem that can be detected in the state that was read."""
-    if copy := list(copy_checks.check_copied(observed)):
+    if copy := list(member_checks.check_copied(observed)):
         return [*copy, *(finding for check in CHECKS_WITHOUT_MEMBERS for finding in check(observed))]
     findings = [
         finding

@@ -24,7 +24,7 @@ from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
 from oarlock_kubectl.listing_pod import ListingPod
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NamespaceOption, connect, object_name
 from oarlock_kubectl.recover import RecoveryTracker
-from oarlock_kubectl.restore import archive_source, cleanup, revisions
+from oarlock_kubectl.restore import archive_source
 from oarlock_kubectl.restore.replacement import create_cluster, read_objects
 from oarlock_kubectl.restore.source import (
     resolve_latest,
@@ -32,10 +32,13 @@ from oarlock_kubectl.restore.source import (
     resolve_record,
     try_manifest,
 )
-from oarlock_kubectl.restore.spec import build_cluster_manifest
+from oarlock_kubectl.restore.spec import build_cluster_manifest, build_revision_fields, read_requested_jump
 from oarlock_kubectl.store_options import parse_location
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.status import RestoreStatus, Status
+from oarlock_operator.planner.saved_field_managers import CREATOR, RESTORER, build_managers_patch
+
+CLEANUP_ATTEMPTS = 5
 
 
 def restore(
@@ -155,7 +158,7 @@ def restore(
     if not originals and backup is not None and backup_manifest is None:
         originals = read_objects(kubectl, CLUSTERS, backup.cluster)
         backup_manifest = None if originals else try_manifest(lister, desired)
-    desired |= revisions.build_revision_fields(jump, name, old, backup)
+    desired |= build_revision_fields(jump, name, old, backup)
     manifest, notes = build_cluster_manifest(name, desired, originals[0] if originals else None, backup_manifest)
     if "minRevision" in desired:
         notes.append(f"the new cluster will start above revision {desired['minRevision']}")
@@ -193,19 +196,19 @@ def _follow_restore(kubectl: Kubectl, cluster: ReadOnlyManifest, end: float, out
     except (CommandError, KeyboardInterrupt):
         print_note(
             "if the restore finishes after this command exits, remove spec.bootstrap with: "
-            f"{cleanup.format_cleanup_command(name)}"
+            f"{format_cleanup_command(name)}"
         )
         raise
     restore_status = final_status.restore
     if restore_status is not None and restore_status.reason == "RestoreFailed":
         raise CommandError(restore_status.message, reason="restore_failed")
-    if revisions.read_requested_jump(cluster) != DEFAULT_JUMP and final_status.known_revision is None:
+    if read_requested_jump(cluster) != DEFAULT_JUMP and final_status.known_revision is None:
         text = (
             f"{name} was restored, but the operator is too old to apply bumpRevision and minRevision. Upgrade the "
             "operator, and restore again before clients connect"
         )
         raise CommandError(text, UNKNOWN, reason="restore_failed")
-    cleanup.clean_up(kubectl, name, uid)
+    clean_up(kubectl, name, uid)
     result = restore_status.model_dump(include={"location", "keys", "revision"}) if restore_status is not None else {}
     if restore_status is not None and restore_status.reason == "Restored":
         print_note(f"{name} is available, with {restore_status.keys} keys restored from the backup")
@@ -227,7 +230,7 @@ def awaits_restore(cluster: ReadOnlyManifest, desired: Mapping[str, Any], jump: 
 
     This is the case if an earlier `kubectl raft restore` created the RaftCluster and was then interrupted.
     """
-    pending = revisions.read_requested_jump(cluster)
+    pending = read_requested_jump(cluster)
     if pending.bump != jump.bump or pending.minimum < jump.minimum:
         return False
     restore_spec = (cluster["spec"].get("bootstrap") or {}).get("restore") or {}
@@ -256,3 +259,51 @@ def _has_ended(status: Status, before: RestoreStatus | None) -> bool:
     return failed or any(
         condition.type == "Available" and condition.status == "True" for condition in status.conditions
     )
+
+
+def clean_up(kubectl: Kubectl, name: str, uid: str) -> None:
+    """Cleans up the RaftCluster once the restored cluster is available.
+
+    Without this cleanup, `kubectl raft restore` would leave two problems behind:
+
+    * `spec.bootstrap` would restore the old backup again if the cluster were exported and re-created.
+    * Some fields would stay owned by the field manager of `kubectl create`, so a later server-side apply would report
+      conflicts. After a restore in place, the earlier field managers take its place. The operator has normally
+      reinstated them already, but an older operator does not.
+
+    A failure only prints a warning, because the restore itself has succeeded.
+    """
+    for left in reversed(range(CLEANUP_ATTEMPTS)):  # The operator's status updates can reorder the field managers.
+        try:
+            for cluster in kubectl.get(CLUSTERS, name, "--show-managed-fields").items:
+                kubectl.change(
+                    "patch", f"{CLUSTERS}/{name}", "--type=json", "-p", json.dumps(build_cleanup_patch(cluster, uid))
+                )
+        except CommandError as e:
+            if not left:
+                print_note(
+                    f"warning: spec.bootstrap was not removed ({e}). Remove it with: {format_cleanup_command(name)}"
+                )
+        else:
+            return
+
+
+def format_cleanup_command(name: str) -> str:
+    return f"""kubectl patch raft/{name} --type=merge -p '{{"spec": {{"bootstrap": null}}}}'"""
+
+
+def build_cleanup_patch(cluster: ReadOnlyManifest, uid: str) -> list[dict[str, Any]]:
+    steps: list[dict[str, Any]] = [{"op": "test", "path": "/metadata/uid", "value": uid}]
+    if "bootstrap" in cluster["spec"]:
+        steps.append({"op": "remove", "path": "/spec/bootstrap"})
+    if (saved := build_managers_patch(cluster["metadata"])) is not None:
+        merged = cluster["metadata"]["annotations"] | saved["metadata"]["annotations"]
+        meta = saved["metadata"] | {"annotations": {key: value for key, value in merged.items() if value is not None}}
+        return steps + [{"op": "replace", "path": f"/metadata/{key}", "value": value} for key, value in meta.items()]
+    if any(entry["manager"] == RESTORER for entry in cluster["metadata"].get("managedFields", ())):
+        return steps  # An entry of `kubectl create` is now one of the earlier managers.
+    for index, entry in reversed(list(enumerate(cluster["metadata"].get("managedFields", ())))):
+        if entry["manager"] == CREATOR:
+            path = f"/metadata/managedFields/{index}"
+            steps += [{"op": "test", "path": f"{path}/manager", "value": CREATOR}, {"op": "remove", "path": path}]
+    return steps

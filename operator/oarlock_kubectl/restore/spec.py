@@ -1,14 +1,20 @@
-"""Builds the RaftCluster that `kubectl raft restore` creates, with notes for the user. This module is pure."""
+"""Builds the RaftCluster that `kubectl raft restore` creates, with notes for the user. This module is pure.
+
+The revision options of the restore follow safety rule 35 (revision jump).
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
+from oarlock.revision_jump import MARGIN, RevisionJump
 from oarlock.stdio import printable
+from oarlock_kubectl.restore.source import VerifiedBackup
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.spec import RECORDED_FIELDS
+from oarlock_operator.api.status import Status
 from oarlock_operator.backups.job_protocol import ArchiveNote, BackupManifest
 from oarlock_operator.backups.recorded_spec import rebuild_spec
 from oarlock_operator.planner.saved_field_managers import save_managers
@@ -97,3 +103,28 @@ def _rebuild_spec(recorded: Mapping[str, Any], *, copy: bool) -> tuple[dict[str,
             f"{', '.join(omitted)}"
         )
     return spec, notes
+
+
+def read_requested_jump(cluster: ReadOnlyManifest) -> RevisionJump:
+    """Returns the options in the RaftCluster's `spec.bootstrap.restore`."""
+    restore = (cluster["spec"].get("bootstrap") or {}).get("restore") or {}
+    return RevisionJump(restore.get("bumpRevision", 0), restore.get("minRevision", 0))
+
+
+def build_revision_fields(
+    jump: RevisionJump, name: str, old: Sequence[ReadOnlyManifest], backup: VerifiedBackup | None
+) -> dict[str, int]:
+    """Returns the fields of `spec.bootstrap.restore` that make the cluster `name` exceed all its known revisions.
+
+    `old` holds the RaftCluster that is replaced, if there is one. The operator adds the revisions of the RaftBackups.
+    A known revision is omitted if the default jump exceeds it by far, because an older CRD would reject the field.
+    """
+    known_revision = backup.known_revision if backup is not None and backup.cluster == name else 0
+    for cluster in old:
+        status = Status.model_validate(cluster.get("status") or {})
+        restored = status.restore.revision if status.restore is not None else 0
+        known_revision = max(known_revision, status.known_revision or 0, restored, read_requested_jump(cluster).minimum)
+    if not jump.bump and known_revision < (backup.revision if backup is not None else 0) + MARGIN // 2:
+        known_revision = 0
+    desired = {"bumpRevision": jump.bump, "minRevision": max(jump.minimum, known_revision)}
+    return {field: value for field, value in desired.items() if value}

@@ -18,7 +18,6 @@ from oarlock.machine import Batch, Command, encode_batch
 from oarlock.peers.handshake import HandshakeResult
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.revision_jump import MARGIN
-from oarlock.runtime import peer_admission
 from oarlock.runtime.admin import freeze as freezing
 from oarlock.runtime.admin.freeze import FreezeResult
 from oarlock.runtime.errors import RequestError
@@ -58,9 +57,7 @@ async def test_member_stays_frozen_until_the_same_request_unfreezes_it(tmp_path:
         assert "--cancel" in status.reason
         with pytest.raises(RequestError, match="frozen"):
             await add(node, b"x")
-        assert (
-            await peer_admission.admit_peer(node, handshake(node, node.cluster_id or "")) is HandshakeResult.NOT_READY
-        )
+        assert await node.admit_peer(handshake(node, node.cluster_id or "")) is HandshakeResult.NOT_READY
     assert written_format(tmp_path) == 2, "an older version, which does not know the latch, must not start here"
 
     async with running(tmp_path) as node:

@@ -34,7 +34,6 @@ from oarlock.api.http.errors import to_problem
 from oarlock.peers.handshake import HandshakeResult
 from oarlock.peers.messages import Diverged
 from oarlock.raft.types import EntryKind
-from oarlock.runtime import peer_admission
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.housekeeping import run_housekeeping
 from oarlock.runtime.injected_dependencies import Host
@@ -126,7 +125,7 @@ async def test_a_member_that_is_being_added_is_not_bootstrapped(tmp_path: Path) 
     async with running(tmp_path) as node:
         await until(node, "Idle")
         verdict, answer = await asyncio.gather(
-            peer_admission.admit_peer(node, handshake(node, "theirs+1")),
+            node.admit_peer(handshake(node, "theirs+1")),
             node.bootstrap("r1", "main", 1),
             return_exceptions=True,
         )
@@ -149,7 +148,7 @@ async def test_joining_member_never_serves_without_authentication(tmp_path: Path
 
         node.directory.save = slowly  # type: ignore[method-assign]
         theirs = msgspec.structs.replace(handshake(node, "theirs+1"), access_at=7)
-        joined = asyncio.create_task(peer_admission.admit_peer(node, theirs))
+        joined = asyncio.create_task(node.admit_peer(theirs))
         while not joined.done():
             if node.cluster_id is not None:
                 try:
@@ -360,10 +359,7 @@ async def test_divergence_is_remembered_until_a_reset(tmp_path: Path) -> None:
             assert mine in why
             assert why.endswith("replace this member")
             assert (await rejection(node.read())).code == "corrupt"
-            assert (
-                await peer_admission.admit_peer(node, handshake(node, node.cluster_id or ""))
-                is HandshakeResult.NOT_READY
-            )
+            assert await node.admit_peer(handshake(node, node.cluster_id or "")) is HandshakeResult.NOT_READY
     async with running(tmp_path) as node:
         await until(node, "Corrupt")
         await node.reset("q1", node.node_id)
@@ -383,10 +379,7 @@ async def test_member_whose_log_is_missing_reports_corrupt_until_it_is_reset(tmp
             await until(node, "Corrupt")
             assert "its log is missing; replace this member" in node.status().reason
             assert node.driver is None
-            assert (
-                await peer_admission.admit_peer(node, handshake(node, node.cluster_id or ""))
-                is HandshakeResult.NOT_READY
-            )
+            assert await node.admit_peer(handshake(node, node.cluster_id or "")) is HandshakeResult.NOT_READY
             assert (await rejection(node.bootstrap("r1", "main", 1))).code == "corrupt"
     async with running(tmp_path) as node:
         await until(node, "Corrupt")
@@ -572,9 +565,9 @@ async def test_joined_member_with_an_empty_log_is_corrupt_only_if_the_log_is_rem
     """D15: its log has no entry yet, and is no lost one."""
     node = await Node.start(settings(tmp_path), CounterMachine(), never)
     await until(node, "Idle")
-    verdicts = await asyncio.gather(*(peer_admission.admit_peer(node, handshake(node, "theirs+1")) for _ in range(3)))
+    verdicts = await asyncio.gather(*(node.admit_peer(handshake(node, "theirs+1")) for _ in range(3)))
     assert verdicts == [HandshakeResult.OK] * 3
-    assert await peer_admission.admit_peer(node, handshake(node, "others+1")) is HandshakeResult.WRONG_CLUSTER
+    assert await node.admit_peer(handshake(node, "others+1")) is HandshakeResult.WRONG_CLUSTER
     await crash(node)
     for _ in range(2):
         if wiped:
@@ -597,14 +590,14 @@ async def test_interrupted_join_leaves_the_member_idle_and_able_to_join(
             patch.setattr(Wal, "initialize", failing(OutOfSpace("no space")))
         else:
             patch.setattr(node.directory, "save", failing(OSError(errno.ENOSPC, "no space")))
-        assert await peer_admission.admit_peer(node, handshake(node, "theirs+1")) is HandshakeResult.NOT_READY
+        assert await node.admit_peer(handshake(node, "theirs+1")) is HandshakeResult.NOT_READY
         assert (await rejection(node.bootstrap("r1", "main", 1))).code == "out_of_space"
     assert node.cluster_id is None
     await crash(node)
     async with running(tmp_path) as node:
         await until(node, "Idle")
         assert node.cluster_id is None
-        assert await peer_admission.admit_peer(node, handshake(node, "theirs+2")) is HandshakeResult.OK
+        assert await node.admit_peer(handshake(node, "theirs+2")) is HandshakeResult.OK
         assert node.cluster_id == "theirs+2"
 
 

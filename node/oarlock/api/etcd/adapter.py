@@ -7,15 +7,14 @@ can serve etcd's API, and converts exceptions to statuses.
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
-from oarlock.api.etcd.callers import Callers
-from oarlock.api.etcd.errors import etcd_error
+from oarlock.api.etcd.errors import etcd_error, own_error
 from oarlock.api.etcd.headers import Headers
 from oarlock.api.etcd.large_txn import check_total_operations
-from oarlock.api.etcd.open_streams import OpenStreams
 from oarlock.api.etcd.request import Procedure, Remainder, Response, Rpc
 from oarlock.api.etcd.services import all_procedures
 from oarlock.api.http.counters import HttpCounts
@@ -26,13 +25,20 @@ from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.request_limits import DEFAULT_REQUEST_BYTES
 from oarlock.runtime.client_lifecycle import Kind, Phase
 from oarlock.runtime.errors import no_leader
+from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.memory import REQUEST_COPIES, out_of_memory
 from oarlock.runtime.sharing.usage import CALL_BYTES
-from oarlock.service.auth import check_certificate
+from oarlock.service.auth import ANONYMOUS, Authenticator, Caller, check_certificate, unknown_certificate
 from oarlock.service.consensus import Consensus, check_large_request
 from oarlock.service.first_revision import FirstRevision
 from oarlock.service.long_operations import Disconnected, run_steps, share_loop
 from oarlock.service.store import Store
+
+_BEARER = b"bearer "
+
+TICK_SECONDS: Final = 0.1
+FIRST_REQUEST_SECONDS: Final = 0.2  # A new stream is not closed for this long, because its request may be in transit.
+STREAMS_PER_ITERATION: Final = 64  # Ending a stream wakes its tasks, whose time the scheduler cannot measure.
 
 
 class EtcdAdapter:
@@ -152,3 +158,92 @@ async def _finish(rpc: Rpc, remainder: Remainder) -> None:
         error.__traceback__ = None  # A reference cycle through a future would keep the request in memory.
     finally:
         rpc.usage.release()
+
+
+class Callers:
+    """Identifies the client of a call from the token in its metadata, or else from its certificate."""
+
+    def __init__(self, consensus: Consensus) -> None:
+        self._consensus, self._node = consensus, consensus.node
+        self._authenticator = Authenticator(consensus.node, _secret_of)
+
+    def find(self, call: Call) -> Caller | None:
+        """Returns the caller, or None for unknown credentials. Raises RequestError if they cannot be checked."""
+        auth = self._node.auth
+        if not auth.state.on and not auth.has_client_ca:
+            return ANONYMOUS
+        return self._authenticator.find(_credentials(call), call.certificate_name)
+
+    async def authenticate(self, call: Call) -> Caller:
+        """Returns the caller, or raises the error that etcd returns for missing or unknown credentials."""
+        caller, certificate_name = self.find(call), call.certificate_name
+        if caller is None and _credentials(call) is None and certificate_name is None:
+            raise etcd_error(Code.INVALID_ARGUMENT, "user name is empty")
+        if caller is None:  # The token may have been issued a moment ago.
+            await self._consensus.read_barrier()
+            caller = self.find(call)
+        if caller is None and _credentials(call) is None and certificate_name is not None:
+            raise own_error(Code.UNAUTHENTICATED, f"oarlock: {unknown_certificate(certificate_name)}")
+        if caller is None:
+            raise etcd_error(Code.UNAUTHENTICATED, "invalid auth token")
+        return caller
+
+
+def _credentials(call: Call) -> bytes | None:
+    return call.metadata.get(b"token") or call.metadata.get(b"authorization") or None
+
+
+def _secret_of(credentials: bytes) -> bytes:
+    return credentials[len(_BEARER) :].strip() if credentials[: len(_BEARER)].lower() == _BEARER else credentials
+
+
+class OpenStreams:
+    """Ends the open streams of etcd's API when the lifecycle table rejects them (`runtime/client_lifecycle.py`).
+
+    Without this class, an idle stream would not notice that the member is stopping or has no leader. Examples of idle
+    streams are a watch stream without watchers, and a keepalive stream between two requests.
+    """
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._opened_at: dict[Rpc, float] = {}
+        self._requiring_leader: dict[Rpc, None] = {}
+        self._tick: asyncio.Handle | None = None
+
+    def add(self, rpc: Rpc) -> None:
+        self._opened_at[rpc] = self._node.loop.time()
+        if rpc.requires_leader:
+            self._requiring_leader[rpc] = None
+        if self._tick is None:
+            self._tick = self._node.loop.call_later(TICK_SECONDS, self._on_tick)
+
+    def discard(self, rpc: Rpc) -> None:
+        self._opened_at.pop(rpc, None)
+        self._requiring_leader.pop(rpc, None)
+
+    def _on_tick(self) -> None:
+        clients = self._node.clients
+        if clients.rejection(Kind.STREAM) is not None:
+            self._check_streams(deque(self._opened_at))
+        else:
+            self._check_streams(deque(() if clients.rejection(Kind.LEADER_STREAM) is None else self._requiring_leader))
+
+    def _check_streams(self, streams: deque[Rpc]) -> None:
+        loop = self._node.loop
+        if len(streams) > STREAMS_PER_ITERATION:
+            self._tick = loop.call_soon(self._check_streams, streams)
+        else:
+            self._tick = loop.call_later(TICK_SECONDS, self._on_tick) if self._opened_at else None
+        for _ in range(min(len(streams), STREAMS_PER_ITERATION)):
+            if (rpc := streams.popleft()) in self._opened_at:
+                self._end_if_rejected(rpc)
+
+    def _end_if_rejected(self, rpc: Rpc) -> None:
+        node = self._node
+        if (error := node.clients.rejection(Kind.STREAM)) is not None:
+            if node.stopping:
+                rpc.set_exception(error)
+            elif rpc.closing is None and self._opened_at[rpc] <= node.loop.time() - FIRST_REQUEST_SECONDS:
+                rpc.close_soon(error)
+        elif rpc.requires_leader and (error := node.clients.rejection(Kind.LEADER_STREAM)) is not None:
+            rpc.set_exception(error)

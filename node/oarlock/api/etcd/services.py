@@ -8,7 +8,6 @@ from typing import Final, NoReturn
 from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor
 
-from oarlock.api.etcd.auth import AuthService
 from oarlock.api.etcd.cluster import ClusterService
 from oarlock.api.etcd.errors import own_error
 from oarlock.api.etcd.hashes import HashService
@@ -19,7 +18,7 @@ from oarlock.api.etcd.leases import LeaseService
 from oarlock.api.etcd.locks import LockService
 from oarlock.api.etcd.request import Procedure, Rpc
 from oarlock.api.etcd.snapshot import SnapshotService
-from oarlock.api.etcd.users import UserService
+from oarlock.api.etcd.users import AuthService, UserService
 from oarlock.api.etcd.watch_stream import WatchService
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Code

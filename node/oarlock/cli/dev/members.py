@@ -22,7 +22,6 @@ import httpx
 
 from oarlock.admin.client import http_client
 from oarlock.child_process import Child
-from oarlock.cli.dev.pausing import Pause
 from oarlock.cli.dev.terminal import show
 from oarlock.cli.output import USAGE, CommandError
 from oarlock.cli.process.token_reload import read_token
@@ -35,6 +34,8 @@ START_SECONDS = 60.0
 RESTART_SECONDS = 5.0
 STOP_SECONDS = 20.0
 POLL_SECONDS = 0.25
+
+_GUARDIAN = "import os, signal, sys; os.read(0, 1); os.kill(int(sys.argv[1]), signal.SIGCONT)"
 
 
 @dataclass(slots=True, eq=False)
@@ -233,3 +234,30 @@ def _token_file(home: Path) -> Path:
         with os.fdopen(descriptor, "w") as out:
             out.write(secrets.token_hex(16) + "\n")
     return path
+
+
+class Pause:
+    """Suspends the process `child` with SIGSTOP until `end` is called.
+
+    You must call `end` even if the child has exited, in order to stop the helper process that this object starts.
+
+    A member exits when it notices that `oarlock dev` is gone, but a stopped process notices nothing. Each pause
+    therefore starts a small helper process, called the guardian, which reads from a pipe. When `oarlock dev` exits, the
+    pipe closes, and the guardian sends SIGCONT to the member.
+    """
+
+    def __init__(self, child: subprocess.Popen[bytes]) -> None:
+        self._child = child
+        self._guardian = subprocess.Popen(
+            [sys.executable, "-I", "-S", "-c", _GUARDIAN, str(child.pid)],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        )
+        child.send_signal(signal.SIGSTOP)
+
+    def end(self) -> None:
+        self._child.send_signal(signal.SIGCONT)
+        self._guardian.kill()
+        self._guardian.communicate()

@@ -11,12 +11,20 @@ import socket
 import stat
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from pathlib import Path
 
+from oarlock import system
 from oarlock.cli.output import CommandError
-from oarlock.cli.process.fd_limits import ConnectionLimits, divide_descriptors, raise_limit
 
 WORKERS = min(32, (os.cpu_count() or 1) + 4)  # This is the size of asyncio's default thread pool.
+
+OWN_FILES = 80  # the log, the state file, snapshots and their readers, streams to eight peers, and DNS lookups
+MIN_PEER_CONNECTIONS = 48  # streams from eight peers, snapshot transfers, and admin API calls
+MIN_OPS_CONNECTIONS = 16  # probes and metrics
+MIN_CLIENT_CONNECTIONS = 16
+MIN_FILES = OWN_FILES + MIN_PEER_CONNECTIONS + MIN_OPS_CONNECTIONS + MIN_CLIENT_CONNECTIONS
+USUAL_FILES = 65_536  # The process always requests at least this limit.
 
 
 def share_files(requested: int) -> ConnectionLimits:
@@ -93,3 +101,33 @@ async def start_threads() -> None:
     loop.set_default_executor(pool)
     # This starts libuv's thread pool without sending a DNS query.
     await loop.getaddrinfo("127.0.0.1", None, flags=socket.AI_NUMERICHOST)
+
+
+@dataclass(frozen=True, slots=True)
+class ConnectionLimits:
+    """The maximum number of connections on each port."""
+
+    client: int
+    peer: int
+    ops: int
+
+
+def divide_descriptors(files: int, requested: int) -> ConnectionLimits:
+    """Divides `files` descriptors among the ports. Raises ValueError if there are too few descriptors.
+
+    `requested` is the requested connection limit of each port.
+
+    Each connection uses one descriptor. Descriptors are first reserved for the member's own files, the peer port and
+    the metrics port. Clients get the remainder. Without this reservation, a large number of clients could prevent the
+    member from opening a Raft log file.
+    """
+    if files < MIN_FILES:
+        raise ValueError(f"this process may open only {files} files, but a member needs at least {MIN_FILES}")
+    peer = max(MIN_PEER_CONNECTIONS, min(requested, files // 8))
+    ops = max(MIN_OPS_CONNECTIONS, min(requested, files // 16))
+    return ConnectionLimits(min(requested, files - OWN_FILES - peer - ops), peer, ops)
+
+
+def raise_limit(requested: int) -> int:
+    """Tries to raise the open file limit enough for `requested` connections per port, and returns the new limit."""
+    return system.raise_open_file_limit(max(USUAL_FILES, OWN_FILES + 3 * requested))

@@ -15,6 +15,7 @@ import contextlib
 import math
 import os
 import signal
+import stat
 import time
 from collections.abc import Callable, Mapping
 from signal import SIGCHLD, SIGCONT, SIGKILL, SIGSTOP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH
@@ -25,7 +26,6 @@ from oarlock.cli.wrapper.helper_processes import Canary, Guardian, Listener
 from oarlock.cli.wrapper.helper_program import signal_groups
 from oarlock.cli.wrapper.launch import CANNOT_EXECUTE, close_inherited_descriptors, launch
 from oarlock.cli.wrapper.signals import TERMINATING, Signals, blocking, signal_callers, suspend
-from oarlock.cli.wrapper.terminal import Terminal, command_starts_in_foreground
 
 GRACE_SECONDS = 10.0  # between SIGTERM and SIGKILL
 POLL_SECONDS = 0.1
@@ -272,3 +272,68 @@ class Supervisor:
 
     def _job_is_in_foreground(self) -> bool:
         return self._terminal.is_with_callers or self._terminal.foreground in self._groups
+
+
+class Terminal:
+    """Passes the terminal between the wrapped command and the shell or script that ran `oarlock`.
+
+    The two are in different process groups, and a terminal has only one foreground process group. All methods do
+    nothing if the wrapper has no controlling terminal, or after a hangup.
+    """
+
+    def __init__(self) -> None:
+        try:
+            self._descriptor = os.open("/dev/tty", os.O_RDONLY | os.O_NONBLOCK)
+        except OSError:
+            self._descriptor = -1
+        self._callers = os.getpgrp()
+
+    @property
+    def exists(self) -> bool:
+        return self._descriptor >= 0
+
+    @property
+    def foreground(self) -> int | None:
+        return _foreground_of(self._descriptor)
+
+    @property
+    def is_with_callers(self) -> bool:
+        return self.foreground == self._callers
+
+    def give_to(self, group: int) -> None:
+        with blocking([signal.SIGTTOU]), contextlib.suppress(OSError):
+            os.tcsetpgrp(self._descriptor, group)
+
+    def take_from(self, groups: list[int]) -> None:
+        """Makes the wrapper's process group the foreground group again if one of `groups` is in the foreground."""
+        if self.foreground in groups:
+            self.give_to(self._callers)
+
+
+def command_starts_in_foreground(signals: Signals) -> bool:
+    """Decides whether the command gets the terminal from the start, or only when it first tries to use it.
+
+    The process group of the calling shell or script keeps the terminal if that group is likely to need the terminal
+    while the command runs. That is the case if the wrapper is part of a pipeline, as in
+    `oarlock lock x -- make | less`. It is also the case if a script has started the wrapper in the background with
+    stdin redirected.
+    """
+    if {signal.SIGTTIN, signal.SIGTTOU} & {*signals.ignored, *signals.blocked}:
+        # SIGTTIN or SIGTTOU may be disabled, as in bash's $(...). A read from the background would then fail without
+        # stopping the command, so the wrapper would never learn that the command needs the terminal.
+        return True
+    if any(_is_pipe(descriptor) for descriptor in (0, 1, 2)):
+        return False
+    return os.getpgrp() == os.getpid() or _foreground_of(0) is not None
+
+
+def _foreground_of(descriptor: int) -> int | None:
+    try:
+        return os.tcgetpgrp(descriptor)
+    except OSError:
+        return None
+
+
+def _is_pipe(descriptor: int) -> bool:
+    mode = os.fstat(descriptor).st_mode
+    return stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode)  # ksh builds its pipelines from sockets

@@ -1,12 +1,12 @@
-"""Applies Put and Delete, which change one key, and Compact and Begin, which change only the store's revisions.
+"""Applies Put, Delete and Revert, which change keys, and Compact and Begin, which change only the revisions.
 
 Put and Delete have the same effect as a transaction with one step. They bypass `RevisionWriter` to save function calls.
 """
 
 from __future__ import annotations
 
-from oarlock.kv.apply.store import WritableStore
-from oarlock.kv.commands import Begin, Compact, Delete, Put, pack_number
+from oarlock.kv.apply.store import RevisionWriter, Work, WritableStore
+from oarlock.kv.commands import Begin, Compact, Delete, DeleteKeys, Put, Revert, RevertKey, pack_number, pack_numbers
 from oarlock.kv.encoding import (
     MAX_KEY_BYTES,
     TOMBSTONE,
@@ -16,6 +16,7 @@ from oarlock.kv.encoding import (
     pack_revision,
     pack_version,
 )
+from oarlock.kv.history import last_change
 from oarlock.machine import ApplyContext, Result, Status
 
 # Looking up an enum member is slow, and these three are on the hot path.
@@ -75,3 +76,42 @@ def apply_begin(store: WritableStore, begin: Begin, context: ApplyContext) -> Re
     if not store.revision:
         store.advance_revision(context.time_ms)
     return store.result(Status.OK)
+
+
+def apply_revert(store: WritableStore, revert: Revert, context: ApplyContext) -> Work:
+    """Applies Revert, the conditional write of an undo (safety rule 55, undo).
+
+    A transaction cannot replace this command, because its comparisons do not distinguish a key that has stayed absent
+    from a key that was created and deleted again.
+
+    Members delete compacted tombstones at different times. The result therefore depends only on the tombstones after
+    the compaction revision, which every member has.
+    """
+    changes = revert.changes
+    if not all(0 < len(one.key) <= MAX_KEY_BYTES and len(one.value or b"") <= store.max_value_bytes for one in changes):
+        return store.result(Status.INVALID)
+    if revert.since > store.revision:
+        return store.result(Status.FUTURE)
+    if revert.since < store.floor and not all(change.mod_revision for change in changes):
+        return store.result(Status.COMPACTED)
+    conflicts = []
+    for position, change in enumerate(changes):
+        if _has_conflict(store, change, revert.since):
+            conflicts.append(position)
+        yield
+    if not conflicts:
+        writer = RevisionWriter(store, context.time_ms)
+        for change in changes:
+            if change.value is None:
+                yield from writer.delete(DeleteKeys(change.key))
+            else:
+                writer.put(change.key, change.value, 0)
+                yield
+    return store.result(Status.OK, pack_numbers(conflicts))
+
+
+def _has_conflict(store: WritableStore, change: RevertKey, since: int) -> bool:
+    mod_revision, _, _, _, lease = store.current_version(escape(change.key))
+    if lease or mod_revision != change.mod_revision:
+        return True
+    return not mod_revision and last_change(store.trees, change.key)[0] > since

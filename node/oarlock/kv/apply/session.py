@@ -22,7 +22,7 @@ from oarlock.cluster_versions import (
     TRANSACTIONS_SINCE,
 )
 from oarlock.kv import commands
-from oarlock.kv.apply import keys, leases, locks, revert, txn
+from oarlock.kv.apply import keys, leases, txn
 from oarlock.kv.apply.store import Work, WritableStore
 from oarlock.kv.commands import Operation, decode_operation
 from oarlock.machine import ApplyContext, Result, SessionWithoutVersions, Status
@@ -67,12 +67,12 @@ COMMANDS: Final[dict[type[Operation], tuple[int, Handler]]] = {
     commands.GrantLease: (TRANSACTIONS_SINCE, leases.apply_grant),
     commands.RevokeLease: (TRANSACTIONS_SINCE, leases.apply_revoke),
     commands.CheckpointLeases: (TRANSACTIONS_SINCE, leases.apply_checkpoint),
-    commands.Enter: (TRANSACTIONS_SINCE, locks.apply_enter),
-    commands.Hold: (TRANSACTIONS_SINCE, locks.apply_hold),
-    commands.Leave: (TRANSACTIONS_SINCE, locks.apply_leave),
+    commands.Enter: (TRANSACTIONS_SINCE, leases.apply_enter),
+    commands.Hold: (TRANSACTIONS_SINCE, leases.apply_hold),
+    commands.Leave: (TRANSACTIONS_SINCE, leases.apply_leave),
     commands.Fenced: (TRANSACTIONS_SINCE, _apply_fenced),
     commands.RangeTxn: (RANGES_SINCE, txn.apply_range_txn),
     commands.Begin: (RANGES_SINCE, keys.apply_begin),
-    commands.Revert: (REVERT_SINCE, revert.apply_revert),
+    commands.Revert: (REVERT_SINCE, keys.apply_revert),
 }
 """The first cluster version and the handler of each command."""

@@ -24,8 +24,10 @@ state or the complete new state.
 from __future__ import annotations
 
 import asyncio
+import math
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from oarlock.event_logging import log
 from oarlock.machine.errors import StateDamaged, damage_reason, is_damage
@@ -33,11 +35,10 @@ from oarlock.peers.messages import Fitness, Report, StateCondition, TakeState, W
 from oarlock.peers.snapshot_fetch import SnapshotFetchFailed
 from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
-from oarlock.raft.types import EntryKind, NodeId, SnapshotMeta
+from oarlock.raft.types import NOBODY, EntryKind, NodeId, SnapshotMeta
 from oarlock.runtime.replica.peer_reports import remember
 from oarlock.runtime.replica.replica import members_of
 from oarlock.runtime.snapshots import state_rebuild
-from oarlock.runtime.snapshots.repair_sources import Failures, Source, fitter_voters, list_sources
 from oarlock.storage.errors import LogUnavailable
 from oarlock.transfer_target import choose_transfer_target
 
@@ -48,6 +49,61 @@ REPLY_TIMEOUTS = 2  # how long a damaged member waits for its peers' conditions,
 OFFER_TIMEOUTS = 6  # how long it waits for a peer to start a snapshot, and how long the peer pauses after a failure
 ABSTAIN_TIMEOUTS = 4  # Without a leader for this long, it campaigns, because no other voter may be able to win.
 HANDOVER_TIMEOUTS = 4  # the interval between attempts to transfer the leadership, each of which delays writes
+
+RETRY_SECONDS = 5.0
+MAX_RETRY_SECONDS = 600.0
+
+
+class Source(NamedTuple):
+    """A peer, or a snapshot of this member. With neither, the state is rebuilt from the whole log."""
+
+    peer: NodeId = NOBODY
+    snapshot: SnapshotMeta | None = None
+
+    def __str__(self) -> str:
+        return self.peer or (f"the snapshot at index {self.snapshot.index}" if self.snapshot else "the log")
+
+
+def list_sources(
+    snapshots: Sequence[SnapshotMeta],
+    log_start: int,
+    commit: int,
+    peers: Mapping[NodeId, StateCondition],
+    leader: NodeId,
+) -> list[Source]:
+    """Returns the sources from which the log continues, best first. The log has the entries after `log_start`."""
+    own = [Source(snapshot=meta) for meta in reversed(snapshots) if log_start <= meta.index <= commit]
+    intact = [c for c in peers.values() if c.fitness == Fitness.INTACT and c.applied_index >= max(1, log_start)]
+    intact.sort(key=lambda condition: (condition.sender != leader, -condition.applied_index, condition.sender))
+    return [*own, *([] if log_start else [Source()]), *(Source(condition.sender) for condition in intact)]
+
+
+def fitter_voters(
+    own: Fitness, voters: Iterable[NodeId], peers: Mapping[NodeId, StateCondition], *, has_waited: bool
+) -> list[NodeId]:
+    """Returns the best of the voters that should lead instead of this member.
+
+    An earlier release does not report its condition, and counts as intact once this member `has_waited` for reports.
+    """
+    unknown = Fitness.INTACT if has_waited else own
+    fitness = {voter: peers[voter].fitness if voter in peers else unknown for voter in voters}
+    return [voter for voter, value in fitness.items() if own > value == min(fitness.values())]
+
+
+class Failures:
+    """Remembers the sources that have failed, so that the member serves clients between ever rarer attempts."""
+
+    def __init__(self) -> None:
+        self._delays: dict[str, float] = {}
+        self._retry_at: dict[str, float] = {}
+
+    def record(self, source: Source, now: float, *, is_final: bool) -> None:
+        delay = self._delays.get(str(source), RETRY_SECONDS)
+        self._delays[str(source)] = min(2 * delay, MAX_RETRY_SECONDS)
+        self._retry_at[str(source)] = math.inf if is_final else now + delay
+
+    def first_usable(self, sources: Iterable[Source], now: float) -> Source | None:
+        return next((source for source in sources if now >= self._retry_at.get(str(source), now)), None)
 
 
 class StateRepairOwner(state_rebuild.RebuildOwner, Protocol):

@@ -11,7 +11,7 @@ from tests.support.in_process_member import running_member, until
 from tests.unit.service.support import use_short_steps
 
 from oarlock.api.etcd import watch_responses, watch_stream, watch_subscriber
-from oarlock.api.etcd.open_streams import STREAMS_PER_ITERATION
+from oarlock.api.etcd.adapter import STREAMS_PER_ITERATION
 from oarlock.api.etcd.watch_output import MAX_CONTROL_BACKLOG
 from oarlock.api.rpc import Code
 from oarlock.kv.commands import DeleteKeys, PutKey, Txn, encode, encode_compact, encode_put

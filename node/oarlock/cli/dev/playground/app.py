@@ -4,6 +4,9 @@
 * `/playground` has the controls. If the cluster requires tokens, a control that disrupts a member requires an
   administrator's token. You need no token to resume a paused member or to start a member that is down. These two
   controls must work even if no member is running to verify a token.
+
+The port listens on loopback only, but a page from any site can make the user's browser send requests to it.
+`check_host` and `check_origin` therefore decide which requests may reach the playground.
 """
 
 from __future__ import annotations
@@ -17,10 +20,10 @@ from oarlock.api.console.app import PREFIX, ConsoleApp, PageSettings
 from oarlock.api.http.asgi import JSON, NO_STORE, BodyBudget, Receive, Scope, Send, read_body, respond, respond_problem
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import ApiError, Headers
-from oarlock.cli.dev.members import MemberProcess, Members
+from oarlock.api.http.request_headers import is_cross_origin
+from oarlock.cli.dev.members import HOST, MemberProcess, Members
 from oarlock.cli.dev.playground.actions import Action, Actions, is_disruptive
 from oarlock.cli.dev.playground.forwarding import Forwarder
-from oarlock.cli.dev.playground.guards import check_host, check_origin
 from oarlock.cli.dev.playground.load import RATE, SECONDS, Load, LoadReport, Workload, workload_for
 from oarlock.cli.dev.probe_messages import LoadedClass
 from oarlock.client.diagnostics import problem_of
@@ -159,3 +162,24 @@ def _member_view(process: MemberProcess) -> MemberView:
         return MemberView(process.name, "stopped")
     status = process.last_status
     return MemberView(process.name, "starting" if status is None or status.state is State.REPLAYING else "running")
+
+
+def check_host(scope: Scope, port: int) -> None:
+    """Raises ApiError unless the request has exactly one `Host` header, which names this port on loopback.
+
+    This defeats DNS rebinding, in which a site makes its own host name resolve to 127.0.0.1, so that the browser treats
+    the site and the playground as the same origin.
+    """
+    hosts = [value.lower() for name, value in scope["headers"] if name == b"host"]
+    suffix = f":{port}" if port != 80 else ""
+    if hosts not in ([f"{name}{suffix}".encode()] for name in (HOST, "localhost")):
+        raise ApiError("forbidden", f"the playground rejects this Host header; open http://{HOST}:{port}/console/")
+
+
+def check_origin(scope: Scope) -> None:
+    """Raises ApiError if a browser sent the request for a page from a different origin.
+
+    The console's static files are served before this check, so that a link to the console works.
+    """
+    if is_cross_origin(scope):
+        raise ApiError("foreign_origin", "a page from a different origin may not use the playground")
