@@ -19,6 +19,7 @@ import os
 import resource
 import signal
 import socket
+import struct
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -29,6 +30,7 @@ MAX_BUFFERS = 512  # in one vectored write; IOV_MAX is 1024 on Linux and macOS
 _UNSUPPORTED = frozenset((errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY))
 _UNAVAILABLE = _UNSUPPORTED | {errno.EPERM}  # Seccomp filters return EPERM for calls that they do not know.
 _NO_KERNEL_COPY = _UNAVAILABLE | {errno.EXDEV, errno.EACCES}
+_SIOCOUTQNSD = 0x894B  # from linux/sockios.h
 
 # These two features are detected only once, because every append to the log needs them.
 _HAS_PWRITEV = hasattr(os, "pwritev")
@@ -289,6 +291,14 @@ def try_socket_option(connection: socket.socket, level: int, option: int, value:
     except OSError:
         return False
     return True
+
+
+def unsent_socket_bytes(fd: int) -> int:
+    """Returns how much of a TCP socket's output the kernel has not sent yet, or 0 if it cannot tell, as on macOS."""
+    try:
+        return int(struct.unpack("i", fcntl.ioctl(fd, _SIOCOUTQNSD, bytes(4)))[0])
+    except OSError:
+        return 0
 
 
 # -- Processes --------------------------------------------------------------------------------------------------------

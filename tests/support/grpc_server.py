@@ -54,7 +54,13 @@ class Server:
     """The server has no periodic sweep. A test calls `sweep` instead, and so never has to wait for a time limit."""
 
     def __init__(
-        self, limits: Limits, door: TlsPolicy | None, methods: Iterable[Method], memory_bytes: int, app: App
+        self,
+        limits: Limits,
+        door: TlsPolicy | None,
+        methods: Iterable[Method],
+        memory_bytes: int,
+        app: App,
+        inner: bool,
     ) -> None:
         self.memory = MemoryBudget(memory_bytes)
         self.scheduler = Scheduler(asyncio.get_running_loop(), time.perf_counter, Counters())
@@ -72,8 +78,9 @@ class Server:
         self.grpc = GrpcPort(
             {method.path: method for method in (*own, *methods)}, limits, self.counts, rejected, self.scheduler
         )
-        config = configuration(app, limits, rejected, _EmbeddedConfig, SharedInput(self.memory, self.scheduler))
-        self.uvicorn = _Server(config, door, limits, rejected, self.grpc)
+        shared = None if inner else SharedInput(self.memory, self.scheduler)
+        config = configuration(app, limits, rejected, _EmbeddedConfig, shared)
+        self.uvicorn = _Server(config, door, limits, rejected, None if inner else self.grpc)
 
     def _record(self, call: Call, *requests: bytes) -> None:
         call.listener = recorded = Recorded(call, list(requests))
@@ -117,10 +124,14 @@ async def serving(
     methods: Iterable[Method] = (),
     memory_bytes: int = 512 << 20,
     app: App = _hello,
+    inner: bool = False,
     **limits: float,
 ) -> AsyncIterator[Server]:
-    """Runs a server with the given changes to `Limits`. At the end, checks that it has released all resources."""
-    server = Server(Limits(**limits), door, methods, memory_bytes, app)
+    """Runs a server with the given changes to `Limits`. At the end, checks that it has released all resources.
+
+    With `inner`, the server works like that of the peer port or the metrics port.
+    """
+    server = Server(Limits(**limits), door, methods, memory_bytes, app, inner)
     uvicorn = server.uvicorn
     uvicorn.config.load()
     uvicorn.lifespan = uvicorn.config.lifespan_class(uvicorn.config)
@@ -133,7 +144,7 @@ async def serving(
             await acceptor.wait_closed()
         server.listener.close()
         for connection in server.connections:
-            (getattr(connection, "transport", None) or connection._transport).abort()
+            connection.output.abort()
         await until(lambda: not server.connections and not uvicorn.server_state.tasks)
     counts = server.counts.grpc_transport
     assert (counts.connections, counts.streams, counts.queued_bytes, server.counts.reading_bytes) == (0, 0, 0, 0)

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Set
-from typing import Final, Protocol
+from typing import Final
 
+from oarlock.api.transport.connections import Connection
 from oarlock.event_logging import log
 from oarlock.runtime.client_lifecycle import REJECT, Kind
 from oarlock.runtime.node import Node
@@ -18,19 +19,10 @@ from oarlock.runtime.node import Node
 POLL_SECONDS: Final = 0.01
 
 
-class Drainable(Protocol):
-    """An HTTP/1.1 or HTTP/2 connection."""
-
-    def drain(self) -> None:
-        """Asks the client to send no more requests. The connection closes when its requests have ended."""
-
-    def abort(self) -> None: ...
-
-
 class ClientConnections:
     """`connections` is the port's set of open connections, which the connections themselves keep up to date."""
 
-    def __init__(self, node: Node, connections: Set[Drainable], timeout_seconds: float) -> None:
+    def __init__(self, node: Node, connections: Set[Connection], timeout_seconds: float) -> None:
         self._node, self._connections, self._timeout_seconds = node, connections, timeout_seconds
         self._draining: asyncio.Task[None] | None = None
         node.clients.on_change.append(self._follow_phase)
@@ -65,7 +57,7 @@ class ClientConnections:
             self._draining.cancel()
             self._draining = None
 
-    async def _wait_until_closed(self, connections: set[Drainable]) -> None:
+    async def _wait_until_closed(self, connections: set[Connection]) -> None:
         loop = self._node.loop
         deadline = loop.time() + self._timeout_seconds
         while (connections := connections & self._connections) and loop.time() < deadline:  # noqa: ASYNC110
@@ -74,5 +66,5 @@ class ClientConnections:
             effect = "their requests fail; raise --drain-timeout-ms if requests need more time"
             log.warning("drain_timed_out", connections=len(connections), effect=effect)
         for connection in connections:
-            connection.abort()
+            connection.output.abort()
         self._node.drain.finish()

@@ -20,18 +20,19 @@ from wsgiref.handlers import format_date_time
 import uvicorn
 
 from oarlock import system
-from oarlock.api.client_connections import ClientConnections, Drainable
+from oarlock.api.client_connections import ClientConnections
 from oarlock.api.client_port import ClientApp
 from oarlock.api.grpc.detection import ProtocolDetector
 from oarlock.api.grpc.port import GrpcPort
 from oarlock.api.http.acceptor import Acceptor, TlsPolicy
 from oarlock.api.http.asgi import App
-from oarlock.api.http.connection import protocol_for, sweep_connections
+from oarlock.api.http.connection import protocol_for
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.shared_input import SharedInput
 from oarlock.api.ops_port import OpsApp
 from oarlock.api.peer_port import PeerApp
+from oarlock.api.transport.connections import Connection, sweep_connections
 from oarlock.runtime.client_gate import ClientGate
 from oarlock.runtime.node import Node
 from oarlock.tls import ClientCa, Credentials, Mode
@@ -125,6 +126,7 @@ class _Server(uvicorn.Server):
         gate: ClientGate | None = None,
     ) -> None:
         super().__init__(config)
+        self.connections = cast(set[Connection], self.server_state.connections)
         self._gate = gate
         self._stopping = asyncio.Event()
         self._tls_policy, self._limits, self._rejected, self._grpc = tls_policy, limits, rejected, grpc
@@ -172,9 +174,12 @@ class _Server(uvicorn.Server):
             acceptor.close()
             await acceptor.wait_closed()
         await super().shutdown(sockets)
+        for connection in list(self.connections):
+            if connection.output.closed:  # Its client has not read the last response within the grace period.
+                connection.output.abort()
 
     def _count_free_slots(self) -> int:
-        return self._limits.max_connections - len(self.server_state.connections)
+        return self._limits.max_connections - len(self.connections)
 
     def _count_tls_rejection(self) -> None:
         self._rejected["no_tls"] += 1
@@ -227,8 +232,7 @@ class Servers:
             (server("peer", peer_app, peer, tls_policies.peer), listeners.peer),
             (server("ops", OpsApp(node, counts), ops, tls_policies.ops), listeners.ops),
         ]
-        connections = cast(set[Drainable], servers[0][0].server_state.connections)
-        return await cls(servers, ClientConnections(node, connections, limits.drain_seconds))._serve()
+        return await cls(servers, ClientConnections(node, servers[0][0].connections, limits.drain_seconds))._serve()
 
     @classmethod
     async def start_embedded(cls, app: App, listener: socket.socket) -> Servers:
@@ -242,7 +246,7 @@ class Servers:
     async def _serve(self) -> Servers:
         for server, listener in self._servers:
             self._tasks.append(asyncio.create_task(server.serve(sockets=[listener])))
-            self._tasks.append(asyncio.create_task(sweep_connections(server.server_state)))
+            self._tasks.append(asyncio.create_task(sweep_connections(server.connections)))
         while not all(server.started for server, _ in self._servers):
             for task in self._tasks:
                 if task.done():

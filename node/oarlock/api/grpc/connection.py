@@ -11,12 +11,11 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 from functools import partial
 from itertools import chain
 from operator import methodcaller
-from typing import Any, Final, cast
+from typing import Final
 
 from oarlock.api.grpc.bandwidth_pings import BandwidthPings
 from oarlock.api.grpc.call import PROGRESS_BYTES, GrpcCall
@@ -28,9 +27,9 @@ from oarlock.api.grpc.http_scope import HttpEndpoint
 from oarlock.api.grpc.input_queue import InputQueue
 from oarlock.api.grpc.port import SMALL_BYTES, GrpcPort
 from oarlock.api.grpc.url_authority import without_url_authority
-from oarlock.api.http.connection import SHUTDOWN_GRACE_SECONDS, Evictable, allowed_stall_seconds
 from oarlock.api.rpc import Code, Method
-from oarlock.runtime.sharing.memory import Account
+from oarlock.api.transport.connections import SHUTDOWN_GRACE_SECONDS, Connection, IdleConnections
+from oarlock.api.transport.output import ConnectionOutput
 from oarlock.runtime.sharing.scheduler import CHECKING
 from oarlock.tls import certificate_name
 
@@ -40,7 +39,6 @@ SMALL_INPUT_BYTES: Final = 1024  # While the scheduler is busy, it also gets all
 READ_BYTES: Final = 256  # the overhead of one read, as an amount of input
 FEW_CALLS: Final = 16  # A connection with fewer calls may exceed the member's limit on calls, by a sixteenth in total.
 MAX_KEPT_FIELDS: Final = 16  # A connection keeps the headers of its last call, unless they have more fields.
-LINGER_SECONDS: Final = 1.0  # After the last frame, the client has this long to close the connection.
 ACKNOWLEDGMENT_SECONDS: Final = 1.0  # The final GOAWAY frame waits this long for the client to acknowledge the first.
 SHUTDOWN_SECONDS: Final = 1.5  # At shutdown, calls have this long to finish. It is less than the server's grace period.
 
@@ -57,33 +55,28 @@ class GrpcConnection(asyncio.Protocol):
     def __init__(
         self,
         port: GrpcPort,
-        connections: set[Any],
-        idle_connections: dict[Evictable, None],
-        account: Account,
+        connections: set[Connection],
+        idle_connections: IdleConnections,
+        output: ConnectionOutput,
         endpoint: HttpEndpoint,
     ) -> None:
-        self._endpoint = endpoint
+        self._endpoint, self.output, account = endpoint, output, output.account
         self.port, self._connections, self._idle_connections = port, connections, idle_connections
         self.account, self.session = account, Session(port.limits, port.counts, account)
         self._input: InputQueue | None = InputQueue(port.scheduler, account, self._parse, self._update_reading)
-        self._unsent_bytes = 0  # the output in the transport's buffer, as it was charged to the account
         self.is_reading, self._accepted_bytes = False, 0
         self.certificate_name: str | None = None
         self.after_flush: dict[Callable[[], None], None] = {}
         self.drained = True
-        self.idle_since: float | None = None
-        self.stalled_since: float | None = None  # When the socket's buffer became full.
         self._calls: dict[int, GrpcCall | HttpRequest] = {}
         self._frames, self._pings = FrameTracker(), BandwidthPings()
         self._last_call: tuple[Fields | None, Method, dict[bytes, bytes]] = None, _NO_METHOD, {}
         self._had_request = False
         self._incomplete: tuple[int, float] | None = None  # The number of an incomplete unit, and when it was seen.
         self._reading, self._has_unsent_rejections = True, False
-        self._draining = self._shutting_down = False
-        self._closed_at: float | None = None
+        self._draining = self._shutting_down = self._evicted = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)
         self.certificate_name = certificate_name(transport)
         self._connections.add(self)
         self.port.counts.connections += 1
@@ -91,7 +84,7 @@ class GrpcConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._connections.discard(self)
         self.port.counts.connections -= 1
-        self._charge_unsent(0)
+        self.output.on_lost()
         self._release()
 
     def data_received(self, data: bytes) -> None:
@@ -116,28 +109,25 @@ class GrpcConnection(asyncio.Protocol):
         self.port.call_soon(self.flush)
 
     def pause_writing(self) -> None:
-        self.stalled_since = self.port.loop.time()
-        self._charge_unsent(self._transport.get_write_buffer_size())
+        self.output.on_paused()
 
     def resume_writing(self) -> None:
-        self.stalled_since, self._has_unsent_rejections = None, False
-        self._charge_unsent(0)
-        self._update_reading()
-        self.port.call_soon(self.flush)
-
-    def _charge_unsent(self, size: int) -> None:
-        self.account.add(size - self._unsent_bytes)
-        self._unsent_bytes = size
+        if self.output.on_resumed():
+            self._has_unsent_rejections = False
+            self._update_reading()
+            self.port.call_soon(self.flush)
 
     def _update_reading(self) -> None:
         should_read = not self._has_unsent_rejections and not (self._input is not None and self._input.is_full)
-        if should_read != self._reading and not self._transport.is_closing():
+        transport = self.output.transport
+        if should_read != self._reading and not transport.is_closing():
             self._reading = should_read
-            (self._transport.resume_reading if should_read else self._transport.pause_reading)()
+            (transport.resume_reading if should_read else transport.pause_reading)()
 
     def flush(self) -> None:
         """Writes the next part of the output, and then notifies the calls that were waiting for a socket write."""
-        if self.stalled_since is not None or self._closed_at is not None or self._transport.is_closing():
+        output = self.output
+        if output.stalled_since is not None or output.is_closing():
             return
         try:
             data = self.session.take_output(MAX_WRITE_BYTES)
@@ -145,7 +135,7 @@ class GrpcConnection(asyncio.Protocol):
             if starts_with_frame:
                 data = self._pings.edit(data, self.port.loop.time(), has_backlog=self.session.backlog() > 0)
             if data:
-                self._transport.write(data)
+                output.write(data)
             # The callbacks of `dispatch` may queue more output, which this write has not covered.
             callbacks, self.after_flush = self.after_flush, {}
             self.session.dispatch(self)
@@ -156,15 +146,13 @@ class GrpcConnection(asyncio.Protocol):
             self.port.call_soon(self.flush)
         for callback in callbacks:
             callback()
-        if not self._calls and self.idle_since is None and self._closed_at is None:
-            self.idle_since = self.port.loop.time()
-            self._idle_connections[self] = None
+        if not self._calls and self not in self._idle_connections and not output.closed:
+            self._idle_connections[self] = self.port.loop.time()
 
     def on_headers(self, stream: int, fields: Fields) -> None:
         port = self.port
         self._had_request = True
-        if self.idle_since is not None:
-            self.idle_since = None
+        if self in self._idle_connections:
             del self._idle_connections[self]
         port.counts.streams += 1
         excess = port.counts.streams - port.limits.max_streams
@@ -205,7 +193,7 @@ class GrpcConnection(asyncio.Protocol):
         metadata.clear()
 
     def _limit_rejections(self) -> None:
-        if self.stalled_since is not None:  # Rejections that cannot be sent would accumulate.
+        if self.output.stalled_since is not None:  # Rejections that cannot be sent would accumulate.
             self._has_unsent_rejections = True
             self._update_reading()
 
@@ -219,24 +207,14 @@ class GrpcConnection(asyncio.Protocol):
         if call is not None:
             self.port.counts.streams -= 1
             call.close()
-            if self._closed_at is not None:  # The call may have queued output since the connection closed.
+            if self.output.closed:  # The call may have queued output since the connection closed.
                 self.session.release()
 
     def on_session_closed(self, reason: str | None) -> None:
-        """Closes the sending side of the socket when the HTTP/2 session ends.
-
-        If the transport supports a half-close, the receiving side stays open until the client or `sweep` closes the
-        connection. Closing a socket with unread input causes a TCP reset, which could make the client lose the last
-        responses.
-        """
         if reason is not None:
             self.port.rejected[reason] += 1
+        self.output.close(linger=not self._evicted)  # An evicted connection must make room immediately.
         self._release()
-        if self._transport.can_write_eof():
-            with contextlib.suppress(OSError):  # The client may already have disconnected.
-                self._transport.write_eof()
-        else:
-            self._transport.close()
 
     def drain(self) -> None:
         """Sends a GOAWAY frame and then a ping. The connection closes when its calls have ended.
@@ -265,30 +243,25 @@ class GrpcConnection(asyncio.Protocol):
         self._shutting_down = True
         self.drain()
         self.port.loop.call_later(SHUTDOWN_GRACE_SECONDS, self.on_shutdown_acknowledged)
-        self.port.loop.call_later(SHUTDOWN_SECONDS, self.abort)
-
-    def abort(self) -> None:
-        self._transport.abort()
+        self.port.loop.call_later(SHUTDOWN_SECONDS, self.output.abort)
 
     def evict(self) -> None:
         """Closes an idle connection. The GOAWAY frame tells the client that it may repeat any request in transit."""
+        self._evicted = True
         self.session.go_away()
         self.flush()
+        self.output.close()
         self._release()
-        self._transport.close()
 
     def sweep(self, now: float) -> None:
         """Enforces the time limits of the connection and of its calls. This method is called once per second."""
         limits = self.port.limits
-        if self._closed_at is not None:
-            unsent = self._transport.get_write_buffer_size()
-            if now - self._closed_at > (limits.stalled_write_seconds if unsent else LINGER_SECONDS):
-                self._transport.abort()
-        elif self.stalled_since is not None and now - self.stalled_since > allowed_stall_seconds(self.account, limits):
-            self._abort("stalled_answer")
+        self.output.sweep(now)
+        if self.output.closed:
+            self._release()
         elif self._incomplete_seconds(now) > limits.head_seconds:
             self._abort("slow_head")
-        elif self.idle_since is not None and now - self.idle_since > limits.idle_seconds:
+        elif now - self._idle_connections.get(self, now) > limits.idle_seconds:
             self.session.go_away()
             self.flush()
         else:
@@ -301,8 +274,8 @@ class GrpcConnection(asyncio.Protocol):
             self.port.scheduler.for_each(CHECKING, streams, partial(self._sweep_call, now))
 
     def _sweep_call(self, now: float, stream: int) -> None:
-        if self._closed_at is None and (call := self._calls.get(stream)) is not None:
-            call.sweep(now, check_output=self.stalled_since is None)
+        if not self.output.closed and (call := self._calls.get(stream)) is not None:
+            call.sweep(now, check_output=self.output.stalled_since is None)
 
     def _incomplete_seconds(self, now: float) -> float:
         """Returns how long the current frame or header block has been incomplete, as observed by `sweep`."""
@@ -316,18 +289,17 @@ class GrpcConnection(asyncio.Protocol):
     def _abort(self, reason: str) -> None:
         """Closes the connection without a GOAWAY frame, so the client treats the outcome of every call as unknown."""
         self.port.rejected[reason] += 1
+        self.output.abort()
         self._release()
-        self._transport.abort()
 
     def _release(self) -> None:
-        if self._closed_at is not None:
+        """Ends the calls and frees their memory, after the output has closed."""
+        if self._input is None:
             return
-        self._closed_at, self.idle_since = self.port.loop.time(), None
         self._idle_connections.pop(self, None)
         self.session.release()
-        if self._input is not None:
-            self._input.take(len(self._input.data))
-            self._input = None  # The queue refers to this connection.
-            self._update_reading()
+        self._input.take(len(self._input.data))
+        self._input = None  # The queue refers to this connection.
+        self._update_reading()
         self.port.scheduler.for_each(self.account.input_flow, list(self._calls), self.on_stream_closed)
         self.after_flush.clear()

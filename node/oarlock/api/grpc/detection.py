@@ -19,7 +19,8 @@ from oarlock.api.grpc.frames import MAX_OPENING_BYTES, PREFACE, REFUSAL, has_req
 from oarlock.api.grpc.http_scope import HttpEndpoint
 from oarlock.api.grpc.port import GrpcPort
 from oarlock.api.http.asgi import App
-from oarlock.api.http.connection import SHUTDOWN_GRACE_SECONDS, BoundedProtocol
+from oarlock.api.http.connection import BoundedProtocol
+from oarlock.api.transport.connections import SHUTDOWN_GRACE_SECONDS, Connection
 from oarlock.runtime.client_gate import ClientGate
 from oarlock.runtime.client_lifecycle import REJECT, SERVE, Action, Kind
 
@@ -35,8 +36,8 @@ class ProtocolDetector(asyncio.Protocol):
         self._received = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)
-        self._http.connection_made(self._transport)
+        self._http.connection_made(cast(asyncio.Transport, transport))
+        self._output = self._http.output
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._waiting is not None:
@@ -51,14 +52,14 @@ class ProtocolDetector(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         http = self._http
+        if self._output.closed:
+            return
         data = self._received = self._received + data
         if not PREFACE.startswith(data[: len(PREFACE)]):
             if self._action() is REJECT:
                 http.shutting_down = True  # The client gets one response.
-            self._transport.set_protocol(http)
+            self._output.transport.set_protocol(http)
             http.data_received(data)
-        elif http.ended:
-            self._transport.close()
         elif len(data) >= len(PREFACE):
             self._open_http2()
 
@@ -69,10 +70,10 @@ class ProtocolDetector(asyncio.Protocol):
                 self._waiting.cancel()
             self._serve_http2()
         elif has_request(self._received):
-            self._transport.write(REFUSAL)
-            self._transport.close()
+            self._output.write(REFUSAL)
+            self._output.close()
         elif self._gate is None or len(self._received) > MAX_OPENING_BYTES:
-            self._transport.close()
+            self._output.close()
         elif self._waiting is None:
             self._waiting = self._port.loop.create_task(self._serve_when_ready(self._gate))
 
@@ -82,21 +83,23 @@ class ProtocolDetector(asyncio.Protocol):
     async def _serve_when_ready(self, gate: ClientGate) -> None:
         self._http.head_since = None  # The client has sent its preface, so it is not the cause of the delay.
         await gate.wait(Kind.CONNECTION, WAIT_SECONDS)
-        if self._action() is SERVE and not self._http.shutting_down and not self._transport.is_closing():
+        if self._action() is SERVE and not self._http.shutting_down and not self._output.is_closing():
             self._serve_http2()
         else:
             await asyncio.sleep(SHUTDOWN_GRACE_SECONDS)  # A request may be in transit.
-            self._transport.close()
+            self._output.close()
 
     def _serve_http2(self) -> None:
         http = self._http
         endpoint = HttpEndpoint(
             cast(App, http.app), http.fast_app, http.server_state, http.scheme or "http", http.client, http.server
         )
-        connection = GrpcConnection(self._port, http.connections, http.idle_connections, http.account, endpoint)
+        connection = GrpcConnection(
+            self._port, cast(set[Connection], http.connections), http.idle_connections, self._output, endpoint
+        )
         http.hand_over()
-        self._transport.set_protocol(connection)
-        connection.connection_made(self._transport)
+        self._output.transport.set_protocol(connection)
+        connection.connection_made(self._output.transport)
         connection.data_received(self._received)
         if self._action() is REJECT:
             connection.drain()

@@ -15,10 +15,10 @@ from uvicorn.server import ServerState
 from oarlock.api.grpc.call import PROGRESS_BYTES, CallOwner
 from oarlock.api.grpc.port import SMALL_BYTES
 from oarlock.api.http.asgi import Message
-from oarlock.api.http.connection import allowed_stall_seconds
 from oarlock.api.http.errors import Headers
 from oarlock.api.http.header_bytes import HeaderBytes, decode_headers
 from oarlock.api.http.response_writer import ResponseStream
+from oarlock.api.transport.output import allowed_stall_seconds
 
 MAX_QUEUED_BYTES: Final = 64 << 10  # A response with this much queued output waits for its client.
 _WITHOUT_BODY: Final = (204, 304)
@@ -118,7 +118,7 @@ class HttpResponse:
 
     def sweep(self, now: float) -> None:
         """Resets the stream if its client has stopped reading. Waiting behind other streams does not count."""
-        owner, limits = self._owner, self._owner.port.limits
+        owner = self._owner
         backlog = owner.session.backlog(self._stream)
         if not backlog and not self.ended:
             self.needs_sweep, self._stalled_since = False, None
@@ -127,8 +127,9 @@ class HttpResponse:
         waits_for_others = backlog > 0 and owner.is_reading and owner.session.has_stream_window(self._stream)
         if self._stalled_since is None or waits_for_others or accepted - self._stalled_at_bytes >= PROGRESS_BYTES:
             self._stalled_since, self._stalled_at_bytes = now, accepted
-        is_large = backlog > SMALL_BYTES
-        seconds = allowed_stall_seconds(owner.account, limits) if is_large else limits.stalled_write_seconds
+        seconds = owner.port.limits.stalled_write_seconds
+        if backlog > SMALL_BYTES:
+            seconds = allowed_stall_seconds(owner.account, seconds)
         if now - self._stalled_since > seconds:
             owner.port.counts.rejected["stalled_answer"] += 1
             self.abort()

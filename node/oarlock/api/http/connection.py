@@ -7,10 +7,6 @@ also time limits for receiving a head, receiving a body and sending a response.
   client would mistake it for the response to a different request.
 * A complete request may already have been proposed to Raft, so it always gets the application's response. This module
   sends its own error only for an incomplete request, and no application acts on an incomplete request.
-* There are no per-request timers. Instead, a periodic check (the sweep) visits every connection of the port once per
-  second. Enforcing the time limits therefore costs only a few attribute assignments per request.
-* A port at its connection limit makes room for a new connection by closing the connection that has been idle longest.
-  A connection with a request in progress is never closed to make room.
 """
 
 from __future__ import annotations
@@ -35,16 +31,11 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_head import head_error, malformed
 from oarlock.api.http.response_writer import WRITER_KEY, ResponseBatch, ResponseWriter, WriteResponse
 from oarlock.api.http.shared_input import MAX_READS, SharedInput
-from oarlock.api.http.tls_writes import PiecewiseTransport
-from oarlock.event_logging import log
-from oarlock.runtime.sharing.memory import EVICTION_SECONDS, Account
+from oarlock.api.transport.connections import SHUTDOWN_GRACE_SECONDS, IdleConnections, make_room
+from oarlock.api.transport.output import ConnectionOutput
 from oarlock.runtime.sharing.usage import LARGE_BYTES, NO_CONNECTION
 from oarlock.tls import certificate_name
 
-SWEEP_SECONDS = 1.0
-SWEEP_CONNECTIONS = 128  # The number of connections that are checked in one event loop iteration.
-MIN_IDLE_SECONDS = 1.0  # A connection must be idle this long before it is evicted, because a request may be in transit.
-SHUTDOWN_GRACE_SECONDS = 0.25  # At shutdown, a request is still served if it arrives within this time.
 MAX_NAME_LENGTH = 128
 MAX_CACHE_MISSES = 16  # After this many consecutive cache misses, a connection stops using the header cache.
 
@@ -96,30 +87,20 @@ class FastPathApp(Protocol):
         ...
 
 
-class Evictable(Protocol):
-    """An idle HTTP/1.1 or HTTP/2 connection. A port at its connection limit can close it to accept a new connection."""
-
-    idle_since: float | None
-    stalled_since: float | None
-
-    def evict(self) -> None: ...
-
-
 class BoundedProtocol(HttpToolsProtocol):
     """One HTTP connection. `protocol_for` creates a subclass for each port, with that port's limits and counters."""
 
     # Attribute access is slower in objects with more than 30 attributes. Slots do not count towards that limit.
     __slots__ = (
-        *("account", "active", "body_since", "cache_misses", "certificate_name", "ended"),
-        *("fast_app", "fast_writer", "head_bytes", "head_since", "idle_since"),
-        *("incomplete_request", "on_drained", "shutting_down", "stalled_since", "unsent_bytes"),
-        *("deferred", "tls_output"),
+        *("account", "active", "body_since", "cache_misses", "certificate_name", "deferred", "ended", "fast_app"),
+        *("fast_writer", "head_bytes", "head_since", "incomplete_request", "on_drained", "output", "shutting_down"),
     )
 
+    output: ConnectionOutput  # uvicorn also uses it, as `transport`.
     limits: Limits
     shared: SharedInput | None  # Only the client port is shared among callers.
     rejected: dict[str, int]  # Closed connections by reason, for the metrics.
-    idle_connections: dict[Evictable, None]  # The idle connections of the port, longest idle first.
+    idle_connections: IdleConnections  # Shared by all connections of the port.
     header_cache: HeaderCache  # Shared by all connections of the port.
     response_batch: ResponseBatch  # Shared by all connections of the port.
 
@@ -135,8 +116,6 @@ class BoundedProtocol(HttpToolsProtocol):
         self.shutting_down = False  # True during shutdown. The next response is the last one.
         self.head_since: float | None = None  # When the wait for the current request head started.
         self.body_since: float | None = None
-        self.stalled_since: float | None = None
-        self.idle_since: float | None = None  # When the connection became idle.
         self.head_bytes = 0
         self.active: RequestResponseCycle | None = None
         self.fast_app: FastPathApp | None = cast(FastPathApp, config.app) if hasattr(config.app, "serve_fast") else None
@@ -148,8 +127,6 @@ class BoundedProtocol(HttpToolsProtocol):
         self.certificate_name: str | None = None
         self.account = NO_CONNECTION
         self.deferred = b""  # Input that waits for a step of the scheduler.
-        self.tls_output: PiecewiseTransport | None = None
-        self.unsent_bytes = 0  # The output in the transport's buffer, as it was charged to the account.
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn's own
         super().connection_made(transport)
@@ -157,31 +134,29 @@ class BoundedProtocol(HttpToolsProtocol):
         if self.shared is not None:
             address = self.client[0].removeprefix("::ffff:") if self.client else "unknown"
             self.account = self.shared.memory.account(str(self.certificate_name or address)[:MAX_NAME_LENGTH])
-            if self.scheme == "https":
-                self.tls_output = PiecewiseTransport(transport, self._charge_unsent, self.limits.stalled_write_seconds)
-                self.transport = cast(asyncio.Transport, self.tls_output)
-        if len(self.connections) > self.limits.max_connections and not self._evict_longest_idle():
+        self.output = ConnectionOutput(transport, self.account, self.limits.stalled_write_seconds, self.rejected)
+        self.transport = cast(asyncio.Transport, self.output)
+        now = self.loop.time()
+        is_full = len(self.connections) > self.limits.max_connections
+        if is_full and not make_room(self.idle_connections, now, self.rejected):
             detail = (
                 f"this member has reached its limit of {self.limits.max_connections} connections per port;"
                 " close some connections, or use another member"
             )
             self.end("too_many_connections", ApiError("too_many_connections", detail, retryable=True))
             return
-        self.head_since = self.loop.time()
-        self._mark_idle()
+        self.head_since = self.idle_connections[self] = now
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self.head_since = self.body_since = self.stalled_since = None
+        self.head_since = self.body_since = None
         self.deferred = b""
-        if self.tls_output is not None:
-            self.tls_output.discard()
-        self._charge_unsent()
-        self._mark_busy()
+        self.output.on_lost()
+        self.idle_connections.pop(self, None)
         self._abandon_requests()
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        if self.ended or (self.tls_output is not None and self.tls_output.closer is not None):
+        if self.ended or self.output.closed:
             return
         if self.deferred:
             data, self.deferred = self.deferred + data, b""
@@ -193,7 +168,8 @@ class BoundedProtocol(HttpToolsProtocol):
                 self.deferred = data
                 shared.scheduler.submit(self.account.flow, self._parse_deferred)
                 return
-        may_use_cache = self.idle_since is not None and self.cache_misses < MAX_CACHE_MISSES and not self.shutting_down
+        is_idle = self in self.idle_connections
+        may_use_cache = is_idle and self.cache_misses < MAX_CACHE_MISSES and not self.shutting_down
         if may_use_cache and self.fast_writer is not None:
             cached = self.header_cache.find(data)
             fits = not self.flow.write_paused and len(data) <= self.limits.max_head_bytes
@@ -216,7 +192,7 @@ class BoundedProtocol(HttpToolsProtocol):
             self.header_cache.remember(data, self.fast_writer.scope)
 
     def _parse_deferred(self) -> None:
-        if self.deferred and not self.transport.is_closing():
+        if self.deferred and not self.output.is_closing():
             self.data_received(b"")
 
     def _serve_cached(self, fast_writer: ResponseWriter, scope: Scope, body: bytes) -> None:
@@ -224,8 +200,7 @@ class BoundedProtocol(HttpToolsProtocol):
 
         The response to the previous fast-path request must be complete, because this method reuses its response writer.
         """
-        self.idle_since = None
-        self.idle_connections.pop(self, None)
+        del self.idle_connections[self]
         self.cache_misses = 0
         self.active = self.cycle = fast_writer.reset(self.server_state.default_headers)
         # Only GET responses are batched, because batching does not speed up write requests. The other responses use
@@ -274,6 +249,8 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def eof_received(self) -> bool:  # type: ignore[override]  # uvicorn's version closes despite pending requests
         """Handles a half-close. The client may still be reading, so every complete request gets its response first."""
+        if self.output.closed:
+            return False
         self._parse_deferred()
         last = self._close_after_responses()
         if last is not None:
@@ -303,7 +280,6 @@ class BoundedProtocol(HttpToolsProtocol):
         self.end("malformed", malformed())
 
     def on_message_begin(self) -> None:
-        self.idle_since = None
         self.idle_connections.pop(self, None)
         super().on_message_begin()
         self.head_since = self.loop.time()
@@ -350,7 +326,7 @@ class BoundedProtocol(HttpToolsProtocol):
                 self.loop.call_soon(self._serve_fast, cycle)
             return
         if self.scheme == "https":
-            cycle.scope[CERTIFICATE] = self.transport.get_extra_info("peercert")  # type: ignore[literal-required]
+            cycle.scope[CERTIFICATE] = self.output.transport.get_extra_info("peercert")  # type: ignore[literal-required]
         cycle.scope[WRITER_KEY] = ResponseWriter(cycle)  # type: ignore[literal-required]  # ASGI lets servers add keys
         if cycle.scope["http_version"] == "1.0":
             app = unchunked(app, cycle)
@@ -383,20 +359,19 @@ class BoundedProtocol(HttpToolsProtocol):
         if cycle is not None:
             self._serve_fast(cycle)
         elif self.cycle.response_complete and not self.pipeline:  # The response was sent before the body ended.
-            self._mark_idle()
+            self.idle_connections[self] = self.loop.time()
 
     def on_response_complete(self) -> None:
         """Works like uvicorn's method, but starts no idle timer, because `sweep` enforces the idle timeout."""
         self.server_state.total_requests += 1
-        if self.transport.is_closing():
+        if self.output.is_closing():
             return
         if self.flow.read_paused:
             self.flow.resume_reading()
         if self.pipeline:
             self._start_asgi_task(*self.pipeline.pop())
         elif self.head_since is None and self.body_since is None:
-            self.idle_since = self.loop.time()
-            self.idle_connections[self] = None
+            self.idle_connections[self] = self.loop.time()
 
     def drain(self) -> None:
         """Closes the connection after its current response, or after a short delay if it is idle.
@@ -411,44 +386,24 @@ class BoundedProtocol(HttpToolsProtocol):
 
     shutdown = drain  # uvicorn uses this name.
 
-    def abort(self) -> None:
-        self.transport.abort()
-
     def pause_writing(self) -> None:
-        self.stalled_since = self.loop.time()
-        if self.tls_output is not None:
-            self.tls_output.is_paused = True
-        self._charge_unsent()
+        self.output.on_paused()
         super().pause_writing()
 
-    def _charge_unsent(self) -> None:
-        size = 0 if self.stalled_since is None else self.transport.get_write_buffer_size()
-        self.account.add(size - self.unsent_bytes)
-        self.unsent_bytes = size
-
     def resume_writing(self) -> None:
-        self.stalled_since = None
-        if self.tls_output is not None:
-            self.tls_output.is_paused = False
-            self.tls_output.send_pieces()
-            if self.tls_output.is_paused:
-                return
-        self._charge_unsent()
-        super().resume_writing()
-        if self.on_drained is not None:
-            self.on_drained()
+        if self.output.on_resumed():
+            super().resume_writing()
+            if self.on_drained is not None:
+                self.on_drained()
 
     def sweep(self, now: float) -> None:
         """Closes the connection if one of its timeouts has expired. This method is called once per second."""
         limits = self.limits
-        if self.stalled_since is not None and now - self.stalled_since > allowed_stall_seconds(self.account, limits):
-            self.ended, self.stalled_since = True, None
-            self.rejected["stalled_answer"] += 1
-            self.transport.abort()
-        elif self.ended:
+        self.output.sweep(now)
+        if self.ended or self.output.closed:
             return
-        elif self.idle_since is not None and now - self.idle_since > limits.idle_seconds:
-            self.transport.close()
+        if now - self.idle_connections.get(self, now) > limits.idle_seconds:
+            self.evict()
         elif self.head_since is not None and now - self.head_since > limits.head_seconds:
             detail = f"the request headers were not complete after {limits.head_seconds:g} s"
             self.end("slow_head", ApiError("request_timeout", detail, retryable=True))
@@ -476,45 +431,24 @@ class BoundedProtocol(HttpToolsProtocol):
         self.ended = True
         self.rejected[reason] += 1
         self.head_since = self.body_since = None
-        self._mark_busy()
+        self.idle_connections.pop(self, None)
         if self._close_after_responses() is not None:
             self.flow.resume_reading()  # Reading is needed to detect a disconnect.
             return
         has_responded = self.active is not None and self.active.more_body and self.active.response_started
-        if not has_responded and not self.transport.is_closing():
+        if not has_responded and not self.output.is_closing():
             body = problem_body(error)
             head = [STATUS_LINE[error.status], encode_headers(self.server_state.default_headers)]
             head += [b"content-type: application/problem+json\r\n"]
             head += [b"content-length: %d\r\n" % len(body), b"connection: close\r\n\r\n", body]
-            self.transport.write(b"".join(head))
+            self.output.write(b"".join(head))
         self._abandon_requests()
-        self.transport.close()
-
-    def _mark_idle(self) -> None:
-        """Marks the connection as idle."""
-        self.idle_since = self.loop.time()
-        self.idle_connections[self] = None
-
-    def _mark_busy(self) -> None:
-        self.idle_since = None
-        self.idle_connections.pop(self, None)
-
-    def _evict_longest_idle(self) -> bool:
-        """Closes this port's longest-idle connection. Returns False if no connection can be closed."""
-        idle_before = self.loop.time() - MIN_IDLE_SECONDS
-        for connection in self.idle_connections:
-            if connection.idle_since is None or connection.idle_since > idle_before:
-                return False
-            if connection.stalled_since is None:  # Otherwise the client is still reading its last response.
-                self.rejected["idle_longest"] += 1
-                connection.evict()
-                return True
-        return False
+        self.output.close()
 
     def evict(self) -> None:
         self.ended = True
-        self._mark_busy()
-        self.transport.close()
+        self.idle_connections.pop(self, None)
+        self.output.close()
 
     def hand_over(self) -> None:
         """Stops tracking this connection, so that the HTTP/2 protocol can take it over.
@@ -522,7 +456,7 @@ class BoundedProtocol(HttpToolsProtocol):
         Call this method only before the HTTP/1.1 parser has received any input.
         """
         self.connections.discard(self)
-        self._mark_busy()
+        self.idle_connections.pop(self, None)
         self.parser = None  # type: ignore[assignment]  # The parser refers to this object.
 
     def _abandon_requests(self) -> None:
@@ -537,10 +471,6 @@ class BoundedProtocol(HttpToolsProtocol):
             if cycle is not None and not cycle.response_complete:
                 cycle.disconnected = True
                 cycle.message_event.set()
-
-
-def allowed_stall_seconds(account: Account, limits: Limits) -> float:
-    return EVICTION_SECONDS if account.is_heavy else limits.stalled_write_seconds
 
 
 def _mutable_scope(cycle: RequestResponseCycle) -> Scope:
@@ -560,20 +490,3 @@ def protocol_for(limits: Limits, rejected: dict[str, int], shared: SharedInput |
         "response_batch": ResponseBatch(),
     }
     return type("PortProtocol", (BoundedProtocol,), port)
-
-
-async def sweep_connections(state: ServerState) -> None:
-    """Checks the timeouts of every connection of one server once per second, until the task is canceled."""
-    loop = asyncio.get_running_loop()
-    while True:
-        await asyncio.sleep(SWEEP_SECONDS)
-        now = loop.time()
-        for position, connection in enumerate(list(state.connections), 1):
-            if not position % SWEEP_CONNECTIONS:
-                await asyncio.sleep(0)
-            if connection not in state.connections:
-                continue
-            try:
-                connection.sweep(now)  # type: ignore[union-attr]  # The connections of both protocols have this method.
-            except Exception:  # A failure on one connection must not stop the checks of the others.
-                log.exception("connection_check_failed")

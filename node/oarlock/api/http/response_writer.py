@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable
-from typing import Protocol, TypeAlias
+from typing import Protocol, TypeAlias, cast
 
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE, RequestResponseCycle
 
@@ -21,6 +21,7 @@ from oarlock import system
 from oarlock.api.http.asgi import Scope
 from oarlock.api.http.errors import Headers
 from oarlock.api.http.header_bytes import HeaderBytes, encode_headers
+from oarlock.api.transport.output import ConnectionOutput
 from oarlock.event_logging import log
 
 WRITER_KEY = "oarlock.answer"
@@ -191,11 +192,12 @@ class _Stream:
             headers.append((b"transfer-encoding", b"chunked"))
         else:
             cycle.keep_alive = False  # Without chunks, closing the connection marks the end of the response.
-        cycle.transport.set_write_buffer_limits(high=STREAM_BUFFER_BYTES)
+        transport = cast(ConnectionOutput, cycle.transport).transport
+        transport.set_write_buffer_limits(high=STREAM_BUFFER_BYTES)
         # By default, the kernel would buffer megabytes for a client that is not reading.
-        if (connection := cycle.transport.get_extra_info("socket")) is not None:
+        if (connection := transport.get_extra_info("socket")) is not None:
             system.try_socket_option(connection, socket.SOL_SOCKET, socket.SO_SNDBUF, KERNEL_BUFFER_BYTES)
-        protocol = cycle.transport.get_protocol()
+        protocol = transport.get_protocol()
         protocol.on_drained = self._drained  # type: ignore[attr-defined]  # the protocol is a BoundedProtocol
         cycle.response_started = True
         cycle.waiting_for_100_continue = False

@@ -31,7 +31,7 @@ async def test_responses_of_one_loop_iteration_share_a_write(monkeypatch: pytest
     async with serving() as server, connect(server.port) as client:
         responses = [await client.call(UNARY, message(b"")) for _ in range(50)]
         await client.synchronize()
-        transport, writes = server.connections[0]._transport, []
+        transport, writes = server.connections[0].output, []
         write = transport.write
         monkeypatch.setattr(transport, "write", lambda data: (writes.append(data), write(data)))
         for recorded in server.calls:

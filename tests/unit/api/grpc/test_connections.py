@@ -9,8 +9,9 @@ from tests.support.raw_http2 import DATA, END_STREAM, PING, connect, frame, head
 
 from oarlock.api.grpc.connection import GrpcConnection
 from oarlock.api.grpc.frames import PREFACE
-from oarlock.api.http.connection import MIN_IDLE_SECONDS, BoundedProtocol
+from oarlock.api.http.connection import BoundedProtocol
 from oarlock.api.rpc import Code
+from oarlock.api.transport.connections import MIN_IDLE_SECONDS
 
 POST = b"POST / HTTP/1.1\r\nhost: test\r\ncontent-length: 0\r\n\r\n"
 ANY_STREAM = (1 << 31) - 1
@@ -26,7 +27,7 @@ async def test_protocol_is_detected_from_single_bytes_and_then_called_directly(d
         assert (await reader.read(1000)).startswith(b"HTTP/1.1 200") == (protocol is BoundedProtocol)
         (connection,) = server.connections
         assert isinstance(connection, protocol)
-        assert (getattr(connection, "transport", None) or connection._transport).get_protocol() is connection
+        assert connection.output.transport.get_protocol() is connection
         writer.close()
 
 
@@ -47,8 +48,8 @@ async def test_full_port_evicts_an_idle_grpc_connection_but_not_a_busy_one() -> 
         await busy.call(DUPLEX, end=False)
         await idle.complete(ECHO, message(b""))
         for connection in server.connections:
-            if connection.idle_since is not None:
-                connection.idle_since -= MIN_IDLE_SECONDS
+            if connection in connection._idle_connections:
+                connection._idle_connections[connection] -= MIN_IDLE_SECONDS
         async with connect(server.port) as new:
             await idle.until_disconnected()
             assert idle.goaways == [(1, ErrorCode.NO_ERROR)]

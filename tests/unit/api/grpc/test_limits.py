@@ -35,7 +35,9 @@ TOO_MANY = (Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests", "not_appli
 
 def shrink_socket_buffers(server: Server, client: Client) -> None:
     """Ensures that the kernel cannot hold one write of the server, which therefore stalls until the client reads."""
-    server.connections[0]._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 16384)
+    server.connections[0].output.transport.get_extra_info("socket").setsockopt(
+        socket.SOL_SOCKET, socket.SO_SNDBUF, 16384
+    )
     client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32768)
 
 
@@ -112,10 +114,10 @@ async def test_rejections_do_not_accumulate_for_a_client_that_does_not_read() ->
         first = await client.call(UNARY, message(b""))
         (await server.started()).call.reply(bytes(MIB // 2))
         connection = server.connections[0]
-        await until(lambda: connection.stalled_since)
+        await until(lambda: connection.output.stalled_since)
         second = await client.call(ECHO, message(b""))
         await until(lambda: server.rejected_calls)
-        assert not connection._transport.is_reading()
+        assert not connection.output.transport.is_reading()
         await client.until(lambda: first.closed and second.closed)
         assert (await client.complete(ECHO, message(b""))).code is Code.OK
 
@@ -266,8 +268,8 @@ async def test_connection_is_closed_if_its_socket_is_not_read() -> None:
         recorded = await server.started()
         recorded.call.send(bytes(4 * MIB))
         connection = server.connections[0]
-        await until(lambda: connection.stalled_since)
-        assert connection._transport.get_write_buffer_size() < MIB
+        await until(lambda: connection.output.stalled_since)
+        assert connection.output.transport.get_write_buffer_size() < MIB
         server.sweep(0, 10)
         assert not recorded.call.ended
         server.sweep(31)
@@ -329,6 +331,6 @@ async def test_unread_socket_is_closed_early_while_response_memory_is_scarce() -
         shrink_socket_buffers(server, client)
         await client.call(UNARY, message(b""))
         (await server.started()).call.reply(bytes(4 * MIB))
-        await until(lambda: server.connections[0].stalled_since)
+        await until(lambda: server.connections[0].output.stalled_since)
         server.sweep(1)
         assert (server.rejected_connections, server.counts.grpc_transport.queued_bytes) == ({"stalled_answer": 1}, 0)

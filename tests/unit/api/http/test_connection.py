@@ -7,8 +7,9 @@ import asyncio
 import pytest
 from tests.unit.api.http.support import LIMITS, Port
 
-from oarlock.api.http.connection import MIN_IDLE_SECONDS, UNTIL_CLOSED
+from oarlock.api.http.connection import UNTIL_CLOSED
 from oarlock.api.http.limits import Limits
+from oarlock.api.transport.connections import MIN_IDLE_SECONDS
 
 GET = b"GET /v1/kv/a HTTP/1.1\r\nhost: x\r\n\r\n"
 
@@ -186,7 +187,7 @@ async def test_an_idle_connection_is_kept_for_a_while_and_then_closed() -> None:
     protocol.sweep(asyncio.get_running_loop().time() + idle - 1)
     assert not transport.closed
     protocol.data_received(GET[:10])  # the next one begins: now it is the head that counts
-    assert protocol.idle_since is None
+    assert protocol not in protocol.idle_connections
     protocol.data_received(GET[10:])
     await port.settle()
     assert transport.written.count(b"HTTP/1.1 200") == 2
@@ -209,11 +210,11 @@ async def test_connection_becomes_idle_after_a_late_body_or_a_trailing_newline()
     protocol.data_received(GET_WITH_BODY + b"ab")
     await port.settle()
     assert transport.written.count(b"HTTP/1.1 200") == 1
-    assert protocol.idle_since is None, "its body is still coming"
+    assert protocol not in protocol.idle_connections, "its body is still coming"
     protocol.data_received(b"cd")
-    assert protocol.idle_since is not None
+    assert protocol in protocol.idle_connections
     protocol.data_received(b"\r\n")
-    assert protocol.idle_since is not None
+    assert protocol in protocol.idle_connections
     protocol.sweep(asyncio.get_running_loop().time() + Limits().idle_seconds + 1)
     assert transport.closed
 
@@ -227,8 +228,8 @@ async def test_a_full_port_closes_the_connection_that_was_idle_longest() -> None
     second.data_received(GET)  # so the first has been idle longest
     await port.settle()
     for protocol in (first, second):
-        assert protocol.idle_since is not None
-        protocol.idle_since -= MIN_IDLE_SECONDS
+        assert protocol in protocol.idle_connections
+        protocol.idle_connections[protocol] -= MIN_IDLE_SECONDS
     _, new = port.connect()
     assert (closed.closed, kept.closed, new.closed) == (True, False, False)
     assert port.rejected["idle_longest"] == 1
@@ -254,8 +255,8 @@ async def test_full_port_closes_no_connection_with_a_request_in_progress(under_w
             await port.settle()
         if under_way == "an answer that is being taken":
             protocol.pause_writing()
-        if protocol.idle_since is not None and under_way != "the way here":
-            protocol.idle_since -= 60
+        if protocol in protocol.idle_connections and under_way != "the way here":
+            protocol.idle_connections[protocol] -= 60
     _, new = port.connect()
     assert (new.status, new.problem["code"]) == (503, "too_many_connections")
     assert not any(transport.closed for _, transport in connections)
