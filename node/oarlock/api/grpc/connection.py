@@ -21,7 +21,7 @@ from oarlock.api.grpc.bandwidth_pings import BandwidthPings
 from oarlock.api.grpc.call import PROGRESS_BYTES, GrpcCall
 from oarlock.api.grpc.encoding import CONTENT_TYPE, TIMEOUT, Rejected, is_grpc, malformed, overloaded
 from oarlock.api.grpc.frames import FrameTracker
-from oarlock.api.grpc.http2 import Fields, Session, SessionFailed
+from oarlock.api.grpc.http2 import FIELD_OVERHEAD_BYTES, MAX_HEADER_FIELDS, Fields, Session, SessionFailed
 from oarlock.api.grpc.http_request import HttpRequest
 from oarlock.api.grpc.http_scope import HttpEndpoint
 from oarlock.api.grpc.input_queue import InputQueue
@@ -161,19 +161,25 @@ class GrpcConnection(asyncio.Protocol):
         if fields == last_fields and not over_limit:  # These headers have already passed the following checks.
             self._calls[stream] = GrpcCall(self, stream, method, metadata)
             return
-        metadata = dict(reversed(fields))
+        metadata, size, count = dict(reversed(fields)), sum(map(len, chain(*fields))), len(fields)
+        oversized = ""
+        if count > MAX_HEADER_FIELDS or size + FIELD_OVERHEAD_BYTES * count > port.limits.max_head_bytes:
+            oversized = f"the headers have more than {port.limits.max_head_bytes} bytes or {MAX_HEADER_FIELDS} fields"
         content_type, verb = metadata.get(b"content-type", b""), metadata.get(b":method")
         if verb != b"POST" or (content_type != CONTENT_TYPE and not is_grpc(content_type)):
             request = self._calls[stream] = HttpRequest(self, stream, self._endpoint, is_head=verb == b"HEAD")
-            if request.admit(fields, over_limit=over_limit):
+            if request.admit(size, oversized, over_limit=over_limit):
                 request.start(fields)
             else:
                 self._limit_rejections()
             return
         method = port.methods.get(metadata.get(b":path", b""), _NO_METHOD)
         call = self._calls[stream] = GrpcCall(self, stream, method, metadata)
-        timeout, size = metadata.get(b"grpc-timeout"), sum(map(len, chain(*fields)))
-        if over_limit:
+        timeout = metadata.get(b"grpc-timeout")
+        if oversized:
+            rejected = Rejected("head_too_large", Code.RESOURCE_EXHAUSTED, f"oarlock: {oversized}")
+            self._limit_rejections()
+        elif over_limit:
             rejected = overloaded("too_many_streams", streams=call.streams)
             self._limit_rejections()
         elif size > SMALL_BYTES and not call.reserve_metadata(size):
@@ -186,7 +192,7 @@ class GrpcConnection(asyncio.Protocol):
         else:
             if method.client_streams:
                 call.start(b"")
-            elif size <= SMALL_BYTES and len(fields) <= MAX_KEPT_FIELDS:
+            elif size <= SMALL_BYTES and count <= MAX_KEPT_FIELDS:
                 self._last_call = fields, method, metadata
             return
         call.reject(rejected)

@@ -37,6 +37,10 @@ STREAM_WINDOW_BYTES: Final = 1 << 20
 CONNECTION_WINDOW_BYTES: Final = 4 << 20
 UNCHARGED_BYTES: Final = 4096
 MAX_HEADER_FIELDS: Final = 128
+FIELD_OVERHEAD_BYTES: Final = 32  # See RFC 9113, 6.5.2.
+# Headers up to this multiple of their limits are still decoded, so that HPACK stays in sync and only their stream
+# fails. Larger headers end the session.
+HEADER_TOLERANCE: Final = 4
 MAX_CONTINUATIONS: Final = 8
 MAX_PENDING_ACKNOWLEDGMENTS: Final = 1000  # This limit applies to PING and SETTINGS frames together.
 # A client resets a stream for each call that it cancels, and etcd's client exceeds libnghttp2's default of 1,000.
@@ -88,8 +92,8 @@ class Session:
         self._client_error = 0  # The error code in the client's own GOAWAY frame.
         self._resets_left, self._resets_counted_at = float(RESET_BURST), time.monotonic()
         configuration = ngh2.Configuration(
-            max_inbound_header_list_size=limits.max_head_bytes,
-            max_inbound_header_count=MAX_HEADER_FIELDS,
+            max_inbound_header_list_size=HEADER_TOLERANCE * limits.max_head_bytes,
+            max_inbound_header_count=HEADER_TOLERANCE * MAX_HEADER_FIELDS,
             max_continuations=MAX_CONTINUATIONS,
             max_outbound_ack=MAX_PENDING_ACKNOWLEDGMENTS,
             # At its own limit, libnghttp2 queues a GOAWAY frame but still reports later requests, which that frame

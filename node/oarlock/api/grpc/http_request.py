@@ -10,7 +10,6 @@
 from __future__ import annotations
 
 import asyncio
-from itertools import chain
 from typing import Final
 
 from oarlock.api.grpc.call import CallOwner
@@ -49,10 +48,15 @@ class HttpRequest:
         self._input_since: float | None = None
         self._responded_at: float | None = None
 
-    def admit(self, fields: Fields, *, over_limit: bool) -> bool:
-        """Reserves the request's memory. Responds with an error and returns False if the member has no capacity."""
-        size = REQUEST_BYTES + 2 * sum(map(len, chain(*fields)))
-        if over_limit:
+    def admit(self, header_bytes: int, oversized: str, *, over_limit: bool) -> bool:
+        """Reserves the request's memory. Responds with an error and returns False if the request exceeds a limit.
+
+        `oversized` is the error message for headers that are too large, and is empty otherwise.
+        """
+        size = REQUEST_BYTES + 2 * header_bytes
+        if oversized:
+            self._reject("head_too_large", ApiError("headers_too_large", oversized))
+        elif over_limit:
             self._reject("too_many_streams", to_problem(overloaded(_TOO_MANY)))
         elif self._owner.account.reserve(size):
             self._reserved_bytes = size

@@ -25,6 +25,7 @@ CALL_REASONS: Final = (
     "not_grpc",
     "unknown_method",
     "too_large",
+    "head_too_large",
     "too_many_streams",
     "too_many_request_bytes",
     "too_many_response_bytes",

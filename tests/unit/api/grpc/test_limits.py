@@ -131,8 +131,23 @@ async def test_client_that_ignores_the_limit_of_its_connection_is_disconnected()
 
 
 @pytest.mark.parametrize("headers", [{"large": "x" * 32768}, {f"h{n}": "" for n in range(128)}], ids=["size", "count"])
-async def test_too_many_headers_close_the_connection(headers: dict) -> None:
+async def test_oversized_headers_fail_only_their_stream(headers: dict) -> None:
     async with serving() as server, connect(server.port) as client:
+        running = await client.call(UNARY, message(b""))
+        call = await client.complete(UNARY, message(b""), **headers, indexed="in the header table")
+        assert (call.code, call.outcome) == (Code.RESOURCE_EXHAUSTED, "not_applied")
+        request = await client.fetch("GET", "/", **headers)
+        assert (request.status, b"headers_too_large" in request.body) == (431, True)
+        await client.call(UNARY, message(b""), indexed="in the header table")
+        assert (await server.started(2)).call.metadata[b"indexed"] == b"in the header table"
+        server.calls[0].call.reply(b"")
+        assert (await client.closed(running)).code is Code.OK
+        assert (len(server.calls), server.rejected_calls, server.rejected_connections) == (2, {"head_too_large": 2}, {})
+
+
+@pytest.mark.parametrize("headers", [{"large": "x" * 4096}, {f"h{n}": "" for n in range(512)}], ids=["size", "count"])
+async def test_headers_far_above_the_limit_close_the_connection(headers: dict) -> None:
+    async with serving(max_head_bytes=1024 if "large" in headers else 32768) as server, connect(server.port) as client:
         await client.call(UNARY, message(b""), **headers)
         await client.until_disconnected()
         assert (server.calls, server.rejected_connections) == ([], {"head_too_large": 1})
