@@ -11,14 +11,16 @@ from functools import partial
 
 from tests.support.waiting import async_wait_until
 
+from oarlock.api.grpc.detection import ProtocolDetector
 from oarlock.api.grpc.port import GrpcPort
 from oarlock.api.http.acceptor import TlsPolicy
 from oarlock.api.http.asgi import App, Receive, Scope, Send, respond
+from oarlock.api.http.connection import SharedInput
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
-from oarlock.api.http.shared_input import SharedInput
+from oarlock.api.http.server import EmbeddedConfig, PortServer, configuration
 from oarlock.api.rpc import Call, Method
-from oarlock.api.server import _EmbeddedConfig, _Server, bind, configuration
+from oarlock.api.server import bind
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.runtime.sharing.scheduler import Scheduler
@@ -79,8 +81,9 @@ class Server:
             {method.path: method for method in (*own, *methods)}, limits, self.counts, rejected, self.scheduler
         )
         shared = None if inner else SharedInput(self.memory, self.scheduler)
-        config = configuration(app, limits, rejected, _EmbeddedConfig, shared)
-        self.uvicorn = _Server(config, door, limits, rejected, None if inner else self.grpc)
+        config = configuration(app, limits, rejected, EmbeddedConfig, shared)
+        detector = None if inner else partial(ProtocolDetector, port=self.grpc, gate=None)
+        self.uvicorn = PortServer(config, door, limits, rejected, detector)
 
     def _record(self, call: Call, *requests: bytes) -> None:
         call.listener = recorded = Recorded(call, list(requests))

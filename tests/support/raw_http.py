@@ -12,7 +12,7 @@ from uvicorn.server import ServerState
 from oarlock.api.http.asgi import App
 from oarlock.api.http.connection import BoundedProtocol
 from oarlock.api.http.limits import Limits
-from oarlock.api.server import configuration
+from oarlock.api.http.server import configuration
 
 DATE = b"Thu, 01 Jan 2026 00:00:00 GMT"
 

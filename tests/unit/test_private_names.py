@@ -23,7 +23,7 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResp
 from uvicorn.server import ServerState
 
 from oarlock.api.http.connection import BoundedProtocol
-from oarlock.api.server import _EmbeddedConfig, _Server
+from oarlock.api.http.server import EmbeddedConfig, PortServer
 from oarlock_operator.k8s import kubeconfig
 
 ROOT = Path(__file__).parents[2]
@@ -33,8 +33,8 @@ OVERRIDDEN = {
     BoundedProtocol: "_start_asgi_task connection_lost connection_made data_received eof_received on_body "
     "on_header on_headers_complete on_message_begin on_message_complete on_response_complete pause_writing "
     "resume_writing send_400_response shutdown",
-    _Server: "capture_signals main_loop shutdown startup",
-    _EmbeddedConfig: "configure_logging",
+    PortServer: "capture_signals main_loop shutdown startup",
+    EmbeddedConfig: "configure_logging",
 }
 ATTRIBUTES = {
     HttpToolsProtocol: "connections cycle expect_100_continue flow headers loop parser pipeline scheme scope "

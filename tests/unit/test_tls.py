@@ -19,8 +19,7 @@ from tests.unit.tls_support import listening
 
 from oarlock.api.http import acceptor as accepting
 from oarlock.api.http.acceptor import NEEDS_TLS
-from oarlock.api.http.asgi import Message, Receive, Scope, Send, respond
-from oarlock.api.http.connection import CERTIFICATE
+from oarlock.api.http.asgi import CERTIFICATE, Message, Receive, Scope, Send, respond
 from oarlock.api.peer_port import RequireCertificate
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.cli.process.cert_reload import CertificateReloader

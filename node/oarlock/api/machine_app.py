@@ -20,8 +20,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from oarlock.api import machine_state, permissions
 from oarlock.api.command_options import COMMAND_OPTIONS, command_options
-from oarlock.api.http.asgi import Scope, disconnect_of, until_disconnected
-from oarlock.api.http.connection import UNTIL_CLOSED
+from oarlock.api.http.asgi import UNTIL_CLOSED, Scope, disconnect_of, until_disconnected
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import ApiError, bad_request
 from oarlock.api.http.fast_path import FastRequest, PreparedCall, Response, is_small

@@ -11,9 +11,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from oarlock.api.http.asgi import Scope
+from oarlock.api.http.asgi import ResponseStream, Scope
 from oarlock.api.http.errors import ApiError, Headers
-from oarlock.api.http.response_writer import ResponseStream
 from oarlock.api.routing.event_stream import NDJSON, PIECE_BYTES, EventStream
 from oarlock.service.live.subscriptions import QueryResult
 from oarlock.service.long_operations import Disconnected

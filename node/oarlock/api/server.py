@@ -3,43 +3,34 @@
 * The client port also serves gRPC (see `oarlock.api.grpc`).
 * The sockets are bound before the member starts, so a port conflict is detected immediately. Binding early also lets
   the startup probe succeed while the log is still being replayed.
-* uvicorn's signal handling is disabled, because the program that runs the member decides how to handle signals.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import socket
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, cast
-from wsgiref.handlers import format_date_time
-
-import uvicorn
 
 from oarlock import system
 from oarlock.api.client_connections import ClientConnections
 from oarlock.api.client_port import ClientApp
 from oarlock.api.grpc.detection import ProtocolDetector
 from oarlock.api.grpc.port import GrpcPort
-from oarlock.api.http.acceptor import Acceptor, TlsPolicy
+from oarlock.api.http.acceptor import TlsPolicy
 from oarlock.api.http.asgi import App
-from oarlock.api.http.connection import protocol_for
+from oarlock.api.http.connection import SharedInput
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
-from oarlock.api.http.shared_input import SharedInput
+from oarlock.api.http.server import Detector, EmbeddedConfig, PortServer, configuration
 from oarlock.api.ops_port import OpsApp
 from oarlock.api.peer_port import PeerApp
-from oarlock.api.transport.connections import Connection, sweep_connections
-from oarlock.runtime.client_gate import ClientGate
+from oarlock.api.transport.connections import sweep_connections
 from oarlock.runtime.node import Node
 from oarlock.tls import ClientCa, Credentials, Mode
 
 BACKLOG = 2048
-DATE_SECONDS = 1.0  # the resolution of the Date header
-GRACE_SECONDS = 2  # At shutdown, a response in progress has this long to finish.
 # Accepted connections inherit TCP keepalive from their listener. A vanished client is detected after two minutes.
 KEEPALIVE = {"idle_seconds": 60, "interval_seconds": 15, "probes": 4}
 
@@ -115,89 +106,12 @@ class TlsPolicies:
         return cls(used[0], used[1], used[2], current().client_ca is not None and bool(client_ca().authorities))
 
 
-class _Server(uvicorn.Server):
-    def __init__(
-        self,
-        config: uvicorn.Config,
-        tls_policy: TlsPolicy | None,
-        limits: Limits,
-        rejected: dict[str, int],
-        grpc: GrpcPort | None = None,
-        gate: ClientGate | None = None,
-    ) -> None:
-        super().__init__(config)
-        self.connections = cast(set[Connection], self.server_state.connections)
-        self._gate = gate
-        self._stopping = asyncio.Event()
-        self._tls_policy, self._limits, self._rejected, self._grpc = tls_policy, limits, rejected, grpc
-
-    async def startup(self, sockets: list[socket.socket] | None = None) -> None:
-        assert sockets, "the port must be bound before the server starts"
-        await self.lifespan.startup()
-        protocol: Any = self.config.http_protocol_class
-        make_protocol = partial(protocol, self.config, self.server_state, self.lifespan.state)
-        if self._grpc is not None:
-            make_protocol = partial(ProtocolDetector, make_protocol, self._grpc, self._gate)
-        self.acceptor = Acceptor(
-            sockets[0],
-            self._tls_policy,
-            make_protocol,
-            self._count_tls_rejection,
-            self._count_free_slots,
-            self._limits.head_seconds,
-        )
-        self.servers = [self.acceptor]  # type: ignore[list-item]  # it is only closed
-        self.started = True
-
-    async def main_loop(self) -> None:
-        """Serves until `stop` is called. The inherited method would poll for that ten times a second."""
-        self._update_date()
-        try:
-            await self._stopping.wait()
-        finally:
-            self._date_timer.cancel()
-
-    def _update_date(self) -> None:
-        self.server_state.default_headers = [(b"date", format_date_time(None).encode())]
-        self._date_timer = asyncio.get_running_loop().call_later(DATE_SECONDS, self._update_date)
-
-    def stop(self) -> None:
-        self._stopping.set()
-
-    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
-        """Shuts the server down.
-
-        uvicorn closes only the connections that it tracks. This method therefore first waits until each newly accepted
-        connection has been either handed to uvicorn or dropped.
-        """
-        for acceptor in self.servers:
-            acceptor.close()
-            await acceptor.wait_closed()
-        await super().shutdown(sockets)
-        for connection in list(self.connections):
-            if connection.output.closed:  # Its client has not read the last response within the grace period.
-                connection.output.abort()
-
-    def _count_free_slots(self) -> int:
-        return self._limits.max_connections - len(self.connections)
-
-    def _count_tls_rejection(self) -> None:
-        self._rejected["no_tls"] += 1
-
-    @contextlib.contextmanager
-    def capture_signals(self) -> Iterator[None]:
-        yield
-
-
-class _EmbeddedConfig(uvicorn.Config):
-    def configure_logging(self) -> None:
-        """Does nothing. The inherited method would disable the access log of every uvicorn server in the process."""
-
-
 class Servers:
     """The servers of the three ports. `stop` waits briefly for any responses in progress, then closes the servers."""
 
-    def __init__(self, servers: list[tuple[_Server, socket.socket]], clients: ClientConnections | None = None) -> None:
+    def __init__(
+        self, servers: list[tuple[PortServer, socket.socket]], clients: ClientConnections | None = None
+    ) -> None:
         """If `clients` is given, the first server is that of the client port."""
         self._servers, self._clients = servers, clients
         self._tasks: list[asyncio.Task[None]] = []
@@ -217,18 +131,19 @@ class Servers:
         certified = tls_policies.peer is not None and tls_policies.peer.mode is Mode.REQUIRED
         client = ClientApp(node, limits, counts)
         grpc_port = GrpcPort(client.etcd.methods, limits, counts, counts.port("client"), node.scheduler)
+        detector = partial(ProtocolDetector, port=grpc_port, gate=node.clients)
         peer_app = PeerApp(node, limits, counts, certified=certified)
 
         def server(
-            name: str, app: App, port_limits: Limits, tls: TlsPolicy | None, grpc: GrpcPort | None = None
-        ) -> _Server:
+            name: str, app: App, port_limits: Limits, tls: TlsPolicy | None, detector: Detector | None = None
+        ) -> PortServer:
             rejected = counts.port(name)
             shared = SharedInput(node.memory, node.scheduler) if app is client else None
             config = configuration(app, port_limits, rejected, shared=shared)
-            return _Server(config, tls, port_limits, rejected, grpc, node.clients)
+            return PortServer(config, tls, port_limits, rejected, detector)
 
         servers = [
-            (server("client", client, limits, tls_policies.client, grpc_port), listeners.client),
+            (server("client", client, limits, tls_policies.client, detector), listeners.client),
             (server("peer", peer_app, peer, tls_policies.peer), listeners.peer),
             (server("ops", OpsApp(node, counts), ops, tls_policies.ops), listeners.ops),
         ]
@@ -240,8 +155,8 @@ class Servers:
         limits = Limits()
         limits = replace(limits, idle_seconds=limits.inner_idle_seconds, max_connections=limits.max_peer_connections)
         rejected = HttpCounts().port("peer")
-        config = configuration(app, limits, rejected, _EmbeddedConfig)
-        return await cls([(_Server(config, None, limits, rejected), listener)])._serve()
+        config = configuration(app, limits, rejected, EmbeddedConfig)
+        return await cls([(PortServer(config, None, limits, rejected), listener)])._serve()
 
     async def _serve(self) -> Servers:
         for server, listener in self._servers:
@@ -271,26 +186,3 @@ class Servers:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-
-
-def configuration(
-    app: App,
-    limits: Limits,
-    rejected: dict[str, int],
-    kind: type[uvicorn.Config] = uvicorn.Config,
-    shared: SharedInput | None = None,
-) -> uvicorn.Config:
-    """Returns the uvicorn configuration that every port uses."""
-    return kind(
-        app,
-        http=protocol_for(limits, rejected, shared),
-        ws="none",
-        lifespan="off",
-        interface="asgi3",
-        access_log=False,
-        log_config=None,
-        server_header=False,
-        proxy_headers=False,
-        timeout_keep_alive=int(limits.idle_seconds),
-        timeout_graceful_shutdown=GRACE_SECONDS,
-    )

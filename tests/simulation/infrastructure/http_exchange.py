@@ -16,8 +16,8 @@ from urllib.parse import unquote
 
 from msgspec.structs import replace
 
+from oarlock.api.http.asgi import WRITER_KEY, ResponseStream
 from oarlock.api.http.header_bytes import HeaderBytes, decode_headers, encode_headers
-from oarlock.api.http.response_writer import WRITER_KEY, ResponseStream
 from oarlock.machine.command import Command
 from oarlock.runtime.client_lifecycle import WAIT, Kind
 from oarlock.runtime.node import Node

@@ -12,8 +12,7 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from oarlock.api.framework.middleware import RouteName
-from oarlock.api.http.asgi import Receive, Scope, Send, respond
-from oarlock.api.http.connection import NO_BODY_TIMEOUT
+from oarlock.api.http.asgi import NO_BODY_TIMEOUT, Receive, Scope, Send, respond
 from oarlock.api.http.errors import BodyRejected
 from oarlock.api.http.limits import Limits
 from oarlock.runtime.errors import RequestError

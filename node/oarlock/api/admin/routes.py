@@ -19,7 +19,7 @@ from oarlock.api.admin.snapshot_download import snapshot_response
 from oarlock.api.admin.status import frozen_response
 from oarlock.api.admin.tokens import TOKEN_TAGS, TokenAdmin, add_token_routes, cluster_caller
 from oarlock.api.framework.app_factory import STRICT_QUERY, json_response, make_app, with_timeout
-from oarlock.api.http.connection import CERTIFICATE
+from oarlock.api.http.asgi import CERTIFICATE
 from oarlock.api.http.errors import bad_request
 from oarlock.api.http.limits import Limits
 from oarlock.peers.handshake import BadHandshake, split_url

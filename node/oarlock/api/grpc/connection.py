@@ -23,19 +23,21 @@ from oarlock.api.grpc.encoding import CONTENT_TYPE, TIMEOUT, Rejected, is_grpc, 
 from oarlock.api.grpc.frames import FrameTracker
 from oarlock.api.grpc.http2 import FIELD_OVERHEAD_BYTES, MAX_HEADER_FIELDS, Fields, Session, SessionFailed
 from oarlock.api.grpc.http_request import HttpRequest
-from oarlock.api.grpc.http_scope import HttpEndpoint
-from oarlock.api.grpc.input_queue import InputQueue
 from oarlock.api.grpc.port import SMALL_BYTES, GrpcPort
 from oarlock.api.grpc.url_authority import without_url_authority
+from oarlock.api.http.endpoint import HttpEndpoint
 from oarlock.api.rpc import Code, Method
-from oarlock.api.transport.connections import SHUTDOWN_GRACE_SECONDS, Connection, IdleConnections
+from oarlock.api.transport.connections import SHUTDOWN_GRACE_SECONDS, IdleConnections
 from oarlock.api.transport.output import ConnectionOutput
-from oarlock.runtime.sharing.scheduler import CHECKING
+from oarlock.runtime.sharing.memory import Account
+from oarlock.runtime.sharing.scheduler import CHECKING, Scheduler
 from oarlock.tls import certificate_name
 
 MAX_WRITE_BYTES: Final = 256 << 10  # A connection writes at most this much in one event loop iteration.
 MAX_PARSED_BYTES: Final = 32 << 10  # Further input of an iteration is left to the scheduler.
 SMALL_INPUT_BYTES: Final = 1024  # While the scheduler is busy, it also gets all larger input.
+INPUT_PIECE_BYTES: Final = 16 << 10
+FULL_INPUT_BYTES: Final = 64 << 10
 READ_BYTES: Final = 256  # the overhead of one read, as an amount of input
 FEW_CALLS: Final = 16  # A connection with fewer calls may exceed the member's limit on calls, by a sixteenth in total.
 MAX_KEPT_FIELDS: Final = 16  # A connection keeps the headers of its last call, unless they have more fields.
@@ -43,6 +45,50 @@ ACKNOWLEDGMENT_SECONDS: Final = 1.0  # The final GOAWAY frame waits this long fo
 SHUTDOWN_SECONDS: Final = 1.5  # At shutdown, calls have this long to finish. It is less than the server's grace period.
 
 _NO_METHOD: Final = Method("", False, False, lambda call, request: None)  # Its calls are rejected before they start.
+
+
+class InputQueue:
+    """Holds a connection's input until the scheduler has time to parse it (safety rule 53, fair sharing).
+
+    One read from a socket can contain thousands of calls. While the queue is full, the connection stops reading, so
+    further requests stay with the client. `on_change` is called when `is_full` may have changed.
+    """
+
+    def __init__(
+        self, scheduler: Scheduler, account: Account, parse: Callable[[bytes], None], on_change: Callable[[], None]
+    ) -> None:
+        self._scheduler, self._account, self._parse, self._on_change = scheduler, account, parse, on_change
+        self.data = bytearray()
+
+    @property
+    def is_full(self) -> bool:
+        return len(self.data) >= FULL_INPUT_BYTES
+
+    def add(self, data: bytes) -> None:
+        """Queues input. If the budget is exhausted, parses everything now, which refuses the calls in it."""
+        budget = self._account.budget
+        if budget.used_bytes >= budget.limit_bytes:
+            self._parse(self.take(len(self.data)) + data)
+        else:
+            if not self.data:
+                self._scheduler.submit(self._account.input_flow, self._step)
+            self.data += data
+            self._account.add(len(data))
+        self._on_change()
+
+    def take(self, size: int) -> bytes:
+        piece = bytes(memoryview(self.data)[:size])
+        del self.data[:size]
+        self._account.add(-len(piece))
+        return piece
+
+    def _step(self) -> None:
+        while self.data:
+            self._parse(self.take(INPUT_PIECE_BYTES))
+            if self.data and not self._scheduler.has_time():
+                self._scheduler.submit(self._account.input_flow, self._step)
+                break
+        self._on_change()
 
 
 class GrpcConnection(asyncio.Protocol):
@@ -53,15 +99,10 @@ class GrpcConnection(asyncio.Protocol):
     """
 
     def __init__(
-        self,
-        port: GrpcPort,
-        connections: set[Connection],
-        idle_connections: IdleConnections,
-        output: ConnectionOutput,
-        endpoint: HttpEndpoint,
+        self, port: GrpcPort, idle_connections: IdleConnections, output: ConnectionOutput, endpoint: HttpEndpoint
     ) -> None:
         self._endpoint, self.output, account = endpoint, output, output.account
-        self.port, self._connections, self._idle_connections = port, connections, idle_connections
+        self.port, self._connections, self._idle_connections = port, endpoint.state.connections, idle_connections
         self.account, self.session = account, Session(port.limits, port.counts, account)
         self._input: InputQueue | None = InputQueue(port.scheduler, account, self._parse, self._update_reading)
         self.is_reading, self._accepted_bytes = False, 0

@@ -16,11 +16,9 @@ from typing import Final, cast
 
 from oarlock.api.grpc.connection import GrpcConnection
 from oarlock.api.grpc.frames import MAX_OPENING_BYTES, PREFACE, REFUSAL, has_request
-from oarlock.api.grpc.http_scope import HttpEndpoint
 from oarlock.api.grpc.port import GrpcPort
-from oarlock.api.http.asgi import App
 from oarlock.api.http.connection import BoundedProtocol
-from oarlock.api.transport.connections import SHUTDOWN_GRACE_SECONDS, Connection
+from oarlock.api.transport.connections import SHUTDOWN_GRACE_SECONDS
 from oarlock.runtime.client_gate import ClientGate
 from oarlock.runtime.client_lifecycle import REJECT, SERVE, Action, Kind
 
@@ -91,13 +89,7 @@ class ProtocolDetector(asyncio.Protocol):
 
     def _serve_http2(self) -> None:
         http = self._http
-        endpoint = HttpEndpoint(
-            cast(App, http.app), http.fast_app, http.server_state, http.scheme or "http", http.client, http.server
-        )
-        connection = GrpcConnection(
-            self._port, cast(set[Connection], http.connections), http.idle_connections, self._output, endpoint
-        )
-        http.hand_over()
+        connection = GrpcConnection(self._port, http.idle_connections, self._output, http.hand_over())
         self._output.transport.set_protocol(connection)
         connection.connection_made(self._output.transport)
         connection.data_received(self._received)

@@ -10,25 +10,39 @@
 from __future__ import annotations
 
 import asyncio
+from http import HTTPMethod
 from typing import Final
+from urllib.parse import unquote
+
+import httptools
 
 from oarlock.api.grpc.call import CallOwner
 from oarlock.api.grpc.http2 import Fields
 from oarlock.api.grpc.http_response import HttpResponse
-from oarlock.api.grpc.http_scope import HttpEndpoint, scope_of
-from oarlock.api.http.asgi import ACCOUNT, CERTIFICATE_NAME, LINGER_SECONDS, NO_STORE, Message, Scope
-from oarlock.api.http.connection import NO_BODY_TIMEOUT, FastPathApp
+from oarlock.api.http.asgi import (
+    ACCOUNT,
+    CERTIFICATE_NAME,
+    LINGER_SECONDS,
+    NO_BODY_TIMEOUT,
+    NO_STORE,
+    WRITER_KEY,
+    Message,
+    Scope,
+)
 from oarlock.api.http.counters import OTHER
+from oarlock.api.http.endpoint import FastPathApp, HttpEndpoint
 from oarlock.api.http.errors import CONTENT_TYPE, ApiError, problem_body, to_problem
 from oarlock.api.http.fast_path import MAX_BODY_BYTES
 from oarlock.api.http.header_bytes import encode_headers
-from oarlock.api.http.response_writer import WRITER_KEY
+from oarlock.api.http.request_head import head_error, malformed
 from oarlock.runtime.errors import overloaded
 from oarlock.runtime.sharing.memory import out_of_memory
 
 REQUEST_BYTES: Final = 12 << 10  # the estimated memory of a request and its task, without the headers and the body
 MAX_UNREAD_BYTES: Final = 64 << 10  # While more of a body is unread, the stream's flow control window is not renewed.
 
+# HTTP/2 allows any word as a method, but methods become metric labels (safety rule 33, bounded resources).
+_METHODS: Final = frozenset(method.encode() for method in HTTPMethod) - {b"CONNECT"}
 _NOT_GRPC: Final = "this path is a gRPC method, which requires POST and the content type application/grpc"
 _TOO_MANY: Final = "this member has too many open HTTP/2 requests; send fewer at a time, or use another member"
 
@@ -215,3 +229,38 @@ class HttpRequest:
         if self._closed and not self._has_task:
             self._owner.account.add(-self._reserved_bytes)
             self._reserved_bytes = 0
+
+
+def scope_of(endpoint: HttpEndpoint, fields: Fields) -> Scope:
+    """Returns the scope that the request would have over HTTP/1.1. Raises ApiError if the request is invalid."""
+    named = dict(fields)
+    method, target = named[b":method"], named.get(b":path", b"")
+    if method not in _METHODS:
+        raise malformed("the request's method is not supported")
+    headers = [(name, value) for name, value in fields if not name.startswith(b":")]
+    if (authority := named.get(b":authority")) is not None:
+        if b"host" not in named:
+            headers.append((b"host", authority))
+        elif named[b"host"].lower() != authority.lower():  # A proxy may have checked the other one (RFC 9113, 8.3.1).
+            raise malformed("the Host header differs from :authority; send only one of them")
+    if (error := head_error(method, "1.1", headers)) is not None:
+        raise error
+    try:
+        url = httptools.parse_url(target)
+        path = url.path.decode("ascii")
+    except (httptools.HttpParserInvalidURLError, UnicodeDecodeError):
+        raise malformed("the request's path is invalid; percent-encode its special characters") from None
+    return {
+        "type": "http",
+        "asgi": {"version": "3.0", "spec_version": "2.3"},
+        "http_version": "2",
+        "scheme": endpoint.scheme,
+        "client": endpoint.client,
+        "server": endpoint.server,
+        "method": method.decode(),
+        "root_path": "",
+        "path": unquote(path),
+        "raw_path": url.path,
+        "query_string": url.query or b"",
+        "headers": headers,
+    }

@@ -10,14 +10,12 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from uvicorn.server import ServerState
-
 from oarlock.api.grpc.call import PROGRESS_BYTES, CallOwner
 from oarlock.api.grpc.port import SMALL_BYTES
-from oarlock.api.http.asgi import Message
+from oarlock.api.http.asgi import Message, ResponseStream
+from oarlock.api.http.endpoint import PortState
 from oarlock.api.http.errors import Headers
 from oarlock.api.http.header_bytes import HeaderBytes, decode_headers
-from oarlock.api.http.response_writer import ResponseStream
 from oarlock.api.transport.output import allowed_stall_seconds
 
 MAX_QUEUED_BYTES: Final = 64 << 10  # A response with this much queued output waits for its client.
@@ -27,7 +25,7 @@ _WITHOUT_BODY: Final = (204, 304)
 class HttpResponse:
     """Implements ASGI's `send`, `WriteResponse` and `ResponseStream`. All of them do nothing after the end."""
 
-    def __init__(self, owner: CallOwner, stream: int, state: ServerState, *, is_head: bool) -> None:
+    def __init__(self, owner: CallOwner, stream: int, state: PortState, *, is_head: bool) -> None:
         self._owner, self._stream, self._state, self._omits_body = owner, stream, state, is_head
         self.started = self.ended = False
         self.changed = asyncio.Event()  # The application's tasks wait for this event, both to read and to write.

@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, MutableMapping
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any, Protocol, TypeAlias
 
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import CONTENT_TYPE, ApiError, BodyRejected, Headers, problem_body, too_large
@@ -32,6 +32,21 @@ The key may be absent, so read it with `scope.get`.
 ACCOUNT = "oarlock.account"
 """The ASGI scope key for the memory account of the request's connection. The key may be absent."""
 
+CERTIFICATE = "oarlock.certificate"
+"""The ASGI scope key for the TLS client's certificate, if it presented one. The value comes from `getpeercert`."""
+
+NO_BODY_TIMEOUT = "oarlock.own_time"
+"""An application sets this ASGI scope key to disable a request's body timeout, and then enforces its own timeout."""
+
+UNTIL_CLOSED = "oarlock.until_closed"
+"""If an application sets this ASGI scope key, a half-close by the client ends the request, as a disconnect does."""
+
+WRITER_KEY = "oarlock.answer"
+"""The ASGI scope key for the request's `DirectWriter`. It is absent under other ASGI servers."""
+
+STREAM_KEY = "oarlock.stream"
+"""The ASGI scope key for `DirectWriter.stream`. The application sets it for handlers that stream their response."""
+
 CLIENT_CLOSED = 499
 """The HTTP status that the metrics record if the client disconnected before the response was sent."""
 
@@ -48,6 +63,36 @@ CACHE_CONTROL = "no-store, no-transform"  # Compression by a proxy would delay s
 NO_STORE = (b"cache-control", CACHE_CONTROL.encode())
 UNBUFFERED = (b"x-accel-buffering", b"no")  # Makes nginx forward each part of the response immediately.
 JSON = (b"content-type", b"application/json")
+
+WriteResponse: TypeAlias = Callable[[int, bytes, bytes, bool], bool]
+"""A function that writes a response. It takes the status, the encoded headers, the body, and whether to omit the
+body. It returns False if it wrote nothing."""
+
+
+class ResponseStream(Protocol):
+    """An open-ended response. Any code on the event loop may write to it, and writing never blocks."""
+
+    on_drained: Callable[[], None]  # Called when a paused client resumes reading.
+
+    @property
+    def paused(self) -> bool:
+        """True if the client is not reading. In that case, write nothing except a message that ends the stream."""
+
+    def begin(self, headers: Headers) -> None: ...
+    def write(self, data: bytes) -> None: ...
+    def end(self, *, complete: bool = True) -> None:
+        """Ends the response.
+
+        Pass `complete=False` if only part of the last message was written. The response is then aborted, so that the
+        client does not treat it as complete.
+        """
+
+
+class DirectWriter(Protocol):
+    """Writes a response to the connection without ASGI messages. A call works like that of `WriteResponse`."""
+
+    def __call__(self, status: int, lines: bytes, body: bytes, head: bool) -> bool: ...
+    def stream(self) -> ResponseStream: ...
 
 
 async def until_disconnected(receive: Receive) -> None:

@@ -6,10 +6,9 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from oarlock.api.http.asgi import App, Message, Receive, Scope, Send
+from oarlock.api.http.asgi import WRITER_KEY, App, Message, Receive, ResponseStream, Scope, Send
 from oarlock.api.http.errors import Headers
 from oarlock.api.http.header_bytes import HeaderBytes
-from oarlock.api.http.response_writer import WRITER_KEY, ResponseStream
 
 
 async def serve_with_streams(app: App, scope: Scope, receive: Receive, send: Send) -> None:

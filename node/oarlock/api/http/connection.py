@@ -13,29 +13,41 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
-from typing import Any, Protocol, cast
+from typing import Any, Final, cast
 
 import httptools
-from uvicorn._types import ASGI3Application
+from uvicorn._types import ASGI3Application, ASGIReceiveCallable, ASGISendCallable, ASGISendEvent
 from uvicorn.config import Config
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE, HttpToolsProtocol, RequestResponseCycle
 from uvicorn.server import ServerState
 
-from oarlock.api.http.asgi import ACCOUNT, CERTIFICATE_NAME, Scope
+from oarlock.api.http.asgi import (
+    ACCOUNT,
+    CERTIFICATE,
+    CERTIFICATE_NAME,
+    NO_BODY_TIMEOUT,
+    UNTIL_CLOSED,
+    WRITER_KEY,
+    App,
+    Scope,
+)
+from oarlock.api.http.endpoint import FastPathApp, HttpEndpoint, PortState
 from oarlock.api.http.errors import ApiError, problem_body
 from oarlock.api.http.header_bytes import encode_headers
 from oarlock.api.http.header_cache import HeaderCache
-from oarlock.api.http.http10 import unchunked
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_head import head_error, malformed
-from oarlock.api.http.response_writer import WRITER_KEY, ResponseBatch, ResponseWriter, WriteResponse
-from oarlock.api.http.shared_input import MAX_READS, SharedInput
+from oarlock.api.http.response_writer import ResponseBatch, ResponseWriter
 from oarlock.api.transport.connections import SHUTDOWN_GRACE_SECONDS, IdleConnections, make_room
 from oarlock.api.transport.output import ConnectionOutput
+from oarlock.runtime.sharing.memory import MemoryBudget
+from oarlock.runtime.sharing.scheduler import Scheduler
 from oarlock.runtime.sharing.usage import LARGE_BYTES, NO_CONNECTION
 from oarlock.tls import certificate_name
 
+MAX_READS: Final = 192  # Further small input of an iteration is parsed in steps of the scheduler.
 MAX_NAME_LENGTH = 128
 MAX_CACHE_MISSES = 16  # After this many consecutive cache misses, a connection stops using the header cache.
 
@@ -51,40 +63,17 @@ REASONS = (
     "no_tls",  # Plaintext HTTP on a port that requires TLS, or a failed TLS handshake.
 )
 
-CERTIFICATE = "oarlock.certificate"
-"""The ASGI scope key for the TLS client's certificate, if it presented one. The value comes from `getpeercert`."""
 
-NO_BODY_TIMEOUT = "oarlock.own_time"
-"""An application sets this ASGI scope key to disable a request's body timeout, and then enforces its own timeout."""
+@dataclass(slots=True)
+class SharedInput:
+    """Counts the input of a port's connections in one event loop iteration (safety rule 53, fair sharing)."""
 
-UNTIL_CLOSED = "oarlock.until_closed"
-"""If an application sets this ASGI scope key, a half-close by the client ends the request, as a disconnect does."""
+    memory: MemoryBudget
+    scheduler: Scheduler
+    reads: int = 0
 
-
-class FastPathApp(Protocol):
-    """An application that serves some requests through a callback, without creating a task for each request."""
-
-    def has_fast_path(self, scope: Scope) -> bool:
-        """Returns True if `serve_fast` can serve the request. This method is called after the headers are parsed.
-
-        It may return True only for a small body, because the fast path buffers the whole body.
-        """
-        ...
-
-    def knows_caller(self, scope: Scope) -> bool:
-        """Returns True if the request needs no token, or if the member still recognizes its token.
-
-        This method is called only for a request whose headers were found in the header cache.
-        """
-        ...
-
-    def serve_fast(self, scope: Scope, body: bytes, write_response: WriteResponse) -> None:
-        """Serves a request, and calls `write_response` exactly once, either immediately or later.
-
-        This method must not raise, because the parser calls it. The scope may be reused for another request as soon as
-        the method returns.
-        """
-        ...
+    def reset(self) -> None:
+        self.reads = 0
 
 
 class BoundedProtocol(HttpToolsProtocol):
@@ -450,7 +439,7 @@ class BoundedProtocol(HttpToolsProtocol):
         self.idle_connections.pop(self, None)
         self.output.close()
 
-    def hand_over(self) -> None:
+    def hand_over(self) -> HttpEndpoint:
         """Stops tracking this connection, so that the HTTP/2 protocol can take it over.
 
         Call this method only before the HTTP/1.1 parser has received any input.
@@ -458,6 +447,8 @@ class BoundedProtocol(HttpToolsProtocol):
         self.connections.discard(self)
         self.idle_connections.pop(self, None)
         self.parser = None  # type: ignore[assignment]  # The parser refers to this object.
+        state = cast(PortState, self.server_state)
+        return HttpEndpoint(cast(App, self.app), self.fast_app, state, self.scheme or "http", self.client, self.server)
 
     def _abandon_requests(self) -> None:
         """Stops the active request from writing, and discards the pipelined requests behind it.
@@ -490,3 +481,29 @@ def protocol_for(limits: Limits, rejected: dict[str, int], shared: SharedInput |
         "response_batch": ResponseBatch(),
     }
     return type("PortProtocol", (BoundedProtocol,), port)
+
+
+def unchunked(app: ASGI3Application, cycle: RequestResponseCycle) -> ASGI3Application:
+    """Wraps `app` so that it responds without chunked encoding. `cycle` is uvicorn's state for the request.
+
+    HTTP/1.0 has no chunked encoding, so a response of unknown length ends when the connection closes (RFC 9112, 6.3).
+    uvicorn would use chunks regardless of the client's version. Without chunks, it checks the body against an expected
+    length, which this wrapper therefore sets just before each part of the body.
+    """
+
+    async def serve_unchunked(scope: Any, receive: ASGIReceiveCallable, send: ASGISendCallable) -> None:
+        lacks_length = False
+
+        async def send_unchunked(message: ASGISendEvent) -> None:
+            nonlocal lacks_length
+            if message["type"] == "http.response.start":
+                lacks_length = all(name.lower() != b"content-length" for name, _ in message.get("headers", []))
+                if lacks_length:
+                    cycle.chunked_encoding = False
+            elif lacks_length and message["type"] == "http.response.body":
+                cycle.expected_content_length = len(message.get("body", b""))
+            await send(message)
+
+        await app(scope, receive, send_unchunked)
+
+    return serve_unchunked

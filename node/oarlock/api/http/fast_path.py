@@ -17,12 +17,11 @@ from collections.abc import Callable
 from time import perf_counter
 from typing import Any, Protocol, TypeAlias
 
-from oarlock.api.http.asgi import NO_STORE, Scope
+from oarlock.api.http.asgi import NO_STORE, Scope, WriteResponse
 from oarlock.api.http.counters import ERROR_STATUSES, OTHER
 from oarlock.api.http.errors import CONTENT_TYPE, problem_body, to_problem
 from oarlock.api.http.header_bytes import HeaderBytes, encode_headers
 from oarlock.api.http.request_headers import NO_HEADERS, RequestHeaders
-from oarlock.api.http.response_writer import WriteResponse
 from oarlock.event_logging import log
 from oarlock.runtime.cold_reads import ColdRead
 from oarlock.runtime.node import Node

@@ -13,20 +13,16 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable
-from typing import Protocol, TypeAlias, cast
+from typing import cast
 
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE, RequestResponseCycle
 
 from oarlock import system
-from oarlock.api.http.asgi import Scope
+from oarlock.api.http.asgi import ResponseStream, Scope
 from oarlock.api.http.errors import Headers
 from oarlock.api.http.header_bytes import HeaderBytes, encode_headers
 from oarlock.api.transport.output import ConnectionOutput
 from oarlock.event_logging import log
-
-WRITER_KEY = "oarlock.answer"
-STREAM_KEY = "oarlock.stream"
-"""The ASGI scope key for `ResponseWriter.stream`. The application sets it for handlers that stream their response."""
 
 STREAM_BUFFER_BYTES = 16 << 10
 KERNEL_BUFFER_BYTES = 64 << 10
@@ -36,29 +32,6 @@ a client stops reading, the stream pauses once these buffers are full."""
 MAX_BATCHED_BODY_BYTES = 4 << 10
 """A response above this size is sent immediately instead of being batched, so that a `ResponseBatch` holds little data
 for each connection. See safety rule 33 (bounded resources)."""
-
-WriteResponse: TypeAlias = Callable[[int, HeaderBytes, bytes, bool], bool]
-"""A function that writes a response. It takes the status, the headers, the body, and whether to omit the body. It
-returns False if it wrote nothing."""
-
-
-class ResponseStream(Protocol):
-    """An open-ended response. Any code on the event loop may write to it, and writing never blocks."""
-
-    on_drained: Callable[[], None]  # Called when a paused client resumes reading.
-
-    @property
-    def paused(self) -> bool:
-        """True if the client is not reading. In that case, write nothing except a message that ends the stream."""
-
-    def begin(self, headers: Headers) -> None: ...
-    def write(self, data: bytes) -> None: ...
-    def end(self, *, complete: bool = True) -> None:
-        """Ends the response.
-
-        Pass `complete=False` if only part of the last message was written. The response is then aborted, so that the
-        client does not treat it as complete.
-        """
 
 
 class ResponseWriter:

@@ -10,8 +10,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec import Struct
 
-from oarlock.api.http.asgi import Receive, Scope, until_disconnected
-from oarlock.api.http.connection import UNTIL_CLOSED
+from oarlock.api.http.asgi import UNTIL_CLOSED, Receive, Scope, until_disconnected
 from oarlock.api.http.errors import ApiError, bad_request
 from oarlock.api.http.fast_path import PreparedCall, Response
 from oarlock.api.http.header_bytes import ETAG_LINE, JSON_LINE, NO_STORE_LINE

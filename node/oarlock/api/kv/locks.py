@@ -13,8 +13,7 @@ from typing import Final
 import msgspec
 from msgspec import UNSET, Struct
 
-from oarlock.api.http.asgi import disconnect_of
-from oarlock.api.http.connection import UNTIL_CLOSED
+from oarlock.api.http.asgi import UNTIL_CLOSED, disconnect_of
 from oarlock.api.http.errors import bad_request, lock_held
 from oarlock.api.http.fast_path import Response
 from oarlock.api.http.header_bytes import ETAG_LINE, UNCACHED_JSON

@@ -7,8 +7,7 @@ from typing import Final
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from oarlock.api.http.asgi import NO_STORE, UNBUFFERED, disconnect_of
-from oarlock.api.http.connection import UNTIL_CLOSED
+from oarlock.api.http.asgi import NO_STORE, UNBUFFERED, UNTIL_CLOSED, disconnect_of
 from oarlock.api.http.errors import problem_body, to_problem
 from oarlock.api.http.fast_path import Response
 from oarlock.api.http.json_values import text_fields

@@ -18,10 +18,13 @@ from oarlock.api.http.asgi import (
     CERTIFICATE_NAME,
     CLIENT_CLOSED,
     SMALL_BODY_BYTES,
+    STREAM_KEY,
+    WRITER_KEY,
     BodyBudget,
     Receive,
     Scope,
     Send,
+    WriteResponse,
     body_too_large,
     read_body,
     reject_body,
@@ -36,7 +39,6 @@ from oarlock.api.http.header_bytes import HeaderBytes, decode_headers
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_headers import ID_LINE, NO_HEADERS, RequestHeaders, bearer_token, parse_headers
 from oarlock.api.http.request_values import NO_PARAMETERS, content_length, parse_query
-from oarlock.api.http.response_writer import STREAM_KEY, WRITER_KEY, WriteResponse
 from oarlock.api.routing.dispatch import Endpoint, Request
 from oarlock.api.routing.route import QueryCheck
 from oarlock.request_limits import DEFAULT_REQUEST_BYTES

@@ -7,10 +7,8 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from oarlock.api.http.asgi import NO_STORE, UNBUFFERED
-from oarlock.api.http.connection import UNTIL_CLOSED
+from oarlock.api.http.asgi import NO_STORE, STREAM_KEY, UNBUFFERED, UNTIL_CLOSED, ResponseStream
 from oarlock.api.http.errors import ApiError, Headers, bad_request, problem_body, to_problem
-from oarlock.api.http.response_writer import STREAM_KEY, ResponseStream
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 

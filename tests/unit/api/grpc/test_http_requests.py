@@ -13,8 +13,7 @@ from tests.support.raw_http2 import DATA, END_STREAM, connect, frame, message
 from oarlock.api.grpc.http2 import STREAM_WINDOW_BYTES
 from oarlock.api.grpc.http_request import REQUEST_BYTES
 from oarlock.api.grpc.http_response import MAX_QUEUED_BYTES
-from oarlock.api.http.asgi import respond
-from oarlock.api.http.connection import NO_BODY_TIMEOUT
+from oarlock.api.http.asgi import NO_BODY_TIMEOUT, respond
 
 PART, PARTS = bytes(range(256)) * 128, 40
 

@@ -14,7 +14,7 @@ from uvicorn.server import ServerState
 
 from oarlock.api.http.connection import BoundedProtocol
 from oarlock.api.http.limits import Limits
-from oarlock.api.server import configuration
+from oarlock.api.http.server import configuration
 
 LIMITS = Limits(max_head_bytes=1024, max_connections=2, head_seconds=10, body_seconds=30, stalled_write_seconds=30)
 

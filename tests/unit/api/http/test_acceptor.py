@@ -15,7 +15,8 @@ from structlog.testing import capture_logs
 from oarlock.api.http import acceptor as accepting
 from oarlock.api.http.acceptor import Acceptor, TlsPolicy
 from oarlock.api.http.limits import Limits
-from oarlock.api.server import _Server, bind, configuration
+from oarlock.api.http.server import PortServer, configuration
+from oarlock.api.server import bind
 from oarlock.tls import Mode
 
 
@@ -81,7 +82,7 @@ async def test_port_out_of_file_descriptors_pauses_and_loses_no_connection(monke
 async def test_a_connection_that_comes_just_before_a_stop_is_closed_too(turns):
     config = configuration(lambda scope, receive, send: None, Limits(), {})
     config.load()
-    server = _Server(config, None, Limits(), {})
+    server = PortServer(config, None, Limits(), {})
     server.lifespan = config.lifespan_class(config)
     with bind("127.0.0.1", 0) as listener:
         await server.startup([listener])
@@ -98,7 +99,7 @@ def test_stopping_a_permissive_port_leaves_no_plaintext_connection_behind(turns)
     async def stop_while_connecting():
         config = configuration(lambda scope, receive, send: None, Limits(), {})
         config.load()
-        server = _Server(config, TlsPolicy(Mode.PERMISSIVE, pytest.fail), Limits(), {})
+        server = PortServer(config, TlsPolicy(Mode.PERMISSIVE, pytest.fail), Limits(), {})
         server.lifespan = config.lifespan_class(config)
         with bind("127.0.0.1", 0) as listener:
             await server.startup([listener])
@@ -114,8 +115,8 @@ def test_stopping_a_permissive_port_leaves_no_plaintext_connection_behind(turns)
 
 
 async def test_server_updates_the_date_header_until_it_is_stopped(monkeypatch):
-    monkeypatch.setattr("oarlock.api.server.DATE_SECONDS", 0.001)
-    server = _Server(configuration(lambda scope, receive, send: None, Limits(), {}), None, Limits(), {})
+    monkeypatch.setattr("oarlock.api.http.server.DATE_SECONDS", 0.001)
+    server = PortServer(configuration(lambda scope, receive, send: None, Limits(), {}), None, Limits(), {})
     serving = asyncio.create_task(server.main_loop())
     await asyncio.sleep(0)
     [(name, date)] = first = server.server_state.default_headers

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from tests.unit.api.http.support import LIMITS, Port
 
-from oarlock.api.http.connection import UNTIL_CLOSED
+from oarlock.api.http.asgi import UNTIL_CLOSED
 from oarlock.api.http.limits import Limits
 from oarlock.api.transport.connections import MIN_IDLE_SECONDS
 

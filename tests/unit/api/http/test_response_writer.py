@@ -5,9 +5,8 @@ from __future__ import annotations
 import pytest
 from tests.unit.api.http.support import Port, Transport
 
-from oarlock.api.http.asgi import Receive, Scope, Send, respond
+from oarlock.api.http.asgi import WRITER_KEY, Receive, Scope, Send, respond
 from oarlock.api.http.header_bytes import encode_headers
-from oarlock.api.http.response_writer import WRITER_KEY
 
 HEADERS = [(b"etag", b'"7"'), (b"content-type", b"application/json")]
 

@@ -23,8 +23,12 @@ from oarlock.api.etcd.gateway.statuses import error_body, error_headers, http_st
 from oarlock.api.http.asgi import (
     CERTIFICATE_NAME,
     CLIENT_CLOSED,
+    NO_BODY_TIMEOUT,
     SMALL_BODY_BYTES,
+    UNTIL_CLOSED,
+    WRITER_KEY,
     BodyBudget,
+    DirectWriter,
     Receive,
     Scope,
     Send,
@@ -35,12 +39,10 @@ from oarlock.api.http.asgi import (
     until_disconnected,
     usage_of,
 )
-from oarlock.api.http.connection import NO_BODY_TIMEOUT, UNTIL_CLOSED
 from oarlock.api.http.counters import OTHER, HttpCounts
 from oarlock.api.http.errors import BodyRejected
 from oarlock.api.http.json_body import max_txn_parts, reserve_parts
 from oarlock.api.http.limits import Limits
-from oarlock.api.http.response_writer import WRITER_KEY, ResponseWriter
 from oarlock.api.rpc import Code, Method, RpcError
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.sharing.scheduler import Scheduler
@@ -74,7 +76,7 @@ class Gateway:
         await respond(send, http_status(error), error_headers(error), error_body(error))
 
     async def _serve(
-        self, scope: Scope, route: Route | None, receive: Receive, send: Send, writer: ResponseWriter | None
+        self, scope: Scope, route: Route | None, receive: Receive, send: Send, writer: DirectWriter | None
     ) -> int:
         """Serves a request, and returns its HTTP status."""
         headers: dict[bytes, bytes] = dict(reversed(scope["headers"]))  # The first of several values is used.

@@ -22,10 +22,9 @@ from oarlock.api.etcd.errors import own_error, to_status
 from oarlock.api.etcd.gateway.call import GatewayCall
 from oarlock.api.etcd.gateway.json_responses import Transcoder, to_json
 from oarlock.api.etcd.gateway.statuses import error_body, error_headers, http_status, stream_error_body
-from oarlock.api.http.asgi import CLIENT_CLOSED, JSON, NO_STORE, UNBUFFERED, Send, respond
+from oarlock.api.http.asgi import CLIENT_CLOSED, JSON, NO_STORE, UNBUFFERED, DirectWriter, Send, respond
 from oarlock.api.http.errors import Headers
 from oarlock.api.http.header_bytes import encode_headers
-from oarlock.api.http.response_writer import ResponseWriter
 from oarlock.api.rpc import Code, RpcError
 from oarlock.runtime.sharing.memory import Grant
 
@@ -62,7 +61,7 @@ class Responder:
         call: GatewayCall,
         response_type: type[Message],
         send: Send,
-        writer: ResponseWriter | None,
+        writer: DirectWriter | None,
         on_begin: Callable[[], None],
     ) -> None:
         self._call, self._type, self._send, self._writer, self._on_begin = call, response_type, send, writer, on_begin
