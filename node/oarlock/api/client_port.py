@@ -43,7 +43,7 @@ class ClientApp:
 
     def __init__(self, node: Node, limits: Limits, counts: HttpCounts) -> None:
         machine = node.machine
-        self._node = node
+        self._node, self._counts = node, counts
         # A request waits as long for a starting member as for an election, after which its client tries another member.
         self._wait_seconds = min(limits.request_seconds, ReplicaLimits().leaderless_seconds)
         self._raw_app: RawApp
@@ -151,7 +151,7 @@ class ClientApp:
         if scope["raw_path"].startswith(routes.PREFIXES):
             await self._gateway.reject(send, own_error(code, f"oarlock: {message}"))
         else:
-            self._raw_app.count(OTHER, error.status, 0.0)
+            self._counts.add(OTHER, error.status, 0.0)
             await respond_problem(send, error, [])
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import sys
+import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
@@ -17,11 +18,13 @@ from tests.support.tls_files import read_credentials
 from tools.metrics import declared_metrics
 
 from oarlock import Machine, command
+from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.metrics.etcd import ETCD_METRICS
 from oarlock.api.prometheus import Exposition
 from oarlock.archive.status_server import StatusApp
 from oarlock.archive.writing.state import ArchiverState
 from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.typed import TypedMachine
 from oarlock_operator.metrics import Metrics
 
@@ -41,7 +44,8 @@ async def member_families(directory: Path) -> list[Metric]:
         files = DevCa(directory, datetime.datetime.now(datetime.UTC)).issue("m1", ["127.0.0.1"])
         node.credentials = read_credentials(files)
         counts.add("other", 404, 0.1)
-        counts.add_rpc("/etcdserverpb.KV/Range", 4, 0.1)
+        recorder = RequestRecorder(node, counts.rpcs, counts.rpc_seconds, errors={4}, canceled=1)
+        recorder.finish(RequestUsage(), "/etcdserverpb.KV/Range", 4, time.perf_counter())
         counts.port("client")["malformed"] = 1
         node.transport.counters.dropped["window"] += 1
         return list(Exposition(node, counts)._registry.collect())

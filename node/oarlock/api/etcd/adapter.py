@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
@@ -19,6 +18,7 @@ from oarlock.api.etcd.request import Procedure, Remainder, Response, Rpc
 from oarlock.api.etcd.services import all_procedures
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
+from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.rpc import Call, Code, Method
 from oarlock.etcd_messages import POOL
 from oarlock.etcd_messages import etcdserverpb as pb
@@ -46,7 +46,8 @@ class EtcdAdapter:
 
     def __init__(self, consensus: Consensus, store: Store | None, limits: Limits, counts: HttpCounts) -> None:
         self.node, self.deadlines = consensus.node, consensus.deadlines
-        self.count: Callable[[str, int, float], None] = counts.add_rpc
+        errors = frozenset(Code) - {Code.OK}
+        self.recorder = RequestRecorder(self.node, counts.rpcs, counts.rpc_seconds, errors, Code.CANCELED)
         self.headers = Headers(self.node)
         self._consensus, self._limits = consensus, limits
         self._callers = Callers(consensus)

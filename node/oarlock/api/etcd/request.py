@@ -16,6 +16,7 @@ from typing import Any, Final, Protocol, TypeAlias, cast
 from google.protobuf.message import DecodeError, Message
 
 from oarlock.api.etcd.errors import etcd_error, own_error, to_retried_status, to_status, to_stream_status
+from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.rpc import Call, Code, RpcError
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.cold_reads import ColdRead
@@ -72,7 +73,7 @@ class RpcOwner(Protocol):
 
     node: Node
     deadlines: Deadlines
-    count: Callable[[str, int, float], None]  # path, status code, seconds
+    recorder: RequestRecorder
 
     def finish_in_task(self, rpc: Rpc, remainder: Remainder) -> asyncio.Task[None]: ...
 
@@ -299,12 +300,6 @@ class Rpc:
         self._owner.deadlines.forget(self)
         if self.pin is not None:
             self.pin.release()
-        usage, now = self.usage, perf_counter()
-        if not self.has_task:
-            usage.account.add(-usage.reserved_bytes)
-            usage.reserved_bytes = 0
-        failed = code is not Code.OK and not (code is Code.CANCELED and usage.waits_on_purpose)
-        self._owner.count(self.procedure.path, code, now - self._started_at)
-        self._owner.node.load.record(usage, self.procedure.path, failed, self._started_at, now)
+        self._owner.recorder.finish(self.usage, self.procedure.path, code, self._started_at, not self.has_task)
         if self._waiters:
             self._wake()

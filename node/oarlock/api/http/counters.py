@@ -112,15 +112,6 @@ class HttpCounts:
             if status in FAILURE_STATUSES and (route == OTHER or route.partition(" ")[2].startswith(("/v1/", "/v3")))
         )
 
-    def add_rpc(self, path: str, code: int, seconds: float) -> None:
-        try:
-            self.rpcs[path, code] += 1
-            histogram = self.rpc_seconds[path]
-        except KeyError:
-            self.rpcs[path, code] = 1
-            histogram = self.rpc_seconds.setdefault(path, Histogram())
-        histogram.observe(seconds)
-
     def add(self, route: str, status: int, seconds: float) -> None:
         try:
             self.requests[route, status] += 1

@@ -18,13 +18,13 @@ from time import perf_counter
 from typing import Any, Protocol, TypeAlias
 
 from oarlock.api.http.asgi import NO_STORE, Scope, WriteResponse
-from oarlock.api.http.counters import ERROR_STATUSES, OTHER
+from oarlock.api.http.counters import OTHER
 from oarlock.api.http.errors import CONTENT_TYPE, problem_body, to_problem
 from oarlock.api.http.header_bytes import HeaderBytes, encode_headers
+from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.http.request_headers import NO_HEADERS, RequestHeaders
 from oarlock.event_logging import log
 from oarlock.runtime.cold_reads import ColdRead
-from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.usage import LARGE_BYTES, RequestUsage
 from oarlock.service.deadlines import DeadlineExceeded, Deadlines
 from oarlock.service.types import Prepared
@@ -44,9 +44,8 @@ this pair to serve a request."""
 class FastPathOwner(Protocol):
     """The interface that a FastRequest requires from its application."""
 
-    node: Node
     deadlines: Deadlines
-    count: Callable[[str, int, float], None]  # route, status, seconds
+    recorder: RequestRecorder
 
     def common_lines(self, request_headers: RequestHeaders, revision: int) -> HeaderBytes: ...
 
@@ -127,8 +126,6 @@ class FastRequest:
         try:
             if not self._write_response(status, lines, body, False):
                 log.error("answer_not_written")
-            now = perf_counter()
-            self._app.count(self.route, status, now - self._started_at)
-            self._app.node.load.record(self.usage, self.route, status in ERROR_STATUSES, self._started_at, now)
+            self._app.recorder.finish(self.usage, self.route, status, self._started_at)
         except Exception:
             log.exception("answer_not_written")

@@ -7,7 +7,6 @@ time.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
 from itertools import count
 from time import perf_counter
 from typing import Final
@@ -37,6 +36,7 @@ from oarlock.api.http.errors import CHALLENGE, ApiError, BodyRejected, Headers, 
 from oarlock.api.http.fast_path import FastRequest, PreparedCall
 from oarlock.api.http.header_bytes import HeaderBytes, decode_headers
 from oarlock.api.http.limits import Limits
+from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.http.request_headers import ID_LINE, NO_HEADERS, RequestHeaders, bearer_token, parse_headers
 from oarlock.api.http.request_values import NO_PARAMETERS, content_length, parse_query
 from oarlock.api.routing.dispatch import Endpoint, Request
@@ -77,7 +77,7 @@ class RawApp:
     def __init__(self, node: Node, limits: Limits, counts: HttpCounts) -> None:
         self.node = node
         self.limits = limits
-        self.count: Callable[[str, int, float], None] = counts.add
+        self.recorder = RequestRecorder(node, counts.requests, counts.seconds, ERROR_STATUSES, CLIENT_CLOSED)
         self.consensus = Consensus(node, limits.request_seconds)
         self.deadlines = self.consensus.deadlines
         self.authenticator = Authenticator(node, bearer_token)
@@ -111,14 +111,6 @@ class RawApp:
         finally:
             usage.release()
 
-    def _record(self, usage: RequestUsage, label: str, status: int, started: float) -> None:
-        now, failed = (
-            perf_counter(),
-            status in ERROR_STATUSES and not (status == CLIENT_CLOSED and usage.waits_on_purpose),
-        )
-        self.count(label, status, now - started)
-        self.node.load.record(usage, label, failed, started, now)
-
     async def _serve(self, scope: Scope, receive: Receive, send: Send, usage: RequestUsage) -> None:
         started, node = perf_counter(), self.node
         head = scope["method"] == "HEAD"
@@ -146,7 +138,7 @@ class RawApp:
                 query = parse_query(scope["query_string"], route.query_names)
             response = await handler(Request(name, query, scope, headers, receive, send))
             if isinstance(response, int):
-                self._record(usage, label, response, started)
+                self.recorder.finish(usage, label, response, started)
                 return
             # Check the token even if `auth` is unchanged, because the token may have expired while the request waited.
             if not writes and (headers.context.caller is not ANONYMOUS or auth is not node.auth.state):
@@ -158,10 +150,10 @@ class RawApp:
             lines += self.common_lines(headers, revision)
             if write is None or not write(status, lines, body, head):
                 await respond(send, status, decode_headers(lines), body, head=head)
-            self._record(usage, label, status, started)
+            self.recorder.finish(usage, label, status, started)
             return
         except Disconnected:
-            self._record(usage, label, CLIENT_CLOSED, started)
+            self.recorder.finish(usage, label, CLIENT_CLOSED, started)
             return
         except Exception as raised:
             # The traceback and this frame form a reference cycle, which would keep the body in memory until the next
@@ -173,8 +165,7 @@ class RawApp:
             error = to_problem(invalidation_error(node, caller))
         if headers.context.took_effect:
             error = after_effect(error, repeatable=not writes or b"idempotency-key" in headers)
-        self._record(usage, label, error.status, started)
-        usage.release()
+        self.recorder.finish(usage, label, error.status, started)
         if isinstance(error, BodyRejected):
             await reject_body(scope, receive, send, error, self.common_headers(headers))
         else:
