@@ -92,6 +92,8 @@ class Connection(asyncio.Transport):
             self._closed.set()
             asyncio.get_running_loop().call_soon(self.protocol.connection_lost, None)
 
+    abort = close
+
     def get_write_buffer_size(self) -> int:
         return 0
 

@@ -56,7 +56,7 @@ async def test_stop_finishes_a_write_and_ends_the_streams(tmp_path) -> None:
 
 async def test_slow_watchers_and_snapshots_catch_up_and_a_reset_ends_a_wait(tmp_path) -> None:
     async with served_pair(tmp_path) as (member, _), connect(member.ports[0]) as client:
-        node, counts = member.node, member.servers._servers[0][0]._grpc.counts
+        node, counts = member.node, member.servers._servers[0][0].config.app._counts.grpc_transport
         async with connect(member.ports[0], window=0) as slow:
             v1 = await slow.request("GET", "/v1/watch?key=k")
             v3 = await slow.request("POST", "/v3/watch", b'{"create_request": {"key": "aw=="}}', end=False)
