@@ -18,7 +18,16 @@ from starlette.requests import Request
 from oarlock.api.admin.snapshot_download import snapshot_response
 from oarlock.api.admin.status import frozen_response
 from oarlock.api.admin.tokens import TOKEN_TAGS, TokenAdmin, add_token_routes, cluster_caller
-from oarlock.api.framework.app_factory import STRICT_QUERY, json_response, make_app, with_timeout
+from oarlock.api.framework.app_factory import (
+    STRICT_QUERY,
+    add_routes,
+    json_response,
+    limits_of,
+    make_app,
+    make_router,
+    node_of,
+    with_timeout,
+)
 from oarlock.api.http.asgi import CERTIFICATE
 from oarlock.api.http.errors import bad_request
 from oarlock.api.http.limits import Limits
@@ -68,235 +77,258 @@ TAGS = {
 Timeout = Annotated[float | None, Query(gt=0, le=600, description="How many seconds to wait before returning 504.")]
 Fresh = Annotated[bool, Query(description="If false, return the latest snapshot instead of taking a new one.")]
 
+router = make_router()
+
 
 def admin_app(node: Node, limits: Limits) -> FastAPI:
-    app = make_app("Oarlock admin API", DESCRIPTION, TAGS, docs=False)
-    tokens = TokenAdmin(node, limits)
-    add_token_routes(app, tokens, "/admin", cluster_caller)
-
-    def audit_as(action: str) -> Callable[[Request], Awaitable[None]]:
-        """Returns a FastAPI dependency that records each request in the audit log, even one that is later rejected."""
-
-        async def write_audit_record(request: Request) -> None:
-            certificate_names = peer_names(request.scope.get(CERTIFICATE) or {})
-            audit(node, CLUSTER, action, **({"certificate": certificate_names[0]} if certificate_names else {}))
-
-        return write_audit_record
-
-    @app.post(
-        "/admin/bootstrap",
-        tags=["Cluster"],
-        summary="Bootstrap a cluster",
-        response_model=BootstrapResponse,
-        dependencies=[STRICT_QUERY, Depends(audit_as("bootstrap"))],
-    )
-    async def bootstrap(request: BootstrapRequest) -> Response:
-        """Makes this Idle member the first voter of a new cluster. With `restore`, the cluster starts from a backup
-        that was uploaded to this member. A retry of the same request returns the same response. Once the member is
-        bootstrapped, any other bootstrap request returns 409."""
-        arguments, restored = (request.request_id, request.cluster_id, request.min_voters), None
-        if request.restore is None:
-            cluster_id = await node.bootstrap(*arguments)
-        else:
-            restore = request.restore
-            source = RestoreSource(
-                restore.digest, restore.prefix, restore.keep_tokens, restore.keep_revision, restore.jump
-            )
-            cluster_id, summary = await node.restore(*arguments, source)
-            restored = RestoredModel(revision=summary.revision, keys=summary.keys, content_hash=summary.content_hash)
-        return json_response(BootstrapResponse(cluster_id=cluster_id, node_id=node.node_id, restored=restored))
-
-    @app.put(
-        "/admin/configuration",
-        tags=["Cluster"],
-        summary="Change the membership",
-        response_model=ConfigurationResponse,
-        dependencies=[STRICT_QUERY, Depends(audit_as("change_members"))],
-    )
-    async def configuration(request: ConfigurationRequest, timeout_seconds: Timeout = None) -> Response:
-        """Replaces the voters and learners of the cluster. `if_config` must be the ID of the latest configuration.
-        Waits until the whole change is committed, and returns the ID of the resulting configuration. Only the leader
-        serves this request."""
-        seconds = timeout_seconds or limits.admin_seconds
-        voters = [_parse_member(member) for member in request.voters]
-        learners = [_parse_member(member) for member in request.learners]
-        change = node.change_configuration(voters, learners, request.if_config, seconds)
-        return json_response(ConfigurationResponse(id=await with_timeout(change, seconds, "the membership change")))
-
-    @app.post(
-        "/admin/transfer",
-        tags=["Cluster"],
-        summary="Transfer leadership",
-        response_model=TransferResponse,
-        dependencies=[STRICT_QUERY, Depends(audit_as("transfer_leadership"))],
-    )
-    async def transfer(request: TransferRequest, timeout_seconds: Timeout = None) -> Response:
-        """Transfers leadership to the voter `target`, and returns the new leader and its term. Only the leader serves
-        this request."""
-        seconds = timeout_seconds or limits.admin_seconds
-        leader, term = await with_timeout(node.transfer(request.target, seconds), seconds, "the leadership transfer")
-        return json_response(TransferResponse(leader=leader, term=term))
-
-    @app.get(
-        "/admin/barrier",
-        tags=["Cluster"],
-        summary="Check for a quorum",
-        response_model=BarrierResponse,
-        dependencies=[STRICT_QUERY],
-    )
-    async def barrier(timeout_seconds: Timeout = None) -> Response:
-        """Performs a linearizable no-op, which succeeds only if a majority of the voters is available."""
-        seconds = timeout_seconds or limits.request_seconds
-        index, term = await with_timeout(node.barrier(seconds), seconds, "the barrier", changes=False)
-        return json_response(BarrierResponse(index=index, term=term))
-
-    @app.post(
-        "/admin/snapshot",
-        tags=["Snapshots"],
-        summary="Take a snapshot",
-        response_model=SnapshotResponse,
-        dependencies=[STRICT_QUERY],
-    )
-    async def snapshot() -> Response:
-        """Takes a snapshot on this member, and returns its log index, term, size and digest once it is durable."""
-        meta = await node.take_snapshot()
-        response = SnapshotResponse(index=meta.index, term=meta.term, size_bytes=meta.size_bytes, digest=meta.digest)
-        return json_response(response)
-
-    @app.get(
-        "/admin/snapshot",
-        tags=["Snapshots"],
-        summary="Download a backup",
-        response_class=Response,
-        dependencies=[STRICT_QUERY],
-    )
-    async def backup(fresh: Fresh = True) -> Response:
-        """Returns an up-to-date snapshot as a file, like `GET /v1/snapshot?fresh=true` on the client port. The
-        `Oarlock-Snapshot-Revision` header contains the snapshot's revision."""
-        headers = {CLUSTER_HEADER: quote(node.cluster_id or "")}
-        return await snapshot_response(node, limits, CLUSTER, headers, fresh=fresh, revision=True)
-
-    @app.post(
-        "/admin/drain",
-        tags=["Member"],
-        summary="Move the member's clients to other members",
-        response_model=DrainResponse,
-        dependencies=[STRICT_QUERY, Depends(audit_as("drain_member"))],
-    )
-    async def drain(request: DrainRequest) -> Response:
-        """Makes the readiness probe fail, and sends the member's clients away after `delay_seconds`. The response
-        returns immediately, and `GET /admin/status` reports the progress. The member accepts clients again
-        `ttl_seconds` after the latest request, so a TTL of 0 cancels the drain."""
-        node.drain_clients(request.node_id, request.delay_seconds, request.ttl_seconds)
-        return json_response(DrainResponse(drain=Drain(node.drain.stage)))
-
-    @app.post(
-        "/admin/defragment",
-        tags=["Member"],
-        summary="Return the free space in the state file to the file system",
-        response_model=DefragmentResponse,
-        dependencies=[STRICT_QUERY, Depends(audit_as("defragment"))],
-    )
-    async def defragment() -> Response:
-        """Replaces this member's state file by a compact copy while the member keeps serving, and returns the file's
-        size before and after. The work continues if the client disconnects, and concurrent requests share one run."""
-        result = await node.defragment()
-        return json_response(DefragmentResponse(node_id=node.node_id, **result._asdict()))
-
-    @app.post(
-        "/admin/clear-alarm",
-        tags=["Member"],
-        summary="Clear the alarm of a repair that changed results",
-        response_model=ClearAlarmResponse,
-        dependencies=[STRICT_QUERY, Depends(audit_as("clear_alarm"))],
-    )
-    async def clear_alarm() -> Response:
-        """Durably clears `storage.repair_alarm` in this member's status. The data does not change."""
-        return json_response(ClearAlarmResponse(node_id=node.node_id, cleared=await node.clear_alarm()))
-
-    @app.post(
-        "/admin/reset",
-        tags=["Member"],
-        summary="Reset the member",
-        response_model=ResetResponse,
-        dependencies=[STRICT_QUERY, Depends(audit_as("reset_member"))],
-    )
-    async def reset(request: ResetRequest) -> Response:
-        """Quarantines the member's data, and makes the member Idle with a new node ID.
-
-        Remove the member from its cluster first. Otherwise the reset is rejected. The removal is not needed if
-        the member's state is Corrupt, Stale or Removed. A frozen member needs no removal either, but can be reset only
-        if `recovered_as` is set to the ID of the new cluster that the quorum recovery created.
-        """
-        node_id, quarantine = await node.reset(request.request_id, request.node_id, request.recovered_as)
-        return json_response(ResetResponse(node_id=node_id, quarantine=str(quarantine)))
-
-    @app.post(
-        "/admin/freeze",
-        tags=["Quorum recovery"],
-        summary="Freeze the member",
-        response_model=FrozenResponse,
-        dependencies=[STRICT_QUERY, Depends(audit_as("freeze_member"))],
-    )
-    async def freeze(request: FreezeRequest, timeout_seconds: Timeout = None) -> Response:
-        """Stops the member from voting and from serving clients, until it is unfrozen or its cluster is recovered.
-        Returns the index and term of the member's last log entry, and the Raft configurations that may be active."""
-        seconds = timeout_seconds or limits.admin_seconds
-        freeze = node.freeze(request.request_id, request.cluster_id, request.survivor)
-        frozen = await with_timeout(freeze, seconds, "the freeze")
-        return json_response(frozen_response(node.node_id, node.cluster_id, frozen))
-
-    @app.post(
-        "/admin/unfreeze",
-        tags=["Quorum recovery"],
-        summary="Unfreeze the member",
-        status_code=204,
-        dependencies=[STRICT_QUERY, Depends(audit_as("unfreeze_member"))],
-    )
-    async def unfreeze(request: UnfreezeRequest) -> Response:
-        """Lets a frozen member participate in its cluster again. `request_id` must match the latest freeze request."""
-        await node.unfreeze(request.request_id)
-        return Response(status_code=204)
-
-    @app.post(
-        "/admin/recover",
-        tags=["Quorum recovery"],
-        summary="Recover the cluster from this member",
-        response_model=RecoverResponse,
-        dependencies=[STRICT_QUERY, Depends(audit_as("recover_cluster"))],
-    )
-    async def recover(request: RecoverRequest) -> Response:
-        """Creates a new cluster from this member's data, with this member as its first voter. Use it after the old
-        cluster has permanently lost its quorum. The member must be frozen, and `request_id` must match the latest
-        freeze request."""
-        recovery = await node.recover_cluster(request.request_id, request.cluster_id, request.min_voters, request.jump)
-        return json_response(RecoverResponse(**recovery._asdict()))
-
-    @app.put(
-        "/admin/notes",
-        tags=["Member"],
-        summary="Store the UIDs of the member's Pod and volume",
-        status_code=204,
-        dependencies=[STRICT_QUERY],
-    )
-    async def notes(request: NotesRequest) -> Response:
-        """Stores the UIDs of the member's Pod and volume, which `GET /admin/status` then reports to the operator."""
-        await node.record_uids(request.pod_uid, request.volume_uid)
-        return Response(status_code=204)
-
-    @app.post(
-        "/admin/access",
-        tags=["Authentication"],
-        summary="Enable or disable authentication",
-        response_model=AuthResponse,
-        dependencies=[STRICT_QUERY],
-    )
-    async def access(request: AuthRequest) -> Response:
-        """Sets whether the client port requires a token. Enabling authentication also issues a token for an
-        administrator. The new token replaces any token with the same name."""
-        return json_response(await tokens.switch_auth(request))
-
+    app = make_app(node, limits, "Oarlock admin API", DESCRIPTION, TAGS, docs=False)
+    add_token_routes(app, TokenAdmin(node, limits), "/admin", cluster_caller)
+    add_routes(app, router)
     return app
+
+
+def audit_as(action: str) -> Callable[[Request], Awaitable[None]]:
+    """Returns a FastAPI dependency that records each request in the audit log, even one that is later rejected."""
+
+    async def write_audit_record(request: Request) -> None:
+        certificate_names = peer_names(request.scope.get(CERTIFICATE) or {})
+        audit(node_of(request), CLUSTER, action, **({"certificate": certificate_names[0]} if certificate_names else {}))
+
+    return write_audit_record
+
+
+@router.post(
+    "/admin/bootstrap",
+    tags=["Cluster"],
+    summary="Bootstrap a cluster",
+    response_model=BootstrapResponse,
+    dependencies=[STRICT_QUERY, Depends(audit_as("bootstrap"))],
+)
+async def bootstrap(request: Request, body: BootstrapRequest) -> Response:
+    """Makes this Idle member the first voter of a new cluster. With `restore`, the cluster starts from a backup
+    that was uploaded to this member. A retry of the same request returns the same response. Once the member is
+    bootstrapped, any other bootstrap request returns 409."""
+    node = node_of(request)
+    arguments, restored = (body.request_id, body.cluster_id, body.min_voters), None
+    if body.restore is None:
+        cluster_id = await node.bootstrap(*arguments)
+    else:
+        restore = body.restore
+        source = RestoreSource(restore.digest, restore.prefix, restore.keep_tokens, restore.keep_revision, restore.jump)
+        cluster_id, summary = await node.restore(*arguments, source)
+        restored = RestoredModel(revision=summary.revision, keys=summary.keys, content_hash=summary.content_hash)
+    return json_response(BootstrapResponse(cluster_id=cluster_id, node_id=node.node_id, restored=restored))
+
+
+@router.put(
+    "/admin/configuration",
+    tags=["Cluster"],
+    summary="Change the membership",
+    response_model=ConfigurationResponse,
+    dependencies=[STRICT_QUERY, Depends(audit_as("change_members"))],
+)
+async def configuration(request: Request, body: ConfigurationRequest, timeout_seconds: Timeout = None) -> Response:
+    """Replaces the voters and learners of the cluster. `if_config` must be the ID of the latest configuration.
+    Waits until the whole change is committed, and returns the ID of the resulting configuration. Only the leader
+    serves this request."""
+    seconds = timeout_seconds or limits_of(request).admin_seconds
+    voters = [_parse_member(member) for member in body.voters]
+    learners = [_parse_member(member) for member in body.learners]
+    change = node_of(request).change_configuration(voters, learners, body.if_config, seconds)
+    return json_response(ConfigurationResponse(id=await with_timeout(change, seconds, "the membership change")))
+
+
+@router.post(
+    "/admin/transfer",
+    tags=["Cluster"],
+    summary="Transfer leadership",
+    response_model=TransferResponse,
+    dependencies=[STRICT_QUERY, Depends(audit_as("transfer_leadership"))],
+)
+async def transfer(request: Request, body: TransferRequest, timeout_seconds: Timeout = None) -> Response:
+    """Transfers leadership to the voter `target`, and returns the new leader and its term. Only the leader serves
+    this request."""
+    seconds = timeout_seconds or limits_of(request).admin_seconds
+    leader, term = await with_timeout(
+        node_of(request).transfer(body.target, seconds), seconds, "the leadership transfer"
+    )
+    return json_response(TransferResponse(leader=leader, term=term))
+
+
+@router.get(
+    "/admin/barrier",
+    tags=["Cluster"],
+    summary="Check for a quorum",
+    response_model=BarrierResponse,
+    dependencies=[STRICT_QUERY],
+)
+async def barrier(request: Request, timeout_seconds: Timeout = None) -> Response:
+    """Performs a linearizable no-op, which succeeds only if a majority of the voters is available."""
+    seconds = timeout_seconds or limits_of(request).request_seconds
+    index, term = await with_timeout(node_of(request).barrier(seconds), seconds, "the barrier", changes=False)
+    return json_response(BarrierResponse(index=index, term=term))
+
+
+@router.post(
+    "/admin/snapshot",
+    tags=["Snapshots"],
+    summary="Take a snapshot",
+    response_model=SnapshotResponse,
+    dependencies=[STRICT_QUERY],
+)
+async def snapshot(request: Request) -> Response:
+    """Takes a snapshot on this member, and returns its log index, term, size and digest once it is durable."""
+    meta = await node_of(request).take_snapshot()
+    response = SnapshotResponse(index=meta.index, term=meta.term, size_bytes=meta.size_bytes, digest=meta.digest)
+    return json_response(response)
+
+
+@router.get(
+    "/admin/snapshot",
+    tags=["Snapshots"],
+    summary="Download a backup",
+    response_class=Response,
+    dependencies=[STRICT_QUERY],
+)
+async def backup(request: Request, fresh: Fresh = True) -> Response:
+    """Returns an up-to-date snapshot as a file, like `GET /v1/snapshot?fresh=true` on the client port. The
+    `Oarlock-Snapshot-Revision` header contains the snapshot's revision."""
+    node = node_of(request)
+    headers = {CLUSTER_HEADER: quote(node.cluster_id or "")}
+    return await snapshot_response(node, limits_of(request), CLUSTER, headers, fresh=fresh, revision=True)
+
+
+@router.post(
+    "/admin/drain",
+    tags=["Member"],
+    summary="Move the member's clients to other members",
+    response_model=DrainResponse,
+    dependencies=[STRICT_QUERY, Depends(audit_as("drain_member"))],
+)
+async def drain(request: Request, body: DrainRequest) -> Response:
+    """Makes the readiness probe fail, and sends the member's clients away after `delay_seconds`. The response
+    returns immediately, and `GET /admin/status` reports the progress. The member accepts clients again
+    `ttl_seconds` after the latest request, so a TTL of 0 cancels the drain."""
+    node = node_of(request)
+    node.drain_clients(body.node_id, body.delay_seconds, body.ttl_seconds)
+    return json_response(DrainResponse(drain=Drain(node.drain.stage)))
+
+
+@router.post(
+    "/admin/defragment",
+    tags=["Member"],
+    summary="Return the free space in the state file to the file system",
+    response_model=DefragmentResponse,
+    dependencies=[STRICT_QUERY, Depends(audit_as("defragment"))],
+)
+async def defragment(request: Request) -> Response:
+    """Replaces this member's state file by a compact copy while the member keeps serving, and returns the file's
+    size before and after. The work continues if the client disconnects, and concurrent requests share one run."""
+    node = node_of(request)
+    result = await node.defragment()
+    return json_response(DefragmentResponse(node_id=node.node_id, **result._asdict()))
+
+
+@router.post(
+    "/admin/clear-alarm",
+    tags=["Member"],
+    summary="Clear the alarm of a repair that changed results",
+    response_model=ClearAlarmResponse,
+    dependencies=[STRICT_QUERY, Depends(audit_as("clear_alarm"))],
+)
+async def clear_alarm(request: Request) -> Response:
+    """Durably clears `storage.repair_alarm` in this member's status. The data does not change."""
+    node = node_of(request)
+    return json_response(ClearAlarmResponse(node_id=node.node_id, cleared=await node.clear_alarm()))
+
+
+@router.post(
+    "/admin/reset",
+    tags=["Member"],
+    summary="Reset the member",
+    response_model=ResetResponse,
+    dependencies=[STRICT_QUERY, Depends(audit_as("reset_member"))],
+)
+async def reset(request: Request, body: ResetRequest) -> Response:
+    """Quarantines the member's data, and makes the member Idle with a new node ID.
+
+    Remove the member from its cluster first. Otherwise the reset is rejected. The removal is not needed if
+    the member's state is Corrupt, Stale or Removed. A frozen member needs no removal either, but can be reset only
+    if `recovered_as` is set to the ID of the new cluster that the quorum recovery created.
+    """
+    node_id, quarantine = await node_of(request).reset(body.request_id, body.node_id, body.recovered_as)
+    return json_response(ResetResponse(node_id=node_id, quarantine=str(quarantine)))
+
+
+@router.post(
+    "/admin/freeze",
+    tags=["Quorum recovery"],
+    summary="Freeze the member",
+    response_model=FrozenResponse,
+    dependencies=[STRICT_QUERY, Depends(audit_as("freeze_member"))],
+)
+async def freeze(request: Request, body: FreezeRequest, timeout_seconds: Timeout = None) -> Response:
+    """Stops the member from voting and from serving clients, until it is unfrozen or its cluster is recovered.
+    Returns the index and term of the member's last log entry, and the Raft configurations that may be active."""
+    node = node_of(request)
+    seconds = timeout_seconds or limits_of(request).admin_seconds
+    freeze = node.freeze(body.request_id, body.cluster_id, body.survivor)
+    frozen = await with_timeout(freeze, seconds, "the freeze")
+    return json_response(frozen_response(node.node_id, node.cluster_id, frozen))
+
+
+@router.post(
+    "/admin/unfreeze",
+    tags=["Quorum recovery"],
+    summary="Unfreeze the member",
+    status_code=204,
+    dependencies=[STRICT_QUERY, Depends(audit_as("unfreeze_member"))],
+)
+async def unfreeze(request: Request, body: UnfreezeRequest) -> Response:
+    """Lets a frozen member participate in its cluster again. `request_id` must match the latest freeze request."""
+    await node_of(request).unfreeze(body.request_id)
+    return Response(status_code=204)
+
+
+@router.post(
+    "/admin/recover",
+    tags=["Quorum recovery"],
+    summary="Recover the cluster from this member",
+    response_model=RecoverResponse,
+    dependencies=[STRICT_QUERY, Depends(audit_as("recover_cluster"))],
+)
+async def recover(request: Request, body: RecoverRequest) -> Response:
+    """Creates a new cluster from this member's data, with this member as its first voter. Use it after the old
+    cluster has permanently lost its quorum. The member must be frozen, and `request_id` must match the latest
+    freeze request."""
+    recovery = await node_of(request).recover_cluster(body.request_id, body.cluster_id, body.min_voters, body.jump)
+    return json_response(RecoverResponse(**recovery._asdict()))
+
+
+@router.put(
+    "/admin/notes",
+    tags=["Member"],
+    summary="Store the UIDs of the member's Pod and volume",
+    status_code=204,
+    dependencies=[STRICT_QUERY],
+)
+async def notes(request: Request, body: NotesRequest) -> Response:
+    """Stores the UIDs of the member's Pod and volume, which `GET /admin/status` then reports to the operator."""
+    await node_of(request).record_uids(body.pod_uid, body.volume_uid)
+    return Response(status_code=204)
+
+
+@router.post(
+    "/admin/access",
+    tags=["Authentication"],
+    summary="Enable or disable authentication",
+    response_model=AuthResponse,
+    dependencies=[STRICT_QUERY],
+)
+async def access(request: Request, body: AuthRequest) -> Response:
+    """Sets whether the client port requires a token. Enabling authentication also issues a token for an
+    administrator. The new token replaces any token with the same name."""
+    return json_response(await TokenAdmin(node_of(request), limits_of(request)).switch_auth(body))
 
 
 def _parse_member(model: MemberModel) -> Member:

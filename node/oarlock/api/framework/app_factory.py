@@ -9,9 +9,9 @@ import asyncio
 import json
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
-from fastapi import Depends, FastAPI, Request
+from fastapi import APIRouter, Depends, FastAPI, Request
 from fastapi.exceptions import RequestValidationError
 from fastapi.openapi.docs import get_swagger_ui_html
 from fastapi.responses import Response
@@ -24,8 +24,10 @@ from starlette.requests import ClientDisconnect
 from oarlock.api.http.asgi import CACHE_CONTROL, CLIENT_CLOSED
 from oarlock.api.http.errors import ApiError, bad_request, problem_body, to_problem
 from oarlock.api.http.json_body import DuplicateKey, loads
+from oarlock.api.http.limits import Limits
 from oarlock.api.routing.route import reference_to
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.node import Node
 from oarlock.version import __version__
 from oarlock.wire.problem import Problem
 
@@ -42,7 +44,9 @@ _ASSETS = "static-offline-docs"
 _CODES = {404: "no_such_route", 405: "method_not_allowed"}
 
 
-def make_app(title: str, description: str, tags: Mapping[str, str], *, docs: bool) -> FastAPI:
+def make_app(
+    node: Node, limits: Limits, title: str, description: str, tags: Mapping[str, str], *, docs: bool
+) -> FastAPI:
     """Creates a FastAPI application.
 
     `tags` maps each OpenAPI tag to its description. With `docs`, the application serves /docs and /openapi.json.
@@ -55,12 +59,31 @@ def make_app(title: str, description: str, tags: Mapping[str, str], *, docs: boo
         app.add_api_route("/docs", partial(_docs_page, title), include_in_schema=False)
     else:
         app = FastAPI(docs_url=None, redoc_url=None, openapi_url=None, **options)
+    app.state.node, app.state.limits = node, limits
     app.router.route_class = _Route
     app.add_exception_handler(ApiError, _on_error)
     app.add_exception_handler(RequestError, _on_error)
     app.add_exception_handler(RequestValidationError, _on_validation_error)
     app.add_exception_handler(HTTPException, _on_http_exception)
     return app
+
+
+def make_router() -> APIRouter:
+    """Creates a router for routes that are the same for every member. They use `node_of` and `limits_of`."""
+    return APIRouter(route_class=_Route, responses={"default": PROBLEM_RESPONSE})
+
+
+def add_routes(app: FastAPI, router: APIRouter) -> None:
+    """Adds a router's routes. Unlike `include_router`, this adds no level that every request would pass through."""
+    app.router.routes.extend(router.routes)
+
+
+def node_of(request: Request) -> Node:
+    return cast(Node, request.app.state.node)
+
+
+def limits_of(request: Request) -> Limits:
+    return cast(Limits, request.app.state.limits)
 
 
 async def _docs_page(title: str) -> Response:
