@@ -62,12 +62,12 @@ class Site:
 
     async def extract(self) -> tuple[float, int, int]:
         """Returns the duration and the peak memory of a restore of the latest point, and its revision."""
-        variables, began = [f"{name}={value}" for name, value in self._environment.items()], time.monotonic()
+        variables, started_at = [f"{name}={value}" for name, value in self._environment.items()], time.monotonic()
         command = ["env", *variables, *OARLOCK, "archive", "extract", URL, self.root / "backup", "--latest", "--json"]
         async with started(*command) as process, peak_memory(process.pid) as peak:
             output = (await process.communicate())[0].decode()
         assert process.returncode == 0, output
-        return time.monotonic() - began, peak(), json.loads(output.splitlines()[-1])["revision"]
+        return time.monotonic() - started_at, peak(), json.loads(output.splitlines()[-1])["revision"]
 
 
 def cpu_seconds(pid: int) -> float:
@@ -124,11 +124,11 @@ async def measure_log(site: Site) -> dict[str, str]:
 async def measure_large(site: Site, gigabytes: float) -> dict[str, str]:
     objects = Objects(site.system.url(site.system.names[0]), keys_for(gigabytes))
     await objects.run("fill-objects")
-    before, began = site.member_seconds(), time.monotonic()
+    before, started_at = site.member_seconds(), time.monotonic()
     with site.archiving(URL) as archiver:
         async with peak_memory(archiver.process.pid) as peak:
             await asyncio.to_thread(archiver.catch_up, 3600)
-            base_seconds, member_seconds = time.monotonic() - began, site.member_seconds() - before
+            base_seconds, member_seconds = time.monotonic() - started_at, site.member_seconds() - before
             archiver_seconds = cpu_seconds(archiver.process.pid)
             await objects.run(f"overwrite-objects --total={objects.keys // 10} --seed=1")
             assert not (await asyncio.to_thread(archiver.catch_up, 600))["gaps"]

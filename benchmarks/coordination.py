@@ -102,10 +102,10 @@ async def one_write(running: ProcessCluster) -> AsyncIterator[Row]:
         for number in range(20):
             received = 0
             all_received.clear()
-            began = time.perf_counter()
+            started_at = time.perf_counter()
             await http.put(f"{urls[0]}/v1/kv/news", content=str(number))
             await asyncio.wait_for(all_received.wait(), 10)
-            taken.append((time.perf_counter() - began) * 1000)
+            taken.append((time.perf_counter() - started_at) * 1000)
             await asyncio.sleep(0.1)
     close(opened)
     median = statistics.median(taken)
@@ -147,9 +147,9 @@ async def leases(running: ProcessCluster) -> AsyncIterator[Row]:
             await asyncio.sleep(0.1)
         await asyncio.sleep(6)
         leader = running.members[await running.leader()]
-        began, used = time.perf_counter(), processor_seconds(leader)
+        started_at, used = time.perf_counter(), processor_seconds(leader)
         await asyncio.sleep(15)
-        share = (processor_seconds(leader) - used) / (time.perf_counter() - began)
+        share = (processor_seconds(leader) - used) / (time.perf_counter() - started_at)
         assert not sum(refused), "leases expired before any leader was killed"
         for _ in range(3):
             name = await running.leader()
@@ -162,8 +162,8 @@ async def leases(running: ProcessCluster) -> AsyncIterator[Row]:
         await asyncio.gather(*keepalive_tasks)
         left, page = 0, "/v1/leases"
         while page:
-            answer = (await http.get(f"{running.members[await running.leader()].client_url}{page}")).json()
-            left, page = left + len(answer["leases"]), answer.get("next", "")
+            response = (await http.get(f"{running.members[await running.leader()].client_url}{page}")).json()
+            left, page = left + len(response["leases"]), response.get("next", "")
     load = f"About {LEASES:,} leases, each renewed every 3 s"
     yield Row(load, "CPU usage of the leader", f"{share:.2f} cores", "0.33 cores", share < 1 / 3)
     lost = len(opened) - left + sum(refused)
@@ -198,11 +198,11 @@ async def waits(running: ProcessCluster, method: str, finished: asyncio.Event) -
     url, taken = running.members[await running.leader()].client_url, []
     async with httpx.AsyncClient(trust_env=False, timeout=60) as http:
         while not finished.is_set():
-            began = time.perf_counter()
+            started_at = time.perf_counter()
             (
                 await http.request(method, f"{url}/v1/kv/beside", content=b"x" if method == "PUT" else None)
             ).raise_for_status()
-            taken.append(time.perf_counter() - began)
+            taken.append(time.perf_counter() - started_at)
             await asyncio.sleep(0.02)
     return taken
 
@@ -242,8 +242,8 @@ async def counting(running: ProcessCluster) -> AsyncIterator[Row]:
     async with httpx.AsyncClient(trust_env=False, timeout=60) as http:
 
         async def count() -> None:
-            answer = await http.get(f"{url}/v1/kv?prefix=many&count_only=true")
-            assert answer.json()["count"] == 2 * KEYS
+            response = await http.get(f"{url}/v1/kv?prefix=many&count_only=true")
+            assert response.json()["count"] == 2 * KEYS
 
         write, _, _ = await measure_during(running, lambda: asyncio.gather(*[count() for _ in range(20)]))
     load = f"20 concurrent `count_only` requests over {2 * KEYS:,} keys"
@@ -289,8 +289,8 @@ async def tokens(running: ProcessCluster) -> AsyncIterator[Row]:
     ratios = []
     for _ in range(PAIRS):
         without = await puts_per_second(leader.client_url, 1)
-        answer = await running.http.post(f"{leader.peer_url}/admin/access", json={"enabled": True})
-        ratios.append(await puts_per_second(leader.client_url, 1, f"Bearer {answer.json()['token']}") / without)
+        response = await running.http.post(f"{leader.peer_url}/admin/access", json={"enabled": True})
+        ratios.append(await puts_per_second(leader.client_url, 1, f"Bearer {response.json()['token']}") / without)
         await running.http.post(f"{leader.peer_url}/admin/access", json={"enabled": False})
     ratio = statistics.median(ratios)
     load = "Puts with a token, 64 connections"

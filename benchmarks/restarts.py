@@ -42,8 +42,8 @@ async def _measure_system(make: ClusterFactory, keys: int, rounds: int) -> tuple
             for name in system.names:
                 system.kill(name)
             await wait_for_idle_host()
-            began = time.monotonic()
+            started_at = time.monotonic()
             for name in system.names:
                 system.start(name)
-            durations.append(await all_accept(system) - began)
+            durations.append(await all_accept(system) - started_at)
     return statistics.median(memory), statistics.median(durations)

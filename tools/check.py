@@ -36,10 +36,13 @@ CHECKS: dict[str, list[object]] = {
 def main() -> int:
     suite, failed = ElementTree.Element("testsuite"), 0
     for name, command in CHECKS.items():
-        began = time.monotonic()
+        started_at = time.monotonic()
         done = subprocess.run([str(c) for c in command], cwd=ROOT, capture_output=True, text=True)
         case = ElementTree.SubElement(suite, "testcase", name=name)
-        print(f"{name:<20} {'ok' if done.returncode == 0 else 'FAILED'} ({time.monotonic() - began:.1f} s)", flush=True)
+        print(
+            f"{name:<20} {'ok' if done.returncode == 0 else 'FAILED'} ({time.monotonic() - started_at:.1f} s)",
+            flush=True,
+        )
         if done.returncode:
             failed += 1
             print(done.stdout + done.stderr, flush=True)

@@ -49,10 +49,10 @@ def measure(names: Sequence[str], servers: Mapping[str, ClusterFactory], plan: P
     start = end = time.monotonic()
     scale = max(1, len(servers) / USUAL_SERVERS)
     for name in names:
-        workload, result, began = WORKLOADS[name], Result(separate=len(names) < len(WORKLOADS)), time.monotonic()
+        workload, result, started_at = WORKLOADS[name], Result(separate=len(names) < len(WORKLOADS)), time.monotonic()
         end += scale * workload.seconds
         limit_seconds = min(
-            max(end - began, scale * workload.seconds) + EXTRA_SECONDS, start + scale * LIMIT_SECONDS - began
+            max(end - started_at, scale * workload.seconds) + EXTRA_SECONDS, start + scale * LIMIT_SECONDS - started_at
         )
         print(f"\n-- {name}: {workload.title}", flush=True)
         try:
@@ -63,7 +63,7 @@ def measure(names: Sequence[str], servers: Mapping[str, ClusterFactory], plan: P
             traceback.print_exc()
             result.failed = True
         outcome = "FAILED after" if result.failed else "took"
-        print(f"-- {name} {outcome} {time.monotonic() - began:.0f} s", flush=True)
+        print(f"-- {name} {outcome} {time.monotonic() - started_at:.0f} s", flush=True)
         yield name, result
 
 

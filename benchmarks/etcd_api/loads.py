@@ -96,9 +96,9 @@ def listing(count: int, value_bytes: int, page: int) -> Prepare:
 
 def idle(_: System) -> AbstractAsyncContextManager[Load]:
     async def load(size: float) -> Sample:
-        began = time.monotonic()
+        started_at = time.monotonic()
         await asyncio.sleep(IDLE_SECONDS * size)
-        elapsed = time.monotonic() - began
+        elapsed = time.monotonic() - started_at
         return Sample(elapsed, operations=elapsed)
 
     return contextlib.nullcontext(load)

@@ -80,13 +80,13 @@ async def _in_rounds(
                 await load(WARM_UP_SIZE * plan.size)
         await wait_for_idle_host(IDLE_WAIT_SECONDS)
         for number in range(1, plan.most_rounds + 1):
-            began = time.monotonic()
+            started_at = time.monotonic()
             for name in round_order(loads, number - 1):
                 sample = await _sample(workload.kind, systems[name], loads[name], plan)
                 result.samples.setdefault(name, []).append(sample)
                 print(f"round {number}  {name:16} {figure(workload.kind, [sample])}", flush=True)
             now = time.monotonic()
-            if number >= plan.fewest_rounds and now + (now - began) > end:
+            if number >= plan.fewest_rounds and now + (now - started_at) > end:
                 return
 
 

@@ -29,11 +29,11 @@ class Connection(asyncio.Protocol):
 
 
 async def connect(url: str, on_data: Callable[[bytes], None] = lambda _: None) -> Connection:
-    place = httpx.URL(url)
+    address = httpx.URL(url)
     loop, client = asyncio.get_running_loop(), socket.socket()
     client.setblocking(False)
     client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)  # The buffer fills quickly if the client stalls.
-    await loop.sock_connect(client, (place.host, place.port))
+    await loop.sock_connect(client, (address.host, address.port))
     _, connection = await loop.create_connection(lambda: Connection(on_data), sock=client)
     return connection
 

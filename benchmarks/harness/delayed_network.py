@@ -86,10 +86,10 @@ def round_trip_seconds(count: int, size_bytes: int) -> list[float]:
         listener.accept()[0] as server,
     ):
         for _ in range(count):
-            began = time.perf_counter()
+            started_at = time.perf_counter()
             client.sendall(bytes(size_bytes))
             server.recv(size_bytes, socket.MSG_WAITALL)
             server.sendall(b".")
             client.recv(1)
-            durations.append(time.perf_counter() - began)
+            durations.append(time.perf_counter() - started_at)
     return durations

@@ -124,10 +124,10 @@ def sync_seconds(directory: pathlib.Path, count: int, size_bytes: int) -> tuple[
     with tempfile.NamedTemporaryFile(dir=directory) as file:
         os.posix_fallocate(file.fileno(), 0, count * size_bytes)
         for number in range(2 * count):
-            data, began = os.urandom(size_bytes), time.perf_counter()
+            data, started_at = os.urandom(size_bytes), time.perf_counter()
             os.pwrite(file.fileno(), data, number % count * size_bytes)
             os.fdatasync(file.fileno())
-            durations.append(time.perf_counter() - began)
+            durations.append(time.perf_counter() - started_at)
     return durations[:count], durations[count:]
 
 
@@ -140,19 +140,19 @@ def calibrate(directory: pathlib.Path) -> dict[str, float]:
         offsets = random.Random(0).sample(range(0, CALIBRATION_MIB * MIB, PAGE), CALIBRATION_REQUESTS)
 
         def sequential(transfer: Callable[[int], object]) -> float:
-            began = time.monotonic()
+            started_at = time.monotonic()
             for number in range(CALIBRATION_MIB):
                 transfer(number * MIB)
             os.fsync(cached)
-            elapsed = time.monotonic() - began
+            elapsed = time.monotonic() - started_at
             os.posix_fadvise(cached, 0, 0, os.POSIX_FADV_DONTNEED)
             return CALIBRATION_MIB * MIB / 1e6 / elapsed
 
         def scattered(transfer: Callable[[int], object], threads: int = CALIBRATION_THREADS) -> float:
-            began = time.monotonic()
+            started_at = time.monotonic()
             with ThreadPoolExecutor(threads) as pool:
                 list(pool.map(transfer, offsets))
-            return len(offsets) / (time.monotonic() - began)
+            return len(offsets) / (time.monotonic() - started_at)
 
         return {
             "Buffered sequential writes, MB/s": sequential(lambda at: os.pwrite(cached, chunk, at)),

@@ -20,9 +20,9 @@ file, _, program, *arguments = sys.argv[1:]
 output = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
 
 
-def tick(loop: uvloop.Loop, began: float, cpu_began: float) -> None:
-    if (wall := time.monotonic() - began) >= RECORDED_SECONDS:
-        os.write(output, f"{began:.4f} {wall:.4f} {time.thread_time() - cpu_began:.4f}\n".encode())
+def tick(loop: uvloop.Loop, started_at: float, cpu_started_at: float) -> None:
+    if (wall := time.monotonic() - started_at) >= RECORDED_SECONDS:
+        os.write(output, f"{started_at:.4f} {wall:.4f} {time.thread_time() - cpu_started_at:.4f}\n".encode())
     loop.call_later(TICK_SECONDS, tick, loop, time.monotonic(), time.thread_time())
 
 

@@ -54,8 +54,8 @@ async def filled(model: Model, *flags: str) -> AsyncIterator[Generator]:
 
 def _meter(clock: Callable[[int], float], pids: list[int]) -> Callable[[], list[float]]:
     """Returns a function that gives the cores that each process has used since this call, with the busiest first."""
-    began, before = time.monotonic(), {pid: clock(pid) for pid in pids}
-    return lambda: sorted(((clock(pid) - before[pid]) / (time.monotonic() - began) for pid in pids), reverse=True)
+    started_at, before = time.monotonic(), {pid: clock(pid) for pid in pids}
+    return lambda: sorted(((clock(pid) - before[pid]) / (time.monotonic() - started_at) for pid in pids), reverse=True)
 
 
 async def run_step(system: System, generator: Generator, plan: Plan, title: str) -> Step:
@@ -69,9 +69,9 @@ async def run_step(system: System, generator: Generator, plan: Plan, title: str)
 
 
 async def measure(system: System, nodes: int, seconds: float, search_steps: int) -> Run:
-    began, endpoints = time.monotonic(), ",".join(map(system.url, system.names))
+    started_at, endpoints = time.monotonic(), ",".join(map(system.url, system.names))
     async with filled(model_of(nodes), f"--endpoints={endpoints}", *system.client_flags) as generator:
-        print(f"   The store was filled in {time.monotonic() - began:.0f} s.", flush=True)
+        print(f"   The store was filled in {time.monotonic() - started_at:.0f} s.", flush=True)
         with contextlib.ExitStack() as locks:
 
             async def run(plan: Plan, title: str) -> Step:

@@ -87,12 +87,12 @@ class Phases:
                     raise LoadFailed((await load.communicate())[0].decode())
                 self._system.kill(self._name)
             await asyncio.to_thread(usage.sync_files, self._directory, evict=True)
-            began = time.monotonic()
+            started_at = time.monotonic()
             self._system.start(self._name)
             async with self._phase(f"restart {number}", is_start=True) as figures:
                 await accepts(self._system, self._name, PROBE_SECONDS)
                 await self._objects.run("read-objects --total=1 --page-size=1")
-                figures["serving_seconds"] = time.monotonic() - began
+                figures["serving_seconds"] = time.monotonic() - started_at
             if number < self._plan.kills:
                 await self._warm_cache()
 
@@ -128,7 +128,7 @@ class Phases:
     @contextlib.asynccontextmanager
     async def _phase(self, name: str, *, is_start: bool = False) -> AsyncIterator[Figures]:
         """Measures the block. Loop iterations do not count during a start, when the member imports its modules."""
-        pid, began = self._system.pid(self._name), time.monotonic()
+        pid, started_at = self._system.pid(self._name), time.monotonic()
         before = {} if is_start else usage.process_counters(pid)
         device_before = usage.device_written_bytes(self._directory)
         figures: Figures = {"anonymous_bytes": 0, "peak_disk_bytes": 0}
@@ -142,11 +142,11 @@ class Phases:
         except BaseException:
             self._save(name, None)
             raise
-        figures["seconds"] = time.monotonic() - began
+        figures["seconds"] = time.monotonic() - started_at
         figures |= {key: value - before.get(key, 0) for key, value in usage.process_counters(pid).items()}
         if not is_start:
             await asyncio.sleep(SAMPLE_SECONDS)  # The last iteration is recorded after it has sent its response.
-            figures |= usage.longest_iteration(self._iterations, began)
+            figures |= usage.longest_iteration(self._iterations, started_at)
         await asyncio.to_thread(usage.sync_files, self._directory)
         if device_before is not None and (device_after := usage.device_written_bytes(self._directory)):
             figures["device_bytes"] = device_after - device_before

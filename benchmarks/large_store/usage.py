@@ -50,8 +50,8 @@ def longest_iteration(file: pathlib.Path, since: float) -> dict[str, float]:
         return {}
     lines = [tuple(map(float, line.split())) for line in file.read_text().split("\n")[:-1]]
     return {
-        "loop_wall_seconds": max((wall for began, wall, _ in lines if began >= since), default=0),
-        "loop_cpu_seconds": max((cpu for began, _, cpu in lines if began >= since), default=0),
+        "loop_wall_seconds": max((wall for started_at, wall, _ in lines if started_at >= since), default=0),
+        "loop_cpu_seconds": max((cpu for started_at, _, cpu in lines if started_at >= since), default=0),
     }
 
 

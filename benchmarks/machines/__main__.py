@@ -41,7 +41,7 @@ async def measure(names: list[str], scale: Scale) -> dict[str, Report]:
     """Returns the reports of the parts that have succeeded."""
     reports = {}
     for name in names:
-        began = time.monotonic()
+        started_at = time.monotonic()
         try:
             reports[name] = await PARTS[name](scale)
         except Exception:
@@ -49,7 +49,8 @@ async def measure(names: list[str], scale: Scale) -> dict[str, Report]:
             print(f"-- {name} FAILED\n", flush=True)
         else:
             print(
-                f"{table([reports[name]], targets=True)}\n-- {name} took {time.monotonic() - began:.0f} s\n", flush=True
+                f"{table([reports[name]], targets=True)}\n-- {name} took {time.monotonic() - started_at:.0f} s\n",
+                flush=True,
             )
     return reports
 

@@ -31,8 +31,8 @@ class Increments:
     """Records the increments of one load."""
 
     def __init__(self, seconds: float) -> None:
-        self._began = self._last = time.perf_counter()
-        self._end = self._began + seconds
+        self._started_at = self._last = time.perf_counter()
+        self._end = self._started_at + seconds
         self._totals: list[int] = []
         self._latencies: list[float] = []
 
@@ -48,4 +48,4 @@ class Increments:
         totals, percentiles = sorted(self._totals), statistics.quantiles(self._latencies, n=100)
         if totals != list(range(totals[0], totals[0] + len(totals))):
             raise ValueError("the increments did not return consecutive totals")
-        return len(totals) / (self._last - self._began), percentiles[49] * 1000, percentiles[98] * 1000
+        return len(totals) / (self._last - self._started_at), percentiles[49] * 1000, percentiles[98] * 1000

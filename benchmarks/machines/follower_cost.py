@@ -45,11 +45,11 @@ async def _microseconds(leader: MemberProcess, followers: list[MemberProcess], c
     """Returns the mean CPU time of one follower per command."""
     count = RATE * seconds
     async with connection(leader) as send:
-        used, began = sum(map(_cpu_seconds, followers)), time.monotonic()
+        used, started_at = sum(map(_cpu_seconds, followers)), time.monotonic()
         for number in range(count):
-            await asyncio.sleep(began + number / RATE - time.monotonic())
+            await asyncio.sleep(started_at + number / RATE - time.monotonic())
             await send(command, key=f"row{number % RATE}", value=f"{next(_serials):012}{VALUE[12:]}")
-        rate = count / (time.monotonic() - began)
+        rate = count / (time.monotonic() - started_at)
     if rate < 0.9 * RATE:
         print(f"warning: {command} reached only {rate:.0f} of {RATE} commands per second, so its cost is too high")
     await asyncio.sleep(APPLY_SECONDS)

@@ -43,6 +43,6 @@ async def _milliseconds(producer: Send, worker: Send, job: str) -> float:
     async with asyncio.TaskGroup() as group:
         taking = group.create_task(take())
         await asyncio.sleep(PAUSE_SECONDS)
-        began = time.perf_counter()
+        started_at = time.perf_counter()
         await producer("submit", job=job)
-    return (taking.result() - began) * 1000
+    return (taking.result() - started_at) * 1000

@@ -70,12 +70,12 @@ def run_all(arguments: argparse.Namespace, results: Results) -> bool:
         plan = Plan(scenario, arguments.seconds, part == ALONE, arguments.same_caller, arguments.follower)
         title = TITLES.get(RELEASE if system.startswith(releases.V0_3_0) else system, f"Oarlock {system}")
         runs = results.setdefault(table_title(plan), {}).setdefault(name, {})
-        logs, began = LOGS / f"{name}-{part}-{system}", time.monotonic()
+        logs, started_at = LOGS / f"{name}-{part}-{system}", time.monotonic()
         shutil.rmtree(logs, ignore_errors=True)
         logs.mkdir(parents=True)
         try:
             runs[title] = asyncio.run(run_once(system, plan, logs))
-            print(f"-- {logs.name} ({time.monotonic() - began:.0f} s): {describe(name, runs[title])}", flush=True)
+            print(f"-- {logs.name} ({time.monotonic() - started_at:.0f} s): {describe(name, runs[title])}", flush=True)
             if system == CHECKOUT and breaks_guarantee(runs[title]):
                 print(f"-- {logs.name}: FAILED, because a member was killed or a lease was lost", flush=True)
                 succeeded = False

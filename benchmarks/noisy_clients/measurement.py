@@ -41,7 +41,7 @@ async def measure(system: System, plan: Plan, logs: pathlib.Path) -> Run:
     sizes = (f"--total={scenario.stored_keys}", f"--val-size={scenario.value_bytes}")
     await output_of(load_program(), "fill", f"--endpoints={urls[0]}", *sizes)
 
-    first_term, began, memory = await _highest_term(urls), time.monotonic(), [0]
+    first_term, started_at, memory = await _highest_term(urls), time.monotonic(), [0]
     sampler = asyncio.create_task(_sample_memory(system, memory))
     try:
         async with asyncio.timeout(plan.seconds + FIXED_WORK_SECONDS + 60):
@@ -49,7 +49,7 @@ async def measure(system: System, plan: Plan, logs: pathlib.Path) -> Run:
     finally:
         sampler.cancel()
     last_term = await _highest_term(urls)
-    iterations = [usage.longest_iteration(iterations_file(logs, name), began) for name in names]
+    iterations = [usage.longest_iteration(iterations_file(logs, name), started_at) for name in names]
     return Run(
         leader=leader,
         elections=last_term - first_term if first_term and last_term else None,

@@ -48,10 +48,10 @@ def sync_milliseconds() -> tuple[float, float]:
         os.pwrite(file.fileno(), bytes(16 << 20), 0)
         os.fsync(file.fileno())
         for n in range(400):
-            began = time.perf_counter()
+            started_at = time.perf_counter()
             os.pwrite(file.fileno(), os.urandom(20 << 10), n * (20 << 10))
             os.fdatasync(file.fileno())
-            taken.append((time.perf_counter() - began) * 1000)
+            taken.append((time.perf_counter() - started_at) * 1000)
     return statistics.median(taken), statistics.quantiles(taken, n=100)[98]
 
 

@@ -48,11 +48,11 @@ class Watched:
         await self._until(lambda now: not now, "an alert still fires", seconds)
 
     async def _until(self, true: Callable[[set[str]], bool], what: str, seconds: float) -> None:
-        began = time.monotonic()
+        started_at = time.monotonic()
         while not true(now := await self.firing()):
-            assert time.monotonic() < began + seconds, f"{what} after {seconds} s; there are {now or 'none'}"
+            assert time.monotonic() < started_at + seconds, f"{what} after {seconds} s; there are {now or 'none'}"
             await asyncio.sleep(0.5)
-        print(f"{', '.join(sorted(now)) or 'no alert'} after {time.monotonic() - began:.0f} s", flush=True)
+        print(f"{', '.join(sorted(now)) or 'no alert'} after {time.monotonic() - started_at:.0f} s", flush=True)
 
     @contextlib.asynccontextmanager
     async def writing(self, size: int = 100, clients: int = 4) -> AsyncIterator[None]:

@@ -150,8 +150,8 @@ def server(tmp_path: pathlib.Path) -> Iterator[ApiServer]:
 def operator(root: pathlib.Path, port: int, server: ApiServer) -> Iterator[None]:
     """A real one, outside of Kubernetes."""
     settings = {"HOST": "127.0.0.1", "PORT": str(port), "NAMESPACE": "default", "WATCH_NAMESPACE": "default"}
-    told = {f"OARLOCK_OPERATOR_{name}": value for name, value in settings.items()}
-    environment = {**os.environ, **told, "KUBECONFIG": str(server.kubeconfig)}
+    variables = {f"OARLOCK_OPERATOR_{name}": value for name, value in settings.items()}
+    environment = {**os.environ, **variables, "KUBECONFIG": str(server.kubeconfig)}
     with open(root / "operator.log", "wb") as log:
         running = subprocess.Popen([sys.executable, "-m", "oarlock_operator"], env=environment, stdout=log, stderr=log)
     try:

@@ -19,7 +19,7 @@ def program() -> Path:
     return go_build.program("health", HERE / "health")
 
 
-def judge(*objects: Manifest) -> list[str]:
+def assess_health(*objects: Manifest) -> list[str]:
     """Returns the kstatus result of each object, and asserts that the Argo CD health check agrees."""
     scripts = yaml.safe_load((HERE.parents[1] / "examples/argocd-health.yaml").read_text())["data"]
     requests = [

@@ -50,8 +50,8 @@ async def pod(port: Port, name: str = "demo-0", *, ready: bool = True) -> Manife
 async def becomes(port: Port, name: str, *, ready: bool) -> Manifest:
     conditions = [{"type": "Ready", "status": "True" if ready else "False"}]
     status = {"phase": "Running", "conditions": conditions}
-    said = manifest(port, "v1", "Pod", name, status=status)
-    return await port.kube.apply(said, manager="kubelet", subresource="status")
+    pod = manifest(port, "v1", "Pod", name, status=status)
+    return await port.kube.apply(pod, manager="kubelet", subresource="status")
 
 
 async def live(port: Port, like: Manifest) -> Manifest | None:
@@ -164,8 +164,15 @@ async def ends(real: Port, name: str, outcome: JobOutcome) -> None:
     meta = {"labels": job["spec"]["template"]["metadata"]["labels"], "ownerReferences": [owner]}
     await real.kube.create(manifest(real, "v1", "Pod", f"{name}-x", metadata=meta, spec={"containers": containers}))
     ended = {"terminated": {"exitCode": 0, "message": outcome.model_dump_json(exclude_defaults=True)}}
-    told = {"name": "backup", "image": "a:1", "imageID": "a", "ready": False, "restartCount": 0, "state": ended}
-    status: Manifest = {"phase": "Succeeded", "containerStatuses": [told]}
+    container_status = {
+        "name": "backup",
+        "image": "a:1",
+        "imageID": "a",
+        "ready": False,
+        "restartCount": 0,
+        "state": ended,
+    }
+    status: Manifest = {"phase": "Succeeded", "containerStatuses": [container_status]}
     await real.kube.apply(manifest(real, "v1", "Pod", f"{name}-x", status=status), subresource="status")
     times = {"lastProbeTime": stamp, "lastTransitionTime": stamp}
     done = [{"type": kind, "status": "True", **times} for kind in ("SuccessCriteriaMet", "Complete")]
@@ -175,7 +182,13 @@ async def ends(real: Port, name: str, outcome: JobOutcome) -> None:
 
 async def available(real: Port, name: str = "demo", cluster_id: str = "c") -> None:
     """Writes the status of the RaftCluster as its own loop would."""
-    said = {"type": "Available", "status": "True", "reason": "QuorumHealthy", "message": "", "observedGeneration": 1}
-    status: Manifest = {"conditions": [{**said, "lastTransitionTime": "2026-01-01T00:00:00Z"}]}
+    condition = {
+        "type": "Available",
+        "status": "True",
+        "reason": "QuorumHealthy",
+        "message": "",
+        "observedGeneration": 1,
+    }
+    status: Manifest = {"conditions": [{**condition, "lastTransitionTime": "2026-01-01T00:00:00Z"}]}
     status |= {"bootstrap": {"seed": f"{name}-0", "nodeID": f"{name}-0-a", "clusterID": cluster_id}}
     await real.kube.apply(manifest(real, names.API_VERSION, names.KIND, name, status=status), subresource="status")

@@ -56,9 +56,9 @@ async def test_scheduled_backup_is_created_and_its_result_is_recorded(real: Port
 
     await ends(real, f"{name}-take", JobOutcome(location="s3://here", taken=BackupManifest.model_validate(TAKEN)))
     await passes.reconcile(woken=True)
-    told = (await one())["status"]
-    assert [(c["type"], c["status"], c["reason"]) for c in told["conditions"]] == [("Succeeded", "True", "Verified")]
-    assert (told["location"], told["index"], told["sizeBytes"]) == ("s3://here", 2**40, 9)
+    status = (await one())["status"]
+    assert [(c["type"], c["status"], c["reason"]) for c in status["conditions"]] == [("Succeeded", "True", "Verified")]
+    assert (status["location"], status["index"], status["sizeBytes"]) == ("s3://here", 2**40, 9)
     version = (await one())["metadata"]["resourceVersion"]
     for _ in range(2):
         await passes.reconcile(woken=True)

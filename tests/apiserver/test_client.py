@@ -72,12 +72,12 @@ async def test_unreachable_api_server_fails_quickly_with_status_0(
     elsewhere.write_text(server.kubeconfig.read_text().replace(server.url, f"https://127.0.0.1:{port}"))
     monkeypatch.setenv("KUBECONFIG", str(elsewhere))
     client = await KubeClient.connect()
-    began = time.monotonic()
+    started_at = time.monotonic()
     try:
         await refused(client.get("v1", "Pod", "default", "demo-0"), 0)
     finally:
         await client.close()
-    assert time.monotonic() - began < 5
+    assert time.monotonic() - started_at < 5
 
 
 async def test_orphan_deletion_of_a_statefulset_sets_the_orphan_finalizer(real: Port) -> None:
@@ -97,8 +97,8 @@ async def test_a_cluster_is_scaled_by_its_scale_subresource(real: Port, server: 
     made = await real.kube.create(cluster(real, 3))
     path = f"/apis/{names.API_VERSION}/namespaces/{real.namespace}/{names.PLURAL}/demo/scale"
     merge = {"Content-Type": "application/merge-patch+json"}
-    answer = server.http.patch(path, json={"spec": {"replicas": 5}}, headers=merge)
-    assert answer.json()["spec"] == {"replicas": 5}
+    response = server.http.patch(path, json={"spec": {"replicas": 5}}, headers=merge)
+    assert response.json()["spec"] == {"replicas": 5}
     now = await live(real, made)
     assert now is not None
     assert now["spec"]["replicas"] == 5

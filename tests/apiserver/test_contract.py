@@ -129,10 +129,10 @@ STATUS = {"leader": "demo-0", "observedGeneration": 1}
 
 async def test_spec_and_status_are_written_independently(port: Port) -> None:
     made = await port.kube.create(cluster(port, 3))
-    said = {**cluster(port, 5), "status": STATUS}
-    told = await port.kube.apply(said, manager=names.STATUS_MANAGER, subresource="status")
-    assert (told["spec"]["replicas"], told["status"]) == (3, STATUS)
-    assert told["metadata"]["generation"] == made["metadata"]["generation"], "a status wakes nobody"
+    body = {**cluster(port, 5), "status": STATUS}
+    applied = await port.kube.apply(body, manager=names.STATUS_MANAGER, subresource="status")
+    assert (applied["spec"]["replicas"], applied["status"]) == (3, STATUS)
+    assert applied["metadata"]["generation"] == made["metadata"]["generation"], "a status wakes nobody"
     asked = await port.kube.apply({**cluster(port, 5), "status": {"leader": "demo-1"}})
     assert (asked["spec"]["replicas"], asked["status"]) == (5, STATUS)
     assert asked["metadata"]["generation"] > made["metadata"]["generation"]
@@ -145,8 +145,8 @@ async def test_operation_status_is_removed_only_by_its_own_field_manager(port: P
         "operation": {"type": "ScaleOut", "target": "5", "step": "a", "startedTime": "2026-01-01T00:00:00Z"}
     }
     await port.kube.apply(cluster(port, status=operation_status), manager=names.OPERATION_MANAGER, subresource="status")
-    said = cluster(port, status=STATUS)
-    both = await port.kube.apply(said, manager=names.STATUS_MANAGER, subresource="status")
+    body = cluster(port, status=STATUS)
+    both = await port.kube.apply(body, manager=names.STATUS_MANAGER, subresource="status")
     assert both["status"] == STATUS | operation_status
     cleared = await port.kube.apply(cluster(port, status={}), manager=names.OPERATION_MANAGER, subresource="status")
     assert cleared["status"] == STATUS
@@ -255,8 +255,8 @@ async def budget(port: Port, minimum: int, healthy: int) -> None:
         "expectedPods": healthy,
         "observedGeneration": made["metadata"]["generation"],
     }
-    said = manifest(port, "policy/v1", "PodDisruptionBudget", status=status)
-    await port.kube.apply(said, manager="controller", subresource="status")
+    budget = manifest(port, "policy/v1", "PodDisruptionBudget", status=status)
+    await port.kube.apply(budget, manager="controller", subresource="status")
 
 
 async def test_a_ready_pod_is_evicted_only_as_the_budget_allows(port: Port) -> None:

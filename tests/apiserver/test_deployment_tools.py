@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from tests.apiserver.conftest import ROOT, Port
-from tests.apiserver.health_checks import judge
+from tests.apiserver.health_checks import assess_health
 from tests.apiserver.process_support import until
 from tests.apiserver.server import ApiServer
 from tests.apiserver.support import manifest
@@ -43,7 +43,7 @@ async def verdict(real: Port, simulated: Manifest) -> str:
     await real.kube.apply(
         manifest(real, names.API_VERSION, simulated["kind"], simulated["metadata"]["name"], spec=simulated["spec"])
     )
-    return judge(await store_status(real, simulated))[0]
+    return assess_health(await store_status(real, simulated))[0]
 
 
 async def test_every_kind_is_in_progress_before_its_first_status(real: Port) -> None:
@@ -59,7 +59,7 @@ async def test_every_kind_is_in_progress_before_its_first_status(real: Port) -> 
     assert [item["status"] for item in created] == [{"observedGeneration": 0}] * 4, "released operators reject -1"
     partial = manifest(real, names.API_VERSION, names.KIND, status={"restore": {"reason": "Restoring"}})
     created.append(await real.kube.apply(partial, manager=names.BACKUP_MANAGER, subresource="status"))
-    assert judge(*created) == ["InProgress"] * 5
+    assert assess_health(*created) == ["InProgress"] * 5
 
 
 async def test_helm_waits_for_the_rollout_and_rolls_a_failed_one_back(
@@ -113,7 +113,7 @@ async def test_helm_waits_for_the_rollout_and_rolls_a_failed_one_back(
     assert "status: Failed, message: The update was rolled back" in text
     assert "has been rolled back" in text, "the rollback itself must succeed"
     assert history[-1]["spec"]["image"] == "good:1"
-    results = [result for result, _ in itertools.groupby(judge(*history))]
+    results = [result for result, _ in itertools.groupby(assess_health(*history))]
     assert results == ["InProgress", "Current", "InProgress", "Failed", "InProgress", "Current"]
 
 

@@ -26,9 +26,9 @@ NO_CRDS, VOLUME = "--set=crds.install=false", "--set=backupVolume.size=1Gi"
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    place = tmp_path_factory.mktemp("released")
-    extract(V0_4_0, place, "charts")
-    return place / "charts"
+    directory = tmp_path_factory.mktemp("released")
+    extract(V0_4_0, directory, "charts")
+    return directory / "charts"
 
 
 @pytest.fixture

@@ -89,20 +89,20 @@ def test_the_doctor_reads_backups_schedules_and_users(shell: Shell, server: ApiS
 def test_backup_command_waits_for_the_result_of_its_raftbackup(shell: Shell, server: ApiServer, namespace: str) -> None:
     """Where the schedule keeps its backups; here the test is the operator that says how it ended."""
     path = f"/apis/{names.API_VERSION}/namespaces/{namespace}"
-    place = {"persistentVolumeClaim": {"claimName": "backups", "path": ""}}
+    destination = {"persistentVolumeClaim": {"claimName": "backups", "path": ""}}
     schedule = {"apiVersion": names.API_VERSION, "kind": "RaftBackupSchedule", "metadata": {"name": "nightly"}}
-    spec = {"cluster": {"name": "three"}, "destination": place, "schedule": "30 2 * * *"}
+    spec = {"cluster": {"name": "three"}, "destination": destination, "schedule": "30 2 * * *"}
     server.make(f"{path}/raftbackupschedules", {**schedule, "spec": spec})
 
     command = ["bash", "-c", f"kubectl raft backup -n {namespace} -o json"]
     with subprocess.Popen(command, env=shell.environment, stdout=subprocess.PIPE, text=True) as running:
         (made,) = until("a RaftBackup", lambda: server.http.get(f"{path}/raftbackups").json()["items"], 60)
-        assert made["spec"]["destination"] == place
+        assert made["spec"]["destination"] == destination
         times = {"observedGeneration": 1, "lastTransitionTime": made["metadata"]["creationTimestamp"]}
         ended = {"type": "Succeeded", "status": "True", "reason": "Verified", "message": "It is stored.", **times}
         patch = {"status": {"location": "here", "conditions": [ended]}}
         merge = {"content-type": "application/merge-patch+json"}
         where = f"{path}/raftbackups/{made['metadata']['name']}/status"
         server.http.patch(where, content=json.dumps(patch), headers=merge).raise_for_status()
-        told = json.loads(running.communicate(timeout=60)[0])
-    assert (told["location"], running.returncode) == ("here", 0)
+        output = json.loads(running.communicate(timeout=60)[0])
+    assert (output["location"], running.returncode) == ("here", 0)

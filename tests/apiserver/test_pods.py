@@ -29,7 +29,7 @@ from oarlock_operator.state.observed import ObservedState, Pod
 DEFINITION = f"/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{names.PLURAL}.{names.GROUP}"
 FILE = "charts/oarlock-operator/files/raftclusters.yaml"
 ZONES = {"maxSkew": 1, "topologyKey": "topology.kubernetes.io/zone", "whenUnsatisfiable": "ScheduleAnyway"}
-WHOLE: Manifest = {
+COMPLETE: Manifest = {
     "labels": {"team": "a"},
     "annotations": {"prometheus.io/scrape": "false"},
     "nodeSelector": {"disk": "fast"},
@@ -103,8 +103,8 @@ async def test_invalid_sidecar_or_source_is_rejected_with_its_cause(real: Port, 
 
 
 async def test_pod_and_service_settings_are_stored_without_pruning(real: Port) -> None:
-    made = await real.kube.create(asking(real, pod=WHOLE, service={"perPod": {"type": "NodePort"}}))
-    assert made["spec"]["pod"] == WHOLE
+    made = await real.kube.create(asking(real, pod=COMPLETE, service={"perPod": {"type": "NodePort"}}))
+    assert made["spec"]["pod"] == COMPLETE
     assert made["spec"]["service"] == {"type": "ClusterIP", "perPod": {"type": "NodePort"}}
 
 
@@ -136,9 +136,9 @@ async def test_cluster_stored_by_an_earlier_release_can_be_changed_and_deleted(
         assert made["spec"]["storage"] == OLD["storage"]
     finally:
         serve(server, real.namespace, crd.build_cluster_definition(), f"after-{release}")
-    said = cluster(real, status={"leader": "demo-0"})
-    told = await real.kube.apply(said, manager=names.STATUS_MANAGER, subresource="status")
-    assert covers(told["spec"], made["spec"])
+    body = cluster(real, status={"leader": "demo-0"})
+    applied = await real.kube.apply(body, manager=names.STATUS_MANAGER, subresource="status")
+    assert covers(applied["spec"], made["spec"])
     changed = await real.kube.apply({**cluster(real), "spec": {"pod": {"labels": {"team": "a"}}}})
     assert covers(changed["spec"], {**made["spec"], "pod": {"labels": {"team": "a"}}})
     await real.kube.delete(changed, unchanged=True)
@@ -182,13 +182,13 @@ async def world(port: Port, before: Manifest | None = None, **after: Any) -> Obs
 @pytest.mark.parametrize(
     ("spec", "why"),
     [
-        ({"pod": {**WHOLE, "priorityClassName": "nope"}}, "no PriorityClass with name nope was found"),
+        ({"pod": {**COMPLETE, "priorityClassName": "nope"}}, "no PriorityClass with name nope was found"),
         ({"pod": {"tolerations": [{"kee": "db"}]}}, "kee"),
         ({"pod": {"tolerations": [{"key": "db", "operator": "Is"}]}}, "operator"),
         ({"pod": {"labels": {"team": "a b"}}}, "a valid label must"),
         ({"pod": {"volumeMounts": [{"name": "nope", "mountPath": "/x"}]}}, "nope"),
         ({"resources": {"requests": {"cpu": "2"}, "limits": {"cpu": "1"}}}, "must be less than or equal to cpu limit"),
-        ({"pod": {**WHOLE, "priorityClassName": ""}}, ""),
+        ({"pod": {**COMPLETE, "priorityClassName": ""}}, ""),
         (sidecars({"comand": ["sh"]}), "comand"),
         (sidecars({"volumeMounts": [{"name": "nope", "mountPath": "/x"}]}), "nope"),
         ({}, ""),
@@ -198,8 +198,8 @@ async def world(port: Port, before: Manifest | None = None, **after: Any) -> Obs
 async def test_dry_run_detects_a_rejected_pod_template_without_creating_a_pod(
     real: Port, spec: Manifest, why: str
 ) -> None:
-    told = await find_template_rejection(real.kube, await world(real, **spec))
-    assert why in told if why else not told, told
+    rejection = await find_template_rejection(real.kube, await world(real, **spec))
+    assert why in rejection if why else not rejection, rejection
     assert await real.kube.list("v1", "Pod", real.namespace) == [], "it only asked"
 
 
@@ -243,7 +243,7 @@ async def test_sidecars_count_toward_the_quota(server: ApiServer, real: Port) ->
 
 async def test_service_account_can_be_removed_from_the_pod_template(real: Port) -> None:
     """The API server keeps a copy of the field under its old name, and would restore it from there."""
-    seen = await world(real, before={"pod": WHOLE})
+    seen = await world(real, before={"pod": COMPLETE})
     assert seen.statefulset is not None
     assert seen.statefulset["spec"]["template"]["spec"]["serviceAccountName"] == "mine"
     wanted = statefulset.build_statefulset(

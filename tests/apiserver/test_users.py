@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 
 from tests.apiserver.conftest import Port
 from tests.apiserver.support import Passes, cluster, raftuser, refused, until
-from tests.operator.builders import NAME, answer, configuration, world
+from tests.operator.builders import NAME, configuration, member_status, world
 from tests.operator.fake.auth import Book
 
 from oarlock.tls.ca import issue, new_ca
@@ -44,8 +44,10 @@ class Members:
 async def test_raftuser_gets_a_secret_and_a_status(real: Port) -> None:
     members = Members()
     logins = AuthReconciler(real.kube, members, "", lambda: 0.0)  # type: ignore[arg-type]  # it has the calls
-    says = {n: answer(n, configuration(range(3)), 0, cluster_version=2, access_rights=True) for n in range(3)}
-    healthy = world(answers=says)
+    statuses = {
+        n: member_status(n, configuration(range(3)), 0, cluster_version=2, access_rights=True) for n in range(3)
+    }
+    healthy = world(statuses=statuses)
     diagnosis = diagnose(healthy)  # In another namespace, members with these URLs would be a copy.
     healthy = replace(healthy, cluster=replace(healthy.cluster.with_spec(auth=Auth()), namespace=real.namespace))
 

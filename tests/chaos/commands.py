@@ -14,8 +14,8 @@ class CommandFailed(AssertionError):
 
 def run(*command: object, given: str = "", seconds: float = 20) -> str:
     """Its output. Raises CommandFailed."""
-    told = [str(part) for part in command]
-    done = subprocess.run(told, input=given, capture_output=True, text=True, timeout=seconds)
+    arguments = [str(part) for part in command]
+    done = subprocess.run(arguments, input=given, capture_output=True, text=True, timeout=seconds)
     if done.returncode:
-        raise CommandFailed(f"{' '.join(told)}: {done.returncode} {done.stderr.strip()} {given}")
+        raise CommandFailed(f"{' '.join(arguments)}: {done.returncode} {done.stderr.strip()} {given}")
     return done.stdout

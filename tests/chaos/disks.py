@@ -28,20 +28,20 @@ MAKE = {"ext4": ("mkfs.ext4", "-q", "-F", "-m", "0"), "xfs": ("mkfs.xfs", "-q", 
 
 
 class Disk:
-    """A file system of `mebibytes`, mounted at `place` between `__enter__` and `close`."""
+    """A file system of `mebibytes`, mounted at `mount_point` between `__enter__` and `close`."""
 
     def __init__(self, root: pathlib.Path, name: str, *, mebibytes: int = 320, kind: str = "ext4") -> None:
         self.name = name
         self._kind = kind
         self._size = mebibytes
         self._image = root / f"{name}.image"
-        self.place = root / f"disk-{name}-{os.getpid()}"
+        self.mount_point = root / f"disk-{name}-{os.getpid()}"
         self._frozen = False
         self._group: pathlib.Path | None = None
-        self._filler = self.place / "filler"
+        self._filler = self.mount_point / "filler"
 
     def __enter__(self) -> Self:
-        self.place.mkdir()
+        self.mount_point.mkdir()
         with self._image.open("wb") as image:
             image.truncate(self._size * MIB)
         run(*MAKE[self._kind], self._image)
@@ -55,22 +55,22 @@ class Disk:
         """Whoever has files open there must have ended: a frozen disk lets nobody end, so thaw it first."""
         self.thaw()
         self.throttle_off()
-        if os.path.ismount(self.place):
+        if os.path.ismount(self.mount_point):
             try:
                 self.unmount()
             except CommandFailed:
-                run("umount", "--lazy", self.place)
+                run("umount", "--lazy", self.mount_point)
                 raise
         self._image.unlink(missing_ok=True)
 
     def mount(self) -> None:
-        run("mount", "-o", "loop", self._image, self.place)  # umount frees the loop device too
+        run("mount", "-o", "loop", self._image, self.mount_point)  # umount frees the loop device too
 
     def unmount(self) -> None:
         end = time.monotonic() + 5
         while True:
             try:
-                run("umount", self.place)
+                run("umount", self.mount_point)
                 return
             except CommandFailed:  # a killed process' files are closed a moment after its end
                 if time.monotonic() > end:
@@ -81,7 +81,7 @@ class Disk:
 
     def lose_power(self) -> None:
         """From now on every write fails, and what was not synced is gone once `mount` has been done again."""
-        handle = os.open(self.place, os.O_RDONLY)
+        handle = os.open(self.mount_point, os.O_RDONLY)
         try:
             fcntl.ioctl(handle, EXT4_IOC_SHUTDOWN, struct.pack("I", NOLOGFLUSH))
         finally:
@@ -90,7 +90,7 @@ class Disk:
     def refuses_writes(self) -> bool:
         """Does a write get EIO?"""
         try:
-            with (self.place / "probe").open("wb") as probe:
+            with (self.mount_point / "probe").open("wb") as probe:
                 probe.write(b"x")
                 probe.flush()
                 os.fsync(probe.fileno())
@@ -102,12 +102,12 @@ class Disk:
 
     def freeze(self) -> None:
         """Whoever writes waits until `thaw`; kill -9 does not help it."""
-        run("fsfreeze", "-f", self.place)
+        run("fsfreeze", "-f", self.mount_point)
         self._frozen = True
 
     def thaw(self) -> None:
         if self._frozen:
-            run("fsfreeze", "-u", self.place)
+            run("fsfreeze", "-u", self.mount_point)
             self._frozen = False
 
     # .. filling ..
@@ -131,14 +131,14 @@ class Disk:
             image.truncate(mebibytes * MIB)
         (device,) = run("losetup", "-n", "-O", "NAME", "-j", self._image).split()
         run("losetup", "-c", device)
-        run("xfs_growfs", self.place)
+        run("xfs_growfs", self.mount_point)
 
     def free(self) -> None:
         self._filler.unlink(missing_ok=True)
 
     @property
     def free_bytes(self) -> int:
-        return shutil.disk_usage(self.place).free
+        return shutil.disk_usage(self.mount_point).free
 
     # .. slowness ..
 
@@ -147,7 +147,7 @@ class Disk:
         if self._group is None:
             self._group = BLKIO / f"oarlock-chaos-{os.getpid()}-{self.name}"
             self._group.mkdir()
-        device = run("findmnt", "-n", "-o", "MAJ:MIN", self.place).strip()
+        device = run("findmnt", "-n", "-o", "MAJ:MIN", self.mount_point).strip()
         (self._group / "blkio.throttle.write_iops_device").write_text(f"{device} {writes_a_second}")
         (self._group / "blkio.throttle.write_bps_device").write_text(f"{device} {bytes_a_second}")
         (self._group / "cgroup.procs").write_text(str(pid))

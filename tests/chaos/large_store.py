@@ -82,7 +82,7 @@ class LimitedCluster(ProcessCluster):
     @contextlib.asynccontextmanager
     async def phase(self, title: str, *, elections: int = 0) -> AsyncIterator[dict[str, Any]]:
         """Records the figures of the block, in which at most `elections` leaders may be elected."""
-        began, terms, already_running = time.monotonic(), self._terms_with_leader(), self.running
+        started_at, terms, already_running = time.monotonic(), self._terms_with_leader(), self.running
         faults = sum(limit.major_faults for limit in self.limits.values())
         figures: dict[str, Any] = {"phase": title, "anonymous_mb": 0, "disk_mb": 0}
         async with asyncio.timeout(PHASE_SECONDS), asyncio.TaskGroup() as tasks:
@@ -90,10 +90,10 @@ class LimitedCluster(ProcessCluster):
             yield figures
             await self.catch_up()
             monitor.cancel()
-        figures["seconds"] = round(time.monotonic() - began, 1)
+        figures["seconds"] = round(time.monotonic() - started_at, 1)
         figures["elections"] = len(self._terms_with_leader() - terms)
         figures["major_faults"] = sum(limit.major_faults for limit in self.limits.values()) - faults
-        figures |= {name: longest_iteration(LOGS / f"{name}.iterations", began) for name in already_running}
+        figures |= {name: longest_iteration(LOGS / f"{name}.iterations", started_at) for name in already_running}
         print(json.dumps(figures), flush=True)
         with (LOGS / "phases.jsonl").open("a") as file:
             print(json.dumps(figures), file=file)
@@ -182,11 +182,11 @@ async def kill_leader(cluster: LimitedCluster) -> None:
         cluster.kill(leader)
         await cluster.leader(other_than=leader)
         await asyncio.to_thread(sync_files, cluster.members[leader].directory, evict=True)
-        began = time.monotonic()
+        started_at = time.monotonic()
         cluster.members[leader].start()
         cluster.killed.remove(leader)
         await cluster.catch_up()
-        figures["restart_seconds"] = round(time.monotonic() - began, 1)
+        figures["restart_seconds"] = round(time.monotonic() - started_at, 1)
         await cluster.objects(leader).run("read-objects --total=10")
     assert figures["elections"], "the election was not counted"
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from tests.support.load.history_checker import Outcome, Read, Write
-from tests.support.load.linearizability import Answer, check_load
+from tests.support.load.linearizability import Decision, check_load
 
 LEAST_OPERATIONS = 200  # answered for certain before the fault strikes
 WGL_SECONDS = 10.0  # for each key; what it cannot decide by then is a failure
@@ -85,8 +85,8 @@ def not_linearizable(history: Sequence[Write | Read], seconds: float = WGL_SECON
     """Keys whose history no order of their operations explains, and those of which nobody can tell."""
     writes = [op for op in history if isinstance(op, Write)]
     reads = [op for op in history if isinstance(op, Read)]
-    answers = check_load(writes, reads, seconds)
-    return [f"{key}: {answer}" for key, answer in sorted(answers.items()) if answer is not Answer.YES]
+    responses = check_load(writes, reads, seconds)
+    return [f"{key}: {response}" for key, response in sorted(responses.items()) if response is not Decision.YES]
 
 
 def unexpected(complaints: Iterable[str], caused: Iterable[str] = ()) -> list[str]:

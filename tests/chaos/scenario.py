@@ -39,14 +39,14 @@ STATUS_SECONDS = 1.0  # a member that is paused or hangs does not answer: do not
 
 @dataclass
 class ChaosMember(MemberProcess):
-    """It may live in a network namespace (`host`, `wrapper`) and on a disk of its own (`place`)."""
+    """It may live in a network namespace (`host`, `wrapper`) and on a disk of its own (`mount_point`)."""
 
     wrapper: tuple[str, ...] = ()
-    place: pathlib.Path | None = None
+    mount_point: pathlib.Path | None = None
 
     @property
     def directory(self) -> pathlib.Path:
-        return (self.place or self.root) / self.name
+        return (self.mount_point or self.root) / self.name
 
     def start(self, *wrapper: str) -> None:
         super().start(*self.wrapper, *wrapper)
@@ -64,7 +64,7 @@ class ChaosMember(MemberProcess):
         """The letters of all of its threads."""
         return "".join(_state_letter(task / "stat") for task in pathlib.Path(f"/proc/{self.pid}/task").iterdir())
 
-    def said(self, word: str, since: int = 0) -> list[str]:
+    def log_lines_with(self, word: str, since: int = 0) -> list[str]:
         """Lines of its log that hold `word`, from the byte `since` on."""
         return [line for line in self.log.read_bytes()[since:].decode().splitlines() if word in line]
 
@@ -88,7 +88,7 @@ class ChaosCluster(ProcessCluster):
             host = self.network.hosts.get(name) or self.network.add(name)
             member.host, member.wrapper = host.address, (*host.wrapper, *member.wrapper)
         if name in self.disks:
-            member.place = self.disks[name].place
+            member.mount_point = self.disks[name].mount_point
         self.members[name] = member
         member.start()
         return member
@@ -99,9 +99,9 @@ class ChaosCluster(ProcessCluster):
         async def one(name: str) -> tuple[str, dict[str, Any]] | None:
             with contextlib.suppress(httpx.HTTPError):
                 url = f"{self.members[name].peer_url}/admin/status"
-                answer = await self.http.get(url, timeout=STATUS_SECONDS)
-                answer.raise_for_status()
-                return name, answer.json()
+                response = await self.http.get(url, timeout=STATUS_SECONDS)
+                response.raise_for_status()
+                return name, response.json()
             return None
 
         found = await asyncio.gather(*(one(name) for name in names or list(self.members)))
@@ -109,13 +109,13 @@ class ChaosCluster(ProcessCluster):
 
     async def until(self, what: str, true: Callable[[dict[str, dict[str, Any]]], object], seconds: float = 20) -> float:
         """Wait until the statuses are so; the seconds that it took. Raises AssertionError."""
-        began = time.monotonic()
+        started_at = time.monotonic()
         while True:
             found = await self.statuses()
             if true(found):
-                return time.monotonic() - began
-            told = {n: (s["state"], s["role"], s["term"], s["applied_index"]) for n, s in found.items()}
-            assert time.monotonic() < began + seconds, f"not within {seconds} s: {what}; {told}"
+                return time.monotonic() - started_at
+            summary = {n: (s["state"], s["role"], s["term"], s["applied_index"]) for n, s in found.items()}
+            assert time.monotonic() < started_at + seconds, f"not within {seconds} s: {what}; {summary}"
             await asyncio.sleep(0.05)
 
     async def metric(self, name: str, series: str) -> float:
@@ -171,20 +171,20 @@ class Trial:
         await asyncio.sleep(ELECTION_SECONDS)
         assert len(self.load.acknowledged) == count, "acknowledged without a majority"
 
-    async def whole(self, *names: str) -> None:
+    async def wait_until_healthy(self, *names: str) -> None:
         """Wait until every member participates."""
         await self.cluster.participating(*(names or self.names))
 
-    async def judged(self) -> None:
+    async def check_oracles(self) -> None:
         """Every oracle. Call it when the load has ended."""
         await self.cluster.participating(*self.names)
         elected = self.cluster.elected()
         assert elected, "no log names a leader: nobody looked for two in a term"
-        judged = self.load.judge(await self.load.final_reads(), elected)
-        print(judged.table())
+        verdict = self.load.check_history(await self.load.final_reads(), elected)
+        print(verdict.table())
         for observation in self.observations:
             print(observation)
-        judged.check()
+        verdict.check()
         assert self.observations, "no fault struck"
         wrong = oracles.not_linearizable(self.load.history)
         assert not wrong, wrong
@@ -226,9 +226,9 @@ async def trial(
         running = Trial(cluster, load, names)
         async with load.running():
             yield running
-        await running.judged()
+        await running.check_oracles()
     except BaseException:
-        _tell(cluster)
+        _print_log_tails(cluster)
         raise
     finally:
         for disk in disks:  # or nobody can end who waits for it
@@ -236,7 +236,7 @@ async def trial(
         await cluster.close()
 
 
-def _tell(cluster: ChaosCluster) -> None:
+def _print_log_tails(cluster: ChaosCluster) -> None:
     """The ends of the members' logs, for whoever looks at the failure."""
     for member in cluster.members.values():
         if member.log.exists():
@@ -250,7 +250,7 @@ def _state_letter(stat: pathlib.Path) -> str:
         return ""
 
 
-async def read_late(load: Load, member: str, url: str, keys: Iterable[str], begun: asyncio.Event) -> int:
+async def read_late(load: Load, member: str, url: str, keys: Iterable[str], started: asyncio.Event) -> int:
     """A linearizable read of each key through one member, all in flight at once; they go into the load's history.
 
     For a member that is paused: its kernel takes the requests, and it finds them when it wakes. The answers' count.
@@ -259,10 +259,10 @@ async def read_late(load: Load, member: str, url: str, keys: Iterable[str], begu
     async def one(http: httpx.AsyncClient, key: str) -> int:
         begin = time.monotonic()
         try:
-            answer = await http.get(f"{url}/v1/kv/{key}")
+            response = await http.get(f"{url}/v1/kv/{key}")
         except httpx.TransportError:
             return 0
-        seen = _seen(answer)
+        seen = _seen(response)
         if seen is None:
             return 0
         load.history.append(Read(member, key, begin, time.monotonic(), seen))
@@ -272,14 +272,14 @@ async def read_late(load: Load, member: str, url: str, keys: Iterable[str], begu
     async with httpx.AsyncClient(timeout=20, trust_env=False, limits=limits) as http:
         tasks = [asyncio.ensure_future(one(http, key)) for key in keys]
         await asyncio.sleep(0.3)  # the requests are on their way: nothing tells when a paused member's kernel has them
-        begun.set()
+        started.set()
         return sum(await asyncio.gather(*tasks))
 
 
-def _seen(answer: httpx.Response) -> Seen | None:
-    if answer.status_code == 404 and answer.json().get("code") == "key_not_found":
+def _seen(response: httpx.Response) -> Seen | None:
+    if response.status_code == 404 and response.json().get("code") == "key_not_found":
         return ABSENT
-    if answer.status_code != 200:
+    if response.status_code != 200:
         return None
-    number = int(answer.content.split(b" ", 1)[0])
-    return Seen(number, int(answer.headers["oarlock-version"]), int(answer.headers["etag"].strip('"')))
+    number = int(response.content.split(b" ", 1)[0])
+    return Seen(number, int(response.headers["oarlock-version"]), int(response.headers["etag"].strip('"')))

@@ -50,8 +50,10 @@ async def injected(pid: int, root: pathlib.Path, fault: str, calls: str = DURABL
         "-e",
         f"inject={calls}:{fault}",
     ]
-    with words.open("wb") as told:
-        tracer = await asyncio.create_subprocess_exec(*command, stdout=told, stderr=told, stdin=subprocess.DEVNULL)
+    with words.open("wb") as output_file:
+        tracer = await asyncio.create_subprocess_exec(
+            *command, stdout=output_file, stderr=output_file, stdin=subprocess.DEVNULL
+        )
     try:
         async with asyncio.timeout(10):
             while "attached" not in words.read_text():

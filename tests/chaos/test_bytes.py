@@ -15,7 +15,7 @@ from tests.chaos.oracles import Observation
 from tests.chaos.scenario import Trial, trial
 
 THREE = ("a", "b", "c")
-ANSWER_SECONDS = 1.0  # what is cut short gets none
+RESPONSE_SECONDS = 1.0  # what is cut short gets none
 TWO_LENGTHS = b"PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab"
 HUGE_HEADER = b"GET / HTTP/1.1\r\nHost: x\r\nX: " + b"a" * (1 << 20) + b"\r\n\r\n"
 HUGE_BODY = b"PUT /v1/kv/huge HTTP/1.1\r\nHost: x\r\nContent-Length: 4000000\r\n\r\n" + b"x" * 4_000_000
@@ -32,7 +32,7 @@ NOTES = (
 )
 
 REJECTED = 'oarlock_http_connections_rejected_total{port="%s",reason="%s"}'
-ANSWERED = 'oarlock_http_requests_total{code="%d",route="%s"}'
+RESPONSES = 'oarlock_http_requests_total{code="%d",route="%s"}'
 BAD_HELLO = 'oarlock_peer_rejected_total{reason="bad_hello"}'
 PUT_KEY = "PUT /v1/kv/{key}"
 
@@ -49,13 +49,13 @@ def messages(choice: random.Random, port: str, token: bytes) -> list[Message]:
     malformed, large_head = (REJECTED % (port, reason) for reason in ("malformed", "head_too_large"))
     # How the port refuses a body that is too large and one that is cut short, of those that have no token.
     large, cut = {
-        "client": (ANSWERED % (413, PUT_KEY), ANSWERED % (499, PUT_KEY)),
-        "peer": (ANSWERED % (401, "other"),) * 2,
-        "ops": (ANSWERED % (405, "other"),) * 2,
+        "client": (RESPONSES % (413, PUT_KEY), RESPONSES % (499, PUT_KEY)),
+        "peer": (RESPONSES % (401, "other"),) * 2,
+        "ops": (RESPONSES % (405, "other"),) * 2,
     }[port]
     garbage = [choice.randbytes(choice.randrange(64, 1 << 14)) for _ in range(8)]  # fewer bytes may begin a request
     streams = [STREAM % (token, handshake) for handshake in (b"", b"{}", b"garbage", b"{" * 5000)]
-    unknown = BAD_HELLO if port == "peer" else ANSWERED % (404, "other")
+    unknown = BAD_HELLO if port == "peer" else RESPONSES % (404, "other")
     made = [
         *(Message("garbage", data, malformed) for data in (*garbage, TWO_LENGTHS)),
         *(Message("garbage", stream, unknown) for stream in streams),
@@ -67,8 +67,8 @@ def messages(choice: random.Random, port: str, token: bytes) -> list[Message]:
         Message("truncated", CUT_SHORT, cut),
     ]
     if port == "peer":
-        made.append(Message("oversized", NOTES % (token, 4_000_000, b"x" * 3_999_000), ANSWERED % (413, "other")))
-        made.append(Message("truncated", NOTES % (token, 100, b"cut"), ANSWERED % (400, "PUT /admin/notes")))
+        made.append(Message("oversized", NOTES % (token, 4_000_000, b"x" * 3_999_000), RESPONSES % (413, "other")))
+        made.append(Message("truncated", NOTES % (token, 100, b"cut"), RESPONSES % (400, "PUT /admin/notes")))
     return made
 
 
@@ -78,7 +78,7 @@ async def send(url: str, data: bytes) -> None:
     try:
         reader, writer = await asyncio.open_connection(at.hostname, at.port)
         try:
-            async with asyncio.timeout(ANSWER_SECONDS):
+            async with asyncio.timeout(RESPONSE_SECONDS):
                 writer.write(data)
                 await writer.drain()
                 await reader.read(-1)
@@ -128,7 +128,7 @@ async def test_garbage_on_every_port_is_rejected_without_disturbing_clients(tmp_
         for name in THREE:
             assert (await t.cluster.status(name))["pod_uid"] is None
             for key in ("cut", "huge", "a"):
-                answer = await t.cluster.http.get(f"{t.member(name).client_url}/v1/kv/{key}")
-                assert (answer.status_code, answer.json()["code"]) == (404, "key_not_found"), f"{key} was written"
+                response = await t.cluster.http.get(f"{t.member(name).client_url}/v1/kv/{key}")
+                assert (response.status_code, response.json()["code"]) == (404, "key_not_found"), f"{key} was written"
         gap = t.load.disturbances[0].gap_seconds
         assert gap < 1, f"{gap} s without an acknowledgement"

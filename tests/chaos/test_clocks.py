@@ -20,16 +20,16 @@ async def transferred(t: Trial, target: str) -> None:
     leader = await t.leader()
     node = (await t.cluster.status(target))["node_id"]
     url = f"{t.member(leader).peer_url}/admin/transfer"
-    answer = await t.cluster.http.post(url, json={"target": node})
-    assert answer.status_code == 200, answer.text
+    response = await t.cluster.http.post(url, json={"target": node})
+    assert response.status_code == 200, response.text
     await t.cluster.until(f"{target} leads", lambda found: found[target]["role"] == "leader")
 
 
 def hours_ahead(member: ChaosMember) -> float:
     """Of the machine's clock, by the last line of its log."""
     *_, last = member.log_lines()
-    told = datetime.datetime.fromisoformat(last["timestamp"])
-    return (told.timestamp() - time.time()) / HOUR
+    logged_at = datetime.datetime.fromisoformat(last["timestamp"])
+    return (logged_at.timestamp() - time.time()) / HOUR
 
 
 @pytest.mark.long
@@ -42,7 +42,7 @@ async def test_cluster_tolerates_different_monotonic_clocks_after_restarts(tmp_p
             async with t.fault(f"restart with a clock {seconds} s from the machine's") as seen:
                 member.kill()
                 member.start(*offset(seconds))
-                await t.whole()
+                await t.wait_until_healthy()
                 seen.saw("another time namespace", has_own_clocks(member.pid))
                 seen.saw("its offset", str(seconds) in offsets(member.pid))
 
@@ -67,7 +67,7 @@ async def test_cluster_tolerates_wall_clock_jumps(tmp_path: pathlib.Path) -> Non
             clocks[leader].jump(wall=-HOUR)
             clocks[back].jump(wall=HOUR)
             await t.acknowledged(100)
-            await t.whole()
+            await t.wait_until_healthy()
 
 
 @pytest.mark.long
@@ -83,4 +83,4 @@ async def test_cluster_tolerates_a_jump_of_all_clocks_of_one_member(tmp_path: pa
                 clocks[jumps].jump(wall=100, monotonic=100)
                 await t.acknowledged(100)
                 seen.measured("seconds ahead, as the member read it", clocks[jumps].read()[1], 100 * number)
-        await t.whole()
+        await t.wait_until_healthy()

@@ -58,7 +58,7 @@ async def test_cluster_survives_a_power_loss_of_one_member(tmp_path: pathlib.Pat
                 await t.leader(other_than=dark)
                 await t.acknowledged()
                 power_returns(on[dark], t.member(dark))
-                await t.whole()
+                await t.wait_until_healthy()
 
 
 async def test_cluster_survives_a_simultaneous_power_loss_of_all_members(tmp_path: pathlib.Path) -> None:
@@ -72,7 +72,7 @@ async def test_cluster_survives_a_simultaneous_power_loss_of_all_members(tmp_pat
             for name in THREE:
                 seen.saw(f"a write to {name} gets EIO", on[name].refuses_writes())
                 power_returns(on[name], t.member(name))
-            await t.whole()
+            await t.wait_until_healthy()
 
 
 @pytest.mark.parametrize("role", ["leader", pytest.param("follower", marks=pytest.mark.long)])
@@ -89,7 +89,7 @@ async def test_member_exits_after_a_failed_log_sync(tmp_path: pathlib.Path, role
             await t.leader(other_than=bad)
             await t.acknowledged()
             t.member(bad).start()
-            await t.whole()
+            await t.wait_until_healthy()
 
 
 async def another_leads(t: Trial, old: str) -> float:
@@ -110,14 +110,14 @@ async def test_leader_whose_disk_hangs_steps_down(tmp_path: pathlib.Path) -> Non
             old = await t.leader()
             term = (await t.cluster.status(old))["term"]
             async with t.fault("the leader's disk hangs") as seen:
-                began = time.monotonic()
+                started_at = time.monotonic()
                 await asyncio.to_thread(on[old].freeze)
-                took = await another_leads(t, old) - began
+                took = await another_leads(t, old) - started_at
                 seen.saw("D in the states of its threads", t.member(old).thread_states().count("D"))
                 await t.acknowledged()
                 on[old].thaw()
                 await t.cluster.until("the old leader follows", lambda found: follows(found.get(old), term))
-                await t.whole()
+                await t.wait_until_healthy()
             assert took < TWO_TIME_OUTS, f"{took:.1f} s until another led"
 
 
@@ -134,20 +134,20 @@ async def test_leader_whose_log_hangs_steps_down_in_its_term(tmp_path: pathlib.P
         term = (await t.cluster.status(old))["term"]
         async with t.fault("the leader's log hangs") as seen:
             async with injected(t.member(old).pid, tmp_path, "delay_enter=3000000") as injection:
-                began = time.monotonic()
-                took = await another_leads(t, old) - began
+                started_at = time.monotonic()
+                took = await another_leads(t, old) - started_at
                 seen.saw("strace", await injection.struck())
                 await t.acknowledged()
-            await t.whole()
+            await t.wait_until_healthy()
         assert took < TWO_TIME_OUTS, f"{took:.1f} s until another led"
-        assert said_next(t.member(old), term) == ("leader_lost", term)
+        assert next_leader_event(t.member(old), term) == ("leader_lost", term)
 
 
-def said_next(member: ChaosMember, term: int) -> tuple[str, int]:
+def next_leader_event(member: ChaosMember, term: int) -> tuple[str, int]:
     """(event, term): what its log says of leaders right after it had begun to lead `term`."""
     lines = [line for line in member.log_lines() if line.get("event") in ("leader_elected", "leader_lost")]
-    said = [(line["event"], line["term"]) for line in lines]
-    return said[said.index(("leader_elected", term)) + 1]
+    events = [(line["event"], line["term"]) for line in lines]
+    return events[events.index(("leader_elected", term)) + 1]
 
 
 @pytest.mark.long
@@ -160,7 +160,7 @@ async def test_slow_follower_disk_does_not_affect_clients(tmp_path: pathlib.Path
             async with t.fault("a slow disk under a follower") as seen, slowed(t, on[slow], seen):
                 seen.measured("seconds a write", await write_seconds(t, slow), 0.05)
                 await t.acknowledged(300)
-            await t.whole()
+            await t.wait_until_healthy()
             assert await t.leader() == leader
             assert t.load.disturbances[0].gap_seconds < ELECTION_SECONDS, t.load.disturbances
 
@@ -174,7 +174,7 @@ async def test_slow_leader_disk_causes_no_election(tmp_path: pathlib.Path) -> No
             async with t.fault("a slow disk under the leader") as seen, slowed(t, on[leader], seen):
                 seen.measured("seconds a write", await write_seconds(t, leader), 0.05)
                 await t.acknowledged(100)
-            await t.whole()
+            await t.wait_until_healthy()
             assert await t.leader() == leader
 
 
@@ -203,7 +203,7 @@ async def test_leader_with_a_slow_disk_stays_leader_and_bounds_memory_in_a_write
                 now = await t.cluster.status(leader)
                 assert (now["role"], now["term"]) == ("leader", before["term"]), codes
                 assert grown < MAX_HELD_BYTES, f"{grown >> 20} MiB, {codes}"
-            await t.whole()
+            await t.wait_until_healthy()
 
 
 @contextlib.asynccontextmanager
@@ -274,14 +274,14 @@ async def test_full_disks_reject_puts_but_allow_reads_and_deletes_until_space_is
                 assert refused.json()["outcome"] == "not_applied", refused.text
                 seen.saw("507", refused.json()["code"])
                 for n in range(20):
-                    answer = await t.cluster.http.delete(f"{url}/v1/kv/spare/{n}")
-                    assert answer.status_code in (200, 204), f"{answer.text} {held(t, full)}"
+                    response = await t.cluster.http.delete(f"{url}/v1/kv/spare/{n}")
+                    assert response.status_code in (200, 204), f"{response.text} {held(t, full)}"
                     assert (await t.cluster.http.get(f"{url}/v1/kv/spare/{n}")).status_code == 404
                 assert (await t.cluster.http.put(f"{url}/v1/kv/spare/x", content=b"x")).status_code == 507
                 for name in full:
                     on[name].free()
                 await put_until(t, url, 201)
-            await t.whole()
+            await t.wait_until_healthy()
 
 
 @pytest.mark.long
@@ -297,7 +297,7 @@ async def test_writes_resume_without_a_restart_when_full_disks_are_expanded(tmp_
                 for name in THREE:
                     await asyncio.to_thread(on[name].grow, 640)
                 await put_until(t, url, 201)
-            await t.whole()
+            await t.wait_until_healthy()
             assert [t.member(name).pid for name in THREE] == processes
 
 
@@ -306,8 +306,10 @@ async def test_disk_filled_by_old_revisions_is_freed_automatically(tmp_path: pat
     five minutes."""
     with disks(tmp_path, "m", mebibytes=100) as on:
         disk = on["m"]
-        told = override(settings(disk.place), snapshot_wal_bytes=12 * MB, low_space_bytes=12 * MB, ballast_bytes=2 * MB)
-        async with store(disk.place, told) as m:
+        small_disk = override(
+            settings(disk.mount_point), snapshot_wal_bytes=12 * MB, low_space_bytes=12 * MB, ballast_bytes=2 * MB
+        )
+        async with store(disk.mount_point, small_disk) as m:
             await m.keep_house()
             for _ in range(2):
                 assert await m.fill() > 5
@@ -335,8 +337,8 @@ async def put_until(t: Trial, url: str, status: int, seconds: float = 20) -> htt
     end, n = time.monotonic() + seconds, 0
     while True:
         n += 1
-        answer = await t.cluster.http.put(f"{url}/v1/kv/try/{status}/{n}", content=b"x")
-        if answer.status_code == status:
-            return answer
-        assert time.monotonic() < end, f"no {status} within {seconds} s: {answer.status_code} {answer.text}"
+        response = await t.cluster.http.put(f"{url}/v1/kv/try/{status}/{n}", content=b"x")
+        if response.status_code == status:
+            return response
+        assert time.monotonic() < end, f"no {status} within {seconds} s: {response.status_code} {response.text}"
         await asyncio.sleep(0.05)

@@ -29,7 +29,7 @@ async def test_member_that_is_cut_off_is_replaced(tmp_path: pathlib.Path) -> Non
                 await t.cluster.until("it is told", lambda found: found[away]["state"] == "Removed")
             t.names = new
             t.load.members["d"] = t.member("d").client_url
-            await t.whole()
+            await t.wait_until_healthy()
             assert await t.leader() == leader, "the one that was removed deposed a leader"
 
 
@@ -46,8 +46,8 @@ async def test_leader_that_is_cut_off_cannot_remove_the_others(tmp_path: pathlib
                 network.cut(between([old], t.others(old)))
                 body = {"if_config": configuration["id"], "voters": itself, "learners": []}
                 url = f"{t.member(old).peer_url}/admin/configuration?timeout_seconds=4"
-                answer = await t.cluster.http.put(url, json=body)
-                assert (answer.status_code, answer.json()["outcome"]) == (504, "unknown"), answer.text
+                response = await t.cluster.http.put(url, json=body)
+                assert (response.status_code, response.json()["outcome"]) == (504, "unknown"), response.text
                 await t.cluster.until(
                     "it has stepped down", lambda found: found[old]["role"] != "leader", 2 * ELECTION_SECONDS + 2
                 )
@@ -55,6 +55,6 @@ async def test_leader_that_is_cut_off_cannot_remove_the_others(tmp_path: pathlib
                 await t.acknowledged()
                 seen.saw("packets lost", sum(network.lost_packets().values()))
                 network.heal()
-                await t.whole()
+                await t.wait_until_healthy()
             voters = {m["id"] for m in (await t.cluster.status(await t.leader()))["configuration"]["voters"]}
             assert len(voters) == 3, voters

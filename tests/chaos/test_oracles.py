@@ -20,7 +20,7 @@ from tests.chaos.oracles import NotObserved, Observation
 from tests.chaos.scenario import ChaosCluster, ChaosMember, Trial
 from tests.support.load.generator import Load
 from tests.support.load.history_checker import ABSENT, Outcome, Read, Seen, Write
-from tests.support.load.linearizability import Answer
+from tests.support.load.linearizability import Decision
 
 from oarlock.raft.types import Entry, EntryKind, HardState
 from oarlock.storage.filesystem import RealFiles
@@ -72,9 +72,9 @@ def test_only_operations_with_a_definite_outcome_count_toward_the_minimum(outcom
         oracles.enough(history)
 
 
-def statuses(**told: tuple[int, str]) -> dict[str, dict[str, object]]:
+def statuses(**states: tuple[int, str]) -> dict[str, dict[str, object]]:
     other = {"state": "Participating", "role": "follower", "term": 1}
-    return {name: {**other, "applied_index": at, "state_hash": state} for name, (at, state) in told.items()}
+    return {name: {**other, "applied_index": at, "state_hash": state} for name, (at, state) in states.items()}
 
 
 @pytest.mark.parametrize(
@@ -102,7 +102,7 @@ def test_single_member_is_reported_as_nothing_to_compare() -> None:
 async def test_states_are_compared_once_all_members_report_the_same_index(tmp_path: pathlib.Path) -> None:
     """One does not answer, then they are at two indices; the first answers that can be compared are the ones judged,
     though everybody falls silent after them."""
-    answers = [
+    responses = [
         statuses(a=(7, "x"), b=(7, "x")),
         statuses(a=(7, "x"), b=(8, "y"), c=(7, "x")),
         statuses(a=(8, "y"), b=(8, "y"), c=(8, "z")),
@@ -110,7 +110,7 @@ async def test_states_are_compared_once_all_members_report_the_same_index(tmp_pa
 
     class Told(ChaosCluster):
         async def statuses(self, *_: str) -> dict[str, dict[str, object]]:
-            return answers.pop(0) if answers else {}
+            return responses.pop(0) if responses else {}
 
     cluster = Told(tmp_path, (), None, {})
     try:
@@ -120,7 +120,7 @@ async def test_states_are_compared_once_all_members_report_the_same_index(tmp_pa
     assert oracles.unequal_states(found, "abc") == ["at 8: {'a': 'y', 'b': 'y', 'c': 'z'}"]
 
 
-def told_of_leaders(
+def report_leaders(
     cluster: ChaosCluster, name: str, *, by_log: tuple[int, str] | None, by_word: dict[str, object]
 ) -> None:
     """A member that has ended, and left a log with the no-op of a leader (term, node id) and a line of its own."""
@@ -170,9 +170,9 @@ async def test_two_leaders_in_one_term_fail_the_check(
     cluster = ChaosCluster(tmp_path, (), None, {})
     try:
         for name, (by_log, by_word) in (("a", one), ("b", other)):
-            told_of_leaders(cluster, name, by_log=by_log, by_word=by_word)
+            report_leaders(cluster, name, by_log=by_log, by_word=by_word)
         with pytest.raises(AssertionError, match=verdict):
-            await Trial(cluster, Ended(["http://unused"]), ()).judged()
+            await Trial(cluster, Ended(["http://unused"]), ()).check_oracles()
     finally:
         await cluster.close()
 
@@ -186,7 +186,7 @@ def test_stale_read_is_reported_as_not_linearizable() -> None:
 
 
 def test_undecided_linearizability_check_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(oracles, "check_load", lambda *_: {"k": Answer.UNKNOWN})
+    monkeypatch.setattr(oracles, "check_load", lambda *_: {"k": Decision.UNKNOWN})
     assert oracles.not_linearizable([]) == ["k: unknown"]
 
 
@@ -235,8 +235,10 @@ def test_network_cuts_and_heals(verdict: str, error: type[OSError]) -> None:
         network.hosts["middle"] = type(host)("10.77.0.1", host.holder)
         network.cut({("middle", "a")}, verdict=verdict)
         assert network.lost("a") == 0
-        told = dialled()
-        assert error.__name__ in told or "ConnectionRefused" in told or "timed out" in told, told
+        error_text = dialled()
+        assert error.__name__ in error_text or "ConnectionRefused" in error_text or "timed out" in error_text, (
+            error_text
+        )
         assert network.lost_packets()["a"] > 0
         network.heal()
         assert dialled() == ""
@@ -253,21 +255,21 @@ def test_network_removes_its_interfaces_on_exit() -> None:
 def test_power_loss_drops_unsynced_writes(tmp_path: pathlib.Path) -> None:
     with Disk(tmp_path, "a") as disk:
         assert not disk.refuses_writes()
-        with (disk.place / "file").open("wb", buffering=0) as file:
+        with (disk.mount_point / "file").open("wb", buffering=0) as file:
             file.write(b"synced")
-            run("sync", disk.place / "file")
+            run("sync", disk.mount_point / "file")
             file.write(b" and not")
             disk.lose_power()
             assert disk.refuses_writes()
         disk.unmount()
         disk.mount()
-        assert (disk.place / "file").read_bytes() == b"synced"
+        assert (disk.mount_point / "file").read_bytes() == b"synced"
         assert not disk.refuses_writes()
 
 
 def test_frozen_disk_blocks_writes_and_full_disk_fails_them(tmp_path: pathlib.Path) -> None:
     with Disk(tmp_path, "a") as disk:
-        written = threading.Thread(target=(disk.place / "file").write_bytes, args=(b"x",))
+        written = threading.Thread(target=(disk.mount_point / "file").write_bytes, args=(b"x",))
         disk.freeze()
         written.start()
         written.join(0.3)
@@ -279,8 +281,8 @@ def test_frozen_disk_blocks_writes_and_full_disk_fails_them(tmp_path: pathlib.Pa
         assert 32 << 20 <= disk.free_bytes < 34 << 20
         disk.fill()
         with pytest.raises(OSError, match="No space"):
-            (disk.place / "more").write_bytes(bytes(1 << 20))
-    assert not disk.place.is_mount()
+            (disk.mount_point / "more").write_bytes(bytes(1 << 20))
+    assert not disk.mount_point.is_mount()
 
 
 PROBE = """

@@ -38,7 +38,7 @@ async def cut(
         for receiver, packets in network.lost_packets().items():
             seen.saw(f"packets lost to {receiver}", packets)
         network.heal()
-        await t.whole()
+        await t.wait_until_healthy()
 
 
 async def highest_term(t: Trial) -> int:

@@ -113,7 +113,7 @@ async def caught_up(t: Trial) -> None:
 async def recovered(t: Trial) -> None:
     """Waits until the interrupted procedure has finished. The read finds any damage that the member has forgotten."""
     member = t.member(VICTIM)
-    await t.whole()
+    await t.wait_until_healthy()
     async with asyncio.timeout(SECONDS):
         while (response := await t.cluster.http.get(f"{member.client_url}/v1/kv/fragile")).is_server_error:  # noqa: ASYNC110
             await asyncio.sleep(0.05)

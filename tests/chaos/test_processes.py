@@ -39,7 +39,7 @@ async def test_killed_leader_is_replaced_within_five_election_timeouts(tmp_path:
                 seen.saw("ended by signal 9", killed(t.member(dead)))
                 await t.leader(other_than=dead)
             t.member(dead).start()
-            await t.whole()
+            await t.wait_until_healthy()
         assert all(d.gap_seconds < 5 * ELECTION_SECONDS for d in t.load.disturbances), t.load.disturbances
 
 
@@ -52,7 +52,7 @@ async def test_killing_each_follower_in_turn_causes_no_election(tmp_path: pathli
                 seen.saw("ended by signal 9", killed(t.member(dead)))
                 await t.acknowledged()
                 t.member(dead).start()
-                await t.whole()
+                await t.wait_until_healthy()
         assert await t.leader() == leader, "a follower's death is no reason for an election"
 
 
@@ -64,7 +64,7 @@ async def test_cluster_recovers_after_all_members_are_killed_simultaneously(tmp_
         seen.saw("ended by signal 9", sum(killed(member) for member in dead) == len(dead))
         for member in dead:
             member.start()
-        await t.whole()
+        await t.wait_until_healthy()
 
 
 @pytest.mark.long
@@ -81,7 +81,7 @@ async def test_cluster_of_five_stops_without_a_majority_and_recovers_after_resta
             await t.nothing_acknowledged()
             for name in dead:
                 t.member(name).start()
-            await t.whole()
+            await t.wait_until_healthy()
         assert len(left) == 2
 
 
@@ -97,11 +97,11 @@ async def test_leader_paused_beyond_the_election_timeout_serves_no_stale_reads(t
             seen.saw("state in /proc/PID/stat", await stopped(t.member(old)) == "T")
             await t.leader(other_than=old)
             await t.acknowledged(100)  # the paused one knows nothing of these
-            begun, url = asyncio.Event(), t.member(old).client_url
+            started, url = asyncio.Event(), t.member(old).client_url
             keys = [f"load/{n}" for n in range(32)]
             async with asyncio.TaskGroup() as group:
-                late = group.create_task(read_late(t.load, old, url, keys, begun))
-                await begun.wait()
+                late = group.create_task(read_late(t.load, old, url, keys, started))
+                await started.wait()
                 assert t.member(old).kernel_state() == "T"
                 resume(t.member(old))
             seen.saw("reads that waited and were answered", late.result())
@@ -117,7 +117,7 @@ async def test_paused_follower_causes_no_election_when_it_resumes(tmp_path: path
             seen.saw("state in /proc/PID/stat", await stopped(t.member(slow)) == "T")
             await t.acknowledged(300)
             resume(t.member(slow))
-            await t.whole()
+            await t.wait_until_healthy()
         assert (await t.cluster.status(leader))["term"] == term, "one that wakes up disturbs nobody"
 
 
@@ -130,5 +130,5 @@ async def test_leader_transfers_leadership_on_sigterm_and_exits_with_0(tmp_path:
             code = await asyncio.to_thread(t.member(left).stop)
             seen.saw("exit code 0", code == 0)
         t.member(left).start()
-        await t.whole()
+        await t.wait_until_healthy()
         assert t.load.disturbances[0].gap_seconds < ELECTION_SECONDS, t.load.disturbances

@@ -58,12 +58,12 @@ def test_batched_packets_are_delayed_and_stay_in_order() -> None:
     with delayed_network.entered(50_000), socket.socket(type=socket.SOCK_DGRAM) as endpoint:
         endpoint.bind((delayed_network.HOST, 0))
         endpoint.settimeout(30)
-        began = time.monotonic()
+        started_at = time.monotonic()
         for number in range(50):
             endpoint.sendto(bytes([number]), endpoint.getsockname())
         for number in range(50):
             assert endpoint.recv(1) == bytes([number])
-            assert time.monotonic() - began >= 0.03
+            assert time.monotonic() - started_at >= 0.03
 
 
 def test_every_sync_waits_for_a_flush() -> None:

@@ -19,15 +19,15 @@ async def fill(t: Trial, leader: str, mebibytes: int) -> None:
     (as much again, if the cut is over before the connection is given up)."""
     value = bytes(MIB // 2)
     for n in range(mebibytes * 2):
-        answer = await t.cluster.http.put(f"{t.member(leader).client_url}/v1/kv/fill/{n % 4}", content=value)
-        assert answer.status_code in (200, 201), answer.text
+        response = await t.cluster.http.put(f"{t.member(leader).client_url}/v1/kv/fill/{n % 4}", content=value)
+        assert response.status_code in (200, 201), response.text
 
 
 async def snapshot(t: Trial, leader: str) -> tuple[int, int]:
     """Its index and size."""
-    answer = await t.cluster.http.post(f"{t.member(leader).peer_url}/admin/snapshot")
-    assert answer.status_code == 200, answer.text
-    return answer.json()["index"], answer.json()["size_bytes"]
+    response = await t.cluster.http.post(f"{t.member(leader).peer_url}/admin/snapshot")
+    assert response.status_code == 200, response.text
+    return response.json()["index"], response.json()["size_bytes"]
 
 
 @pytest.mark.parametrize("how", [pytest.param("cut", marks=pytest.mark.long), "kill"])
@@ -60,7 +60,7 @@ async def test_long_isolated_member_catches_up_despite_an_interrupted_snapshot(
                 network.heal()
                 if how == "kill":
                     t.member(away).start()
-                await t.whole()
+                await t.wait_until_healthy()
                 await t.cluster.until("caught up", lambda found: found[away]["applied_index"] >= index, 60)
             installed = [line["index"] for line in t.member(away).log_lines() if line["event"] == "snapshot_installed"]
             assert installed, "it caught up without a snapshot"

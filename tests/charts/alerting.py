@@ -128,13 +128,15 @@ class Scenario:
         found = []
         for name in {**before, **after}:
             metric, _, extra = name.rstrip("}").partition("{")
-            told = ",".join([*([extra] if extra else []), *(f'{label}="{text}"' for label, text in labels.items())])
+            label_text = ",".join(
+                [*([extra] if extra else []), *(f'{label}="{text}"' for label, text in labels.items())]
+            )
             values = f"{before[name]}x{END}" if name in before else f"_x{BEGIN - 1}"
             if name in after:
                 values = f"{before[name]}x{BEGIN - 1}" if name in before else f"_x{BEGIN - 1}"
-                whole = "x" in after[name] or after[name] == GONE
-                values += f" {after[name]}" if whole else f" {after[name]}x{END - BEGIN}"
-            found.append({"series": f"{metric}{{{told}}}", "values": values})
+                is_expanded = "x" in after[name] or after[name] == GONE
+                values += f" {after[name]}" if is_expanded else f" {after[name]}x{END - BEGIN}"
+            found.append({"series": f"{metric}{{{label_text}}}", "values": values})
         return found
 
 
@@ -147,7 +149,7 @@ class Fired:
     summary: str
 
 
-def judged(
+def check_scenario(
     directory: pathlib.Path, rules: pathlib.Path, scenario: Scenario, checks: Mapping[float, list[Fired]]
 ) -> str:
     """Nothing if at each minute after the scenario's begin exactly these fire, else what promtool says."""
@@ -194,8 +196,8 @@ def ever_fired(directory: pathlib.Path, rules: pathlib.Path, scenario: Scenario)
 
 def _promtool(directory: pathlib.Path, rules: pathlib.Path, scenario: Scenario, asked: Mapping[str, object]) -> str:
     test = {"interval": f"{STEP}s", "input_series": scenario.series(), **asked}
-    told = {"rule_files": [str(rules)], "evaluation_interval": f"{STEP}s", "tests": [test]}
+    document = {"rule_files": [str(rules)], "evaluation_interval": f"{STEP}s", "tests": [test]}
     file = directory / "alerts_test.yaml"
-    file.write_text(json.dumps(told))  # JSON is YAML
+    file.write_text(json.dumps(document))  # JSON is YAML
     done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True)
     return "" if done.returncode == 0 else done.stdout + done.stderr

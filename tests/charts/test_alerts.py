@@ -27,11 +27,11 @@ from tests.charts.alerting import (
     Changes,
     Fired,
     Scenario,
+    check_scenario,
     condition,
     ever_fired,
     fires_once,
     gone,
-    judged,
 )
 from tests.charts.rendering import OPERATOR as CHART
 from tests.charts.rendering import ROOT, manifests
@@ -50,7 +50,7 @@ FILE = CHART / "files/alerts.yaml"
 PAGE = (ROOT / alerts.RUNBOOK).read_text()
 CLUSTER = {"namespace": "shop", "cluster": "db"}
 CERTIFICATE = "oarlock_certificate_expires_timestamp_seconds"
-DAY, BEGAN = 86400, 1200  # seconds; the time at which scenarios begin
+DAY, STARTED_AT = 86400, 1200  # seconds; the time at which scenarios begin
 
 
 class Case(NamedTuple):
@@ -192,13 +192,13 @@ CASES = {
     "a certificate of less than 14 days": Case(
         *("CertificateExpires", "warning", 5),
         "The certificate of member shop/db-1 expires at 1970-01-15 00:19:59 +0000 UTC.",
-        {1: {CERTIFICATE: str(BEGAN + 14 * DAY - 1)}},
+        {1: {CERTIFICATE: str(STARTED_AT + 14 * DAY - 1)}},
         of(1),
     ),
     "no backup": Case(
         *("BackupTooOld", "warning", 5),
         "A backup of cluster shop/db on the schedule nightly was due 1h 5m 30s ago, and no backup has succeeded since.",
-        {None: {'oarlock_operator_backup_due_timestamp_seconds{schedule="nightly"}': str(BEGAN - 3630)}},
+        {None: {'oarlock_operator_backup_due_timestamp_seconds{schedule="nightly"}': str(STARTED_AT - 3630)}},
         {**CLUSTER, "schedule": "nightly"},
     ),
     "a rollout was rolled back": Case(
@@ -245,7 +245,7 @@ CASES = {
     "the archive has a new gap": Case(
         *("ArchiveGap", "warning", 1),
         "The archive of cluster shop/db has a new gap. The points in that gap cannot be restored.",
-        {ARCHIVER_NUMBER: {"oarlock_archive_last_gap_timestamp_seconds": str(BEGAN)}},
+        {ARCHIVER_NUMBER: {"oarlock_archive_last_gap_timestamp_seconds": str(STARTED_AT)}},
     ),
     "the archiver has no Pod": Case(
         *("ArchiverFailing", "warning", 10),
@@ -272,7 +272,7 @@ CASES = {
         *("OperatorBlind", "warning", 7.5),
         "The operator has not observed cluster shop/db for 7m 30s, "
         "so the cluster is not being repaired, scaled or updated.",
-        {None: {"oarlock_operator_cluster_seen_timestamp_seconds": str(BEGAN)}},
+        {None: {"oarlock_operator_cluster_seen_timestamp_seconds": str(STARTED_AT)}},
     ),
 }
 
@@ -281,7 +281,7 @@ CASES = {
 def test_alert_fires_after_its_pending_period_and_not_before(tmp_path: pathlib.Path, case: Case) -> None:
     alert = next(one for one in alerts.ALERTS if (one.name, one.severity) == (f"Oarlock{case.alert}", case.severity))
     expected = {case.minute - 0.5: [], case.minute: [Fired(alert, case.labels, case.summary)]}
-    assert judged(tmp_path, FILE, Scenario(case.changes, case.kubernetes), expected) == ""
+    assert check_scenario(tmp_path, FILE, Scenario(case.changes, case.kubernetes), expected) == ""
 
 
 ON_KUBERNETES = {name: case for name, case in CASES.items() if case.kubernetes}
@@ -324,8 +324,10 @@ def rolling_update() -> Changes:
     times, changes = range(len(order) * turn), {}
     for n in NUMBERS:
         leads = range(2 * turn) if n == 0 else range(2 * turn, len(times)) if n == 2 else range(0)
-        told = {name: value.partition("-")[0].partition("+")[0] for name, value in MEMBER.items()}
-        changes[n] = {name: _sampled("_" if t in absent[n] else value for t in times) for name, value in told.items()}
+        versions = {name: value.partition("-")[0].partition("+")[0] for name, value in MEMBER.items()}
+        changes[n] = {
+            name: _sampled("_" if t in absent[n] else value for t in times) for name, value in versions.items()
+        }
         for name, value in LEADS.items() if leads else ():
             peer = next((p for p in NUMBERS if f"db-{p}-" in name), None)
             lacks = absent.values() if name == "oarlock_raft_failure_tolerance" else [absent[peer]] if peer else []
@@ -336,13 +338,13 @@ def rolling_update() -> Changes:
 
 
 def _sampled(values: Iterator[str]) -> str:
-    told = list(values)
-    return " ".join([*told, f"{told[-1]}x{END - BEGIN}"])
+    samples = list(values)
+    return " ".join([*samples, f"{samples[-1]}x{END - BEGIN}"])
 
 
 # No two samples lie just ten minutes apart here, so that `increase` makes 3.3 of three changes.
 THREE_CHANGES = " ".join("_" if t % 3 else "3" if t < 30 else "6" for t in range(END - BEGIN))
-FOUNDING = {name: GONE for name in OPERATOR if name.endswith("available")}
+BOOTSTRAPPING = {name: GONE for name in OPERATOR if name.endswith("available")}
 INTENDED = {
     "nothing happens": {},
     "a release is held for an hour": {n: {"oarlock_machine_held_class_version": "2"} for n in NUMBERS},
@@ -365,7 +367,7 @@ INTENDED = {
         for n in NUMBERS
     },
     "the cluster is deleted": {**gone(*NUMBERS), None: dict.fromkeys(OPERATOR, GONE)},
-    "the pods of a paused cluster are stopped": {**gone(*NUMBERS), None: FOUNDING},
+    "the pods of a paused cluster are stopped": {**gone(*NUMBERS), None: BOOTSTRAPPING},
     "members wait to be bootstrapped": {
         **{n: {"oarlock_raft_term": "0", "oarlock_raft_leader_contact_age_seconds": "9+30"} for n in NUMBERS},
         0: {
@@ -373,7 +375,7 @@ INTENDED = {
             "oarlock_raft_term": "0",
             "oarlock_raft_leader_contact_age_seconds": "9+30",
         },
-        None: FOUNDING,
+        None: BOOTSTRAPPING,
     },
 }
 
@@ -398,9 +400,9 @@ async def test_certificate_alert_fires_for_a_real_member_until_renewal(tmp_path:
     async with cluster(tmp_path, "db-0", options=options, ca_file=authority.file) as running:
         targets = {"db-0": running.members["db-0"].ops_url.removeprefix("http://")}
         with scraping(tmp_path, {"members": targets}, rules=[rules]) as prometheus:
-            prometheus.until(firing, lambda told: told == {"warning": 1, "critical": 1}, by="severity")
+            prometheus.until(firing, lambda counts: counts == {"warning": 1, "critical": 1}, by="severity")
             authority.issue("db-0", ["127.0.0.1"], days=100)
-            prometheus.until(firing, lambda told: told == {}, by="severity")
+            prometheus.until(firing, lambda counts: counts == {}, by="severity")
 
 
 async def test_alerts_use_only_exported_metrics(tmp_path: pathlib.Path) -> None:

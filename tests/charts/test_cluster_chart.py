@@ -260,9 +260,9 @@ def test_helm_test_and_notes_use_a_token_when_authentication_is_enabled() -> Non
     (container,) = manifests(CLUSTER, auth__enabled=True)["Pod/op-helm-test"]["spec"]["containers"]
     secret = {"name": "op-client-admin", "key": "token"}
     assert container["env"] == [{"name": "OARLOCK_CLIENT_TOKEN", "valueFrom": {"secretKeyRef": secret}}]
-    said = notes(CLUSTER, release="db", auth__enabled=True)
-    assert "TOKEN=$(kubectl -n ns get secret db-client-admin" in said
-    assert 'oarlock get greeting --token "$TOKEN"' in said
+    text = notes(CLUSTER, release="db", auth__enabled=True)
+    assert "TOKEN=$(kubectl -n ns get secret db-client-admin" in text
+    assert 'oarlock get greeting --token "$TOKEN"' in text
 
 
 def test_notes_fit_the_values() -> None:
@@ -295,8 +295,8 @@ def test_notes_fit_the_values() -> None:
     ],
 )
 def test_notes_warn_about_risky_values(values: dict[str, Any], warning: str) -> None:
-    said = notes(CLUSTER, release="db", **values)
-    (found,) = re.findall(r"WARNING: (.*)", said)
+    text = notes(CLUSTER, release="db", **values)
+    (found,) = re.findall(r"WARNING: (.*)", text)
     assert warning in found
 
 

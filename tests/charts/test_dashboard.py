@@ -64,9 +64,9 @@ def test_no_stat_panel_shows_an_old_value_or_is_green_without_data() -> None:
 
 
 def test_no_panel_covers_another_or_leaves_the_grid() -> None:
-    places = [panel["gridPos"] for panel in grafana.panels_and_rows()]
-    assert all(p["x"] >= 0 and p["x"] + p["w"] <= 24 for p in places)
-    for a, b in itertools.combinations(places, 2):
+    positions = [panel["gridPos"] for panel in grafana.panels_and_rows()]
+    assert all(p["x"] >= 0 and p["x"] + p["w"] <= 24 for p in positions)
+    for a, b in itertools.combinations(positions, 2):
         apart = a["x"] + a["w"] <= b["x"] or b["x"] + b["w"] <= a["x"]
         assert apart or a["y"] + a["h"] <= b["y"] or b["y"] + b["h"] <= a["y"], (a, b)
 
@@ -89,14 +89,14 @@ def test_queries_select_only_the_chosen_cluster(query: grafana.Query) -> None:
         members = 'pod=~"$cluster-[0-9]+"' if query in FIRST_SCREEN else 'pod=~"$pod"'
         members = 'pod=~"$cluster-archiver-.+"' if query.of_archiver else members
         wanted = 'cluster="$cluster"' if metric.startswith(grafana.OPERATOR) else members
-        whole = metric in ("oarlock_operator_clusters", "oarlock_operator_log_lines_dropped_total")  # of no cluster
-        assert whole or ('namespace="$namespace"' in selected and wanted in selected), query
+        is_global = metric in ("oarlock_operator_clusters", "oarlock_operator_log_lines_dropped_total")  # of no cluster
+        assert is_global or ('namespace="$namespace"' in selected and wanted in selected), query
 
 
 async def test_every_metric_is_on_a_panel_or_left_out_on_purpose(tmp_path: Path) -> None:
     async with running_member(tmp_path, machine=TypedMachine(Seats)) as member:
-        told = (await member.ops.get("/metrics")).text
-    families = dict(re.findall(r"^# TYPE (\S+) (\S+)$", told, re.M))
+        text = (await member.ops.get("/metrics")).text
+    families = dict(re.findall(r"^# TYPE (\S+) (\S+)$", text, re.M))
     for family in Metrics().registry.collect():
         families[f"{family.name}_total" if family.type == "counter" else family.name] = family.type
     families |= {metric.name: metric.type for metric in ARCHIVER_METRICS}

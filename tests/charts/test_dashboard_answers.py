@@ -20,7 +20,7 @@ pytestmark = pytest.mark.skipif(not shutil.which("prometheus"), reason="needs Pr
 NAMES = ("three-0", "three-1", "three-2")
 
 
-async def told(prometheus: Prometheus, query: str, seconds: float = 20) -> None:
+async def wait_for_series(prometheus: Prometheus, query: str, seconds: float = 20) -> None:
     """Until Prometheus has a series for it."""
     async with asyncio.timeout(seconds):
         while not await asyncio.to_thread(prometheus.ask, query):  # noqa: ASYNC110 - it is asked, it tells nobody
@@ -37,14 +37,16 @@ def call_etcd_api(url: str) -> None:
 
 async def eventful(running: ProcessCluster, prometheus: Prometheus) -> float:
     """What a cluster lives through, so that nothing on the dashboard has an excuse. When it was under load last."""
-    await told(prometheus, "sum(up) == 3")
+    await wait_for_series(prometheus, "sum(up) == 3")
     load = Load([m.client_url for m in running.members.values()], clients=4)
     async with load.running():
-        await told(prometheus, "min(oarlock_store_revision) > 100")
+        await wait_for_series(prometheus, "min(oarlock_store_revision) > 100")
         leader = await running.leader()
-        answer = await running.http.post(f"{running.members[leader].peer_url}/admin/snapshot")
-        assert answer.status_code == 200, answer.text
-        await told(prometheus, "sum(oarlock_snapshot_count_total) > 0")  # it dies with the process that counted it
+        response = await running.http.post(f"{running.members[leader].peer_url}/admin/snapshot")
+        assert response.status_code == 200, response.text
+        await wait_for_series(
+            prometheus, "sum(oarlock_snapshot_count_total) > 0"
+        )  # it dies with the process that counted it
         running.members[leader].kill()
         leader_after = await running.leader(other_than=leader)
         running.members[leader].start()
@@ -53,10 +55,12 @@ async def eventful(running: ProcessCluster, prometheus: Prometheus) -> float:
         running.members[emptied].kill()
         running.members[emptied].wipe()
         running.members[emptied].start()
-        await told(prometheus, "sum(oarlock_peer_refused_total) > 0")  # the old identity is asked for, and is no more
+        await wait_for_series(
+            prometheus, "sum(oarlock_peer_refused_total) > 0"
+        )  # the old identity is asked for, and is no more
         await running.reconfigure(*NAMES)
         await running.participating(*NAMES)
-        await told(prometheus, "count(oarlock_member_ready == 1) == 3")
+        await wait_for_series(prometheus, "count(oarlock_member_ready == 1) == 3")
         await asyncio.to_thread(call_etcd_api, running.members[emptied].client_url)
         return time.time()
 
@@ -77,8 +81,8 @@ async def test_every_dashboard_query_about_members_returns_data(tmp_path: pathli
             latest = [query for query in asked if query.instant]
             assert latest
             for query in latest:
-                answer = prometheus.ask(grafana.replaced(query.expression, values), by="", at=loaded)
-                assert answer, f"{query.panel} is empty under load: {query.expression}"
+                response = prometheus.ask(grafana.replaced(query.expression, values), by="", at=loaded)
+                assert response, f"{query.panel} is empty under load: {query.expression}"
 
             wrong = grafana.Query("p", 'oarlock_raft_trem{namespace="$namespace"}', "", False)
             unlabelled = grafana.Query("p", "sum(oarlock_raft_term)", "{{pod}}", False)
@@ -102,8 +106,10 @@ async def test_every_dashboard_query_about_a_custom_state_machine_returns_data(t
                 for number in range(1, 4):  # Prometheus sees each hold, so that the counters have a rate.
                     hold = {"seat": f"A{number}", "who": "ann"}
                     (await client.post(f"{member.client_url}/v1/commands/hold", json=hold)).raise_for_status()
-                    await told(prometheus, f'oarlock_machine_executions_total{{command="hold"}} >= {number}', 60)
-            await told(prometheus, "oarlock_machine_timers > 0", 60)
+                    await wait_for_series(
+                        prometheus, f'oarlock_machine_executions_total{{command="hold"}} >= {number}', 60
+                    )
+            await wait_for_series(prometheus, "oarlock_machine_timers > 0", 60)
             values = grafana.chosen(prometheus, "default", "seats") | {"rate_interval": "5m"}
             asked = [query for query in grafana.queries() if query.of_machine]
             assert grafana.complaints(prometheus, asked, values, begin, time.time() + 1) == []

@@ -29,12 +29,12 @@ def as_python_313_makes_it(*arguments, **options):
 ssl.create_default_context = as_python_313_makes_it
 """
 WAITING = {"type": "Available", "status": "False", "reason": "AwaitingBootstrap", "message": "two pods are missing"}
-ANSWER = {"metadata": {"generation": 1}, "status": {"observedGeneration": 1, "conditions": [WAITING]}}
+RESPONSE = {"metadata": {"generation": 1}, "status": {"observedGeneration": 1, "conditions": [WAITING]}}
 
 
 class Answers(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        body = json.dumps(ANSWER).encode()
+        body = json.dumps(RESPONSE).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
@@ -89,11 +89,13 @@ def run(which: str, directory: Path, api: int, port: int, **values: Any) -> str:
     return f"{done.stdout}exit {done.returncode}"
 
 
-@pytest.mark.parametrize(("which", "says"), [("served", "the operator is healthy"), ("writes", "two pods are missing")])
-def test_ca_without_key_identifiers_is_trusted(which: str, says: str, tmp_path: Path, serve: Any) -> None:
+@pytest.mark.parametrize(
+    ("which", "message"), [("served", "the operator is healthy"), ("writes", "two pods are missing")]
+)
+def test_ca_without_key_identifiers_is_trusted(which: str, message: str, tmp_path: Path, serve: Any) -> None:
     tls = authority(tmp_path)
     (tmp_path / "token").write_text("a")
-    assert says in run(which, tmp_path, serve(tls), serve())
+    assert message in run(which, tmp_path, serve(tls), serve())
 
 
 @pytest.mark.parametrize("which", PROGRAMS)
@@ -127,7 +129,7 @@ def test_network_policy_that_an_older_crd_dropped_fails_the_test(tmp_path: Path,
 
 
 def test_authentication_left_enabled_is_reported(tmp_path: Path, serve: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(ANSWER, "status", {"observedGeneration": 1, "authLeftEnabled": True})
+    monkeypatch.setitem(RESPONSE, "status", {"observedGeneration": 1, "authLeftEnabled": True})
     api = serve(authority(tmp_path))
     (tmp_path / "token").write_text("a")
     output = run("writes", tmp_path, api, serve())

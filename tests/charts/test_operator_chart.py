@@ -188,9 +188,9 @@ def test_watch_namespace_limits_the_pod_monitor_helm_test_and_notes() -> None:
     made = render(watchNamespace="one", metrics__podMonitor="Always")
     assert made["PodMonitor/op-oarlock-operator-members"]["spec"]["namespaceSelector"] == {"matchNames": ["one"]}
     assert made[POD]["spec"]["containers"][0]["args"][1] == "one"
-    said = notes(OPERATOR, watchNamespace="one")
-    assert "in namespace one only" in said
-    assert "kubectl -n one get raftcluster three" in said
+    text = notes(OPERATOR, watchNamespace="one")
+    assert "in namespace one only" in text
+    assert "kubectl -n one get raftcluster three" in text
 
 
 def test_monitors_can_be_forced_and_forbidden() -> None:
@@ -244,11 +244,11 @@ def test_long_release_name_gives_unique_names_of_at_most_63_characters() -> None
 
 
 def test_notes_explain_the_next_steps() -> None:
-    said = notes(OPERATOR)
-    assert "kubectl get raftcluster three" in said
-    assert "are kept when this release is uninstalled" in said
+    text = notes(OPERATOR)
+    assert "kubectl get raftcluster three" in text
+    assert "are kept when this release is uninstalled" in text
     assert "crds.install is false" in notes(OPERATOR, crds__install=False)
-    assert "helm -n ns test op" in said
+    assert "helm -n ns test op" in text
 
 
 def test_install_yaml_holds_no_test_and_no_monitor() -> None:

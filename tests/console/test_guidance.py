@@ -45,7 +45,7 @@ async def test_a_page_without_a_leader_links_to_the_overview(console: Console, t
         await page.goto("about:blank")
 
 
-async def test_a_restricted_token_is_not_told_that_all_locks_are_free(console: Console, secured_store: Served) -> None:
+async def test_a_restricted_token_does_not_see_all_locks_as_free(console: Console, secured_store: Served) -> None:
     await secured_store.http.post("/v1/locks/invisible", json={"ttl_seconds": 86400})
     token = await secured_store.create_token("sees-no-locks", read=["nothing/"])
     page = await console.open(secured_store.url, "locks", token=token)

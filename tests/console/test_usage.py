@@ -40,8 +40,8 @@ async def test_the_treemap_and_the_table_show_live_bytes_and_history(console: Co
     await expect(page.get_by_role("definition")).to_have_text(["100 KiB", "70 KiB", "30 KiB", "3", "6"])
     await expect(column(page, "Largest keys", 1)).to_have_text(["big/a/1", "busy/k", "big/b/1", "gone/k Deleted"])
     await expect(tile(page, "a/")).to_be_visible()
-    whole = await area(page.get_by_role("figure", name="Treemap"))
-    shares = [await area(group) / whole for group in await page.locator(".usage-group").all()]
+    total_area = await area(page.get_by_role("figure", name="Treemap"))
+    shares = [await area(group) / total_area for group in await page.locator(".usage-group").all()]
     assert shares == pytest.approx([0.6, 0.3, 0.1], abs=0.01)
     busy = page.get_by_title("sizes/busy/k")
     assert await area(busy.locator(".usage-history")) / await area(busy) == pytest.approx(2 / 3, abs=0.01)

@@ -38,7 +38,7 @@ class Report:
     unused: tuple[Right, ...]  # granted, and no request was for it
 
     @property
-    def sound(self) -> bool:
+    def passed(self) -> bool:
         return bool(self.requests) and not self.refusals and not self.unused
 
 
@@ -66,8 +66,8 @@ def report(log: Path, rules: Iterable[Manifest], accounts: Iterable[str] = (INST
             continue
         if _refused(event):
             where = event["objectRef"]
-            place = "/".join(filter(None, (where.get("namespace"), where.get("name"))))
-            refusals.setdefault(f"{right} {place}: {event['responseStatus'].get('message', 'forbidden')}")
+            object_name = "/".join(filter(None, (where.get("namespace"), where.get("name"))))
+            refusals.setdefault(f"{right} {object_name}: {event['responseStatus'].get('message', 'forbidden')}")
             continue
         used.add(right)
         if right.verb == "patch" and event.get("responseStatus", {}).get("code") == 201:
@@ -77,8 +77,8 @@ def report(log: Path, rules: Iterable[Manifest], accounts: Iterable[str] = (INST
 
 def _events(log: Path) -> Iterator[Manifest]:
     text = log.read_text()
-    whole = text[: text.rfind("\n") + 1]
-    for number, line in enumerate(whole.splitlines(), 1):
+    complete_lines = text[: text.rfind("\n") + 1]
+    for number, line in enumerate(complete_lines.splitlines(), 1):
         try:
             yield json.loads(line)
         except json.JSONDecodeError as error:

@@ -112,14 +112,14 @@ class Kubernetes:
         self.kubectl("create", "-f", "-", stdin=json.dumps(manifest))
 
     def get(self, *arguments: object) -> Object:
-        answer: Object = json.loads(self.kubectl("get", "-o", "json", *arguments))
-        return answer
+        response: Object = json.loads(self.kubectl("get", "-o", "json", *arguments))
+        return response
 
     def find(self, *arguments: object) -> Object | None:
         """Like `get`; None where there is no such object."""
         text = self.kubectl("get", "-o", "json", "--ignore-not-found", *arguments)
-        answer: Object | None = json.loads(text) if text.strip() else None
-        return answer
+        response: Object | None = json.loads(text) if text.strip() else None
+        return response
 
     def client(self) -> httpx.AsyncClient:
         """The API server itself, as an administrator: for what kubectl would be too slow or too heavy."""

@@ -58,13 +58,13 @@ def kube(request: pytest.FixtureRequest, ip_families: str) -> Iterator[Kubernete
 
 def start_local(ip_families: str) -> Iterator[Kubernetes]:
     """Three nodes, both images loaded, nothing applied. OARLOCK_KUBE_STORE=oarlock replaces the cluster's etcd."""
-    began = time.monotonic()
+    started_at = time.monotonic()
     binaries, archives = prepared()
     cluster = Kubernetes(binaries, ip_families=ip_families, store=os.environ.get("OARLOCK_KUBE_STORE", "etcd"))
     try:
         cluster.start()
         cluster.load(*archives)
-        print(f"images loaded {time.monotonic() - began:.0f} s after the start", flush=True)
+        print(f"images loaded {time.monotonic() - started_at:.0f} s after the start", flush=True)
         yield cluster
         dump(cluster, KEPT)
         keep_audit(cluster)

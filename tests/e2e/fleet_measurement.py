@@ -40,12 +40,12 @@ async def test_measure_a_fleet(kube: Kubernetes) -> None:
     await measure_reactions(running)
     measure_cost(kube, 1, 20)
 
-    began = time.monotonic()
+    started_at = time.monotonic()
     async with kube.client() as api:
         for path, body in build_fleet():
             (await api.post(path, json=body)).raise_for_status()
     until("the fleet is idle", lambda: is_idle(kube), 300, 5)
-    print(f"With {SIZE} clusters, which were created in {time.monotonic() - began:.0f} s:")
+    print(f"With {SIZE} clusters, which were created in {time.monotonic() - started_at:.0f} s:")
     await measure_reactions(running)
     assert measure_cost(kube, SIZE, SAMPLE_SECONDS) <= 15
     assert list_operator_pods(kube) == pods, "an operator restarted"
@@ -55,7 +55,7 @@ async def test_measure_a_fleet(kube: Kubernetes) -> None:
 def measure_takeover(kube: Kubernetes) -> None:
     """Deletes the leader's Pod, and prints the time until its successor has reconciled every cluster."""
     (leader,) = (address for address in list_operator_pods(kube) if scrape(address)["oarlock_operator_leader"])
-    began = time.monotonic()
+    started_at = time.monotonic()
     kube.kubectl("delete", "pods", "-n", operators.NAMESPACE, f"--field-selector=status.podIP={leader}")
     kube.kubectl("rollout", "status", "deployment/oarlock-operator", "-n", operators.NAMESPACE, "--timeout=90s")
 
@@ -64,7 +64,7 @@ def measure_takeover(kube: Kubernetes) -> None:
         return sum(name.startswith("oarlock_operator_cluster_desired_members{") for name in series) == SIZE
 
     until("the new leader has reconciled every cluster", has_taken_over, 180, 3)
-    print(f"  A new leader had reconciled every cluster after {time.monotonic() - began:.0f} s.")
+    print(f"  A new leader had reconciled every cluster after {time.monotonic() - started_at:.0f} s.")
 
 
 def build_fleet() -> Iterator[tuple[str, Object]]:
@@ -118,14 +118,14 @@ def scrape(address: str) -> dict[str, float]:
 
 def measure_cost(kube: Kubernetes, clusters: int, seconds: float) -> float:
     """Prints the cost of both replicas, and returns their requests per minute and cluster."""
-    before, began = {address: scrape(address) for address in list_operator_pods(kube)}, time.time()
+    before, started_at = {address: scrape(address) for address in list_operator_pods(kube)}, time.time()
     time.sleep(seconds)
-    requests = Counter(list_requests(kube, began))
+    requests = Counter(list_requests(kube, started_at))
     rate = 60 * requests.total() / seconds
     print(f"  {rate:.0f} requests a minute, {rate / clusters:.1f} per cluster; in {seconds} s: {dict(requests)}")
     for address, first in before.items():
         last = scrape(address)
-        cores = (last["process_cpu_seconds_total"] - first["process_cpu_seconds_total"]) / (time.time() - began)
+        cores = (last["process_cpu_seconds_total"] - first["process_cpu_seconds_total"]) / (time.time() - started_at)
         role = "leader" if last["oarlock_operator_leader"] else "standby"
         assert last["oarlock_operator_clusters"] == (clusters if role == "leader" else 0)
         print(f"  {role}: {1000 * cores:.0f}m CPU, {last['process_resident_memory_bytes'] / 2**20:.0f} MiB")
@@ -144,9 +144,9 @@ async def measure_reactions(cluster: RaftCluster) -> None:
                 conditions = (await api.get(path)).json()["status"]["conditions"]
                 return any((item["type"], item["status"]) == ("Degraded", value) for item in conditions)
 
-            began = time.monotonic()
+            started_at = time.monotonic()
             await async_wait_until(has_value, seconds=90, interval=0.1)
-            return time.monotonic() - began
+            return time.monotonic() - started_at
 
         await wait_for_degraded("False")
         pid = min(operators.processes(follower["uid"], "oarlock"))

@@ -30,7 +30,7 @@ from tests.e2e.raftcluster import RaftCluster
 from tests.e2e.service_clients import undisturbed_clients
 from tests.e2e.status_history import Watch
 from tests.support.load.generator import Load
-from tests.support.load.history_checker import Outcome, Write, judge_leaders
+from tests.support.load.history_checker import Outcome, Write, check_leaders
 
 AVAILABLE_SECONDS = 60.0  # after a disturbance's end
 ELECTION_TIMEOUT_SECONDS = 1.0  # the members' default, its lower end
@@ -56,7 +56,7 @@ class Disturbed:
         """The disturbance itself ends here, not with the block."""
         self.ended = time.monotonic()
 
-    def tell(self) -> None:
+    def print_summary(self) -> None:
         kills = f", operator killed in {', '.join(f'{k.type}/{k.step}' for k in self.killed)}" if self.killed else ""
         print(
             f"\n{self.name}: {self.outcome}; {self.acks_per_second_before:.0f} acks/s before, longest gap "
@@ -87,20 +87,20 @@ class Trial:
         load = Load([self.cluster.service()], members=self.cluster.members(), prefix=prefix, trust=self.cluster.trust)
         try:
             async with load.running(), self.cluster.tracked_by(load), load.disturb(disturbed.name):
-                begun = time.monotonic()
+                started_at = time.monotonic()
                 async with self._killing(disturbed, kill, kill_after):
                     yield disturbed
                     ended = disturbed.ended or time.monotonic()
                     await asyncio.to_thread(goal)
                 disturbed.goal_after = time.monotonic() - ended
                 await self._available(disturbed, load, ended)
-                disturbed.operations = self._watch.operations(begun)
-            self._tell(disturbed, load, begun)
-            await self._judge(disturbed, load)
+                disturbed.operations = self._watch.operations(started_at)
+            self._record_disturbance(disturbed, load, started_at)
+            await self._check(disturbed, load)
             disturbed.outcome = "passed"
             load.record()
         finally:
-            disturbed.tell()
+            disturbed.print_summary()
 
     @contextlib.asynccontextmanager
     async def planned(
@@ -141,23 +141,25 @@ class Trial:
         first = load.acknowledged[bisect.bisect_left(load.acknowledged, ended)] - ended
         assert first <= AVAILABLE_SECONDS, f"{disturbed.name}: the first write was acknowledged {first:.0f} s after it"
 
-    def _tell(self, disturbed: Disturbed, load: Load, begun: float) -> None:
+    def _record_disturbance(self, disturbed: Disturbed, load: Load, started_at: float) -> None:
         seen = load.disturbances[-1]
         disturbed.acks_per_second_before, disturbed.longest_gap = seen.rate_before, seen.gap_seconds
-        writes = [op for op in load.history if isinstance(op, Write) and op.end >= begun]
-        answered = [op.end - op.begin for op in writes if op.outcome is not Outcome.REFUSED]
-        disturbed.slowest_write = max(answered, default=0.0)
+        writes = [op for op in load.history if isinstance(op, Write) and op.end >= started_at]
+        latencies = [op.end - op.begin for op in writes if op.outcome is not Outcome.REFUSED]
+        disturbed.slowest_write = max(latencies, default=0.0)
         for op in writes:
             if op.outcome is Outcome.UNKNOWN or (
                 op.outcome is not Outcome.REFUSED and op.end - op.begin > ELECTION_TIMEOUT_SECONDS
             ):
-                print(f"  {op.begin - begun:.2f} s: {op.key} {op.outcome} after {op.end - op.begin:.2f} s {op.why}")
+                print(
+                    f"  {op.begin - started_at:.2f} s: {op.key} {op.outcome} after {op.end - op.begin:.2f} s {op.why}"
+                )
 
-    async def _judge(self, disturbed: Disturbed, load: Load) -> None:
+    async def _check(self, disturbed: Disturbed, load: Load) -> None:
         load.members = await asyncio.to_thread(self.cluster.members)  # one may have come back since the last look
         final = await load.final_reads()
         self._logs.keep()
-        verdict = load.judge(final, elected=await asyncio.to_thread(self.elected_by_logs))
+        verdict = load.check_history(final, elected=await asyncio.to_thread(self.elected_by_logs))
         disturbed.counts = dict(verdict.counts)
         verdict.check()
 
@@ -168,7 +170,7 @@ class Trial:
         """One leader a term, by every log and by every WAL that is left."""
         elected = self.elected_by_logs() | set(self.cluster.elected_by_wals())
         assert elected, "neither a log nor a WAL names a leader"
-        assert not (found := judge_leaders(elected)), found
+        assert not (found := check_leaders(elected)), found
 
 
 @contextlib.asynccontextmanager

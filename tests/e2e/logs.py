@@ -59,9 +59,9 @@ def elected_by_logs(lines: Iterator[str]) -> Iterator[tuple[int, str]]:
     """(term, node id) of each leader that a member reported."""
     for line in lines:
         if line.startswith("{") and "leader" in line:
-            told = json.loads(line)
-            if told.get("event") in ("leader", "leader_elected"):
-                yield told["term"], told["leader"]
+            event = json.loads(line)
+            if event.get("event") in ("leader", "leader_elected"):
+                yield event["term"], event["leader"]
 
 
 def elected_by_wal(wal: pathlib.Path) -> Iterator[tuple[int, str]]:

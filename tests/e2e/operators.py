@@ -103,13 +103,13 @@ async def kill_during(
     kube: Kubernetes, watch: Watch, namespace: str, name: str, kind: str, after_seconds: float
 ) -> Killed:
     """Kill the operator `after_seconds` into such an operation; raises AssertionError if that had ended by then."""
-    told = await watch.until(lambda status: (status.get("operation") or {}).get("type") == kind, 120)
+    observed = await watch.until(lambda status: (status.get("operation") or {}).get("type") == kind, 120)
     await asyncio.sleep(after_seconds)
     assert kill(), "there is no operator to kill"
     now = await asyncio.to_thread(kube.get, "raftcluster", name, "-n", namespace)
     operation = now.get("status", {}).get("operation") or {}
     assert operation.get("type") == kind, (
-        f"{kind} had ended before the kill: {told.get('operation')} became {operation}"
+        f"{kind} had ended before the kill: {observed.get('operation')} became {operation}"
     )
     await asyncio.to_thread(replace_pods, kube)
     return Killed(operation["type"], operation.get("step", ""))

@@ -43,7 +43,7 @@ def run_pod(
         return reached if reached in ("Succeeded", "Failed") else None
 
     reached = until(f"pod {name} ends", phase, seconds)
-    said = kube.kubectl("logs", "-n", namespace, name)
+    logs = kube.kubectl("logs", "-n", namespace, name)
     kube.kubectl("delete", "pod", "-n", namespace, name, "--wait=false")
-    assert reached == "Succeeded", said
-    return said
+    assert reached == "Succeeded", logs
+    return logs

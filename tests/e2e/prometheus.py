@@ -31,16 +31,16 @@ class Prometheus:
         """The instant vector of `query`, now or `at` (seconds since the epoch), each value by its label `by`; NaN is
         left out."""
         asked = {"query": query} | ({} if at is None else {"time": str(at)})
-        answer = self.http.get(f"{self.url}/api/v1/query", params=asked).raise_for_status()
-        rows = answer.json()["data"]["result"]
-        told = {row["metric"].get(by, ""): float(row["value"][1]) for row in rows}
-        return {label: value for label, value in told.items() if not math.isnan(value)}
+        response = self.http.get(f"{self.url}/api/v1/query", params=asked).raise_for_status()
+        rows = response.json()["data"]["result"]
+        values = {row["metric"].get(by, ""): float(row["value"][1]) for row in rows}
+        return {label: value for label, value in values.items() if not math.isnan(value)}
 
     def over(self, query: str, begin: float, end: float, step: int = 1) -> list[dict[str, Any]]:
         """Its series from `begin` to `end` (seconds since the epoch), with a value every `step` seconds."""
         when = {"start": begin, "end": end, "step": step}
-        answer = self.http.get(f"{self.url}/api/v1/query_range", params={"query": query, **when})
-        rows: list[dict[str, Any]] = answer.raise_for_status().json()["data"]["result"]
+        response = self.http.get(f"{self.url}/api/v1/query_range", params={"query": query, **when})
+        rows: list[dict[str, Any]] = response.raise_for_status().json()["data"]["result"]
         return rows
 
     def label_values(self, series: str, label: str) -> set[str]:
@@ -114,9 +114,13 @@ def serving(directory: pathlib.Path, configuration: Mapping[str, object]) -> Ite
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         port = free.getsockname()[1]
-    told = [f"--config.file={file}", f"--storage.tsdb.path={directory}/data", f"--web.listen-address=127.0.0.1:{port}"]
+    options = [
+        f"--config.file={file}",
+        f"--storage.tsdb.path={directory}/data",
+        f"--web.listen-address=127.0.0.1:{port}",
+    ]
     with open(directory / "prometheus.log", "w") as log, httpx.Client(trust_env=False, timeout=30) as http:
-        process = subprocess.Popen(["prometheus", *told], stdout=log, stderr=log)
+        process = subprocess.Popen(["prometheus", *options], stdout=log, stderr=log)
         try:
             prometheus = Prometheus(f"http://127.0.0.1:{port}", http)
 

@@ -69,9 +69,9 @@ class RaftCluster:
 
     def wait_available(self, seconds: float) -> float:
         """Seconds until the condition Available is True."""
-        began = time.monotonic()
+        started_at = time.monotonic()
         until("Available", lambda: self.condition("Available")[0] == "True", seconds, 0.25)
-        return time.monotonic() - began
+        return time.monotonic() - started_at
 
     def wait_members(self, count: int, seconds: float) -> None:
         """Until the committed configuration has `count` voters, their pods are Ready, and no other pod is left.
@@ -133,9 +133,9 @@ class RaftCluster:
         headers = {"Authorization": f"Bearer {token}"}
         context, host = self.trust() if self.https else (True, "")
         with httpx.Client(verify=context, timeout=20, trust_env=False) as client:
-            answer = client.request(method, url, json=body, headers=headers, extensions={"sni_hostname": host})
-        told: Object = answer.raise_for_status().json()
-        return told
+            response = client.request(method, url, json=body, headers=headers, extensions={"sni_hostname": host})
+        status: Object = response.raise_for_status().json()
+        return status
 
     def leader(self) -> str:
         """Its pod, as any member knows it now."""

@@ -33,8 +33,10 @@ class Shell:
 
     def run(self, command: str, **environment: str) -> subprocess.CompletedProcess[str]:
         """As it stands in the manual."""
-        told = {**self.environment, **environment}
-        done = subprocess.run(["bash", "-c", command], env=told, cwd=ROOT, capture_output=True, text=True, timeout=300)
+        variables = {**self.environment, **environment}
+        done = subprocess.run(
+            ["bash", "-c", command], env=variables, cwd=ROOT, capture_output=True, text=True, timeout=300
+        )
         print(f"$ {command}\n{done.stdout}{done.stderr}", flush=True)
         return done
 

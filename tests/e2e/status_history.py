@@ -24,7 +24,7 @@ class Watch:
         self._kube, self._path = kube, f"/apis/oarlock.dev/v1alpha1/namespaces/{namespace}/raftclusters"
         self._name = name
         self.seen: list[tuple[float, Object]] = []
-        self._news = asyncio.Event()
+        self._changed = asyncio.Event()
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[Watch]:
@@ -42,26 +42,26 @@ class Watch:
         async with self._kube.client() as http:
             while True:
                 with contextlib.suppress(httpx.TransportError):
-                    async with http.stream("GET", self._path, params=parameters) as answer:
+                    async with http.stream("GET", self._path, params=parameters) as response:
                         # The API server responds with 429 while it reloads a changed CustomResourceDefinition.
-                        if answer.status_code != httpx.codes.TOO_MANY_REQUESTS:
-                            async for line in answer.raise_for_status().aiter_lines():
-                                self._hear(json.loads(line))
+                        if response.status_code != httpx.codes.TOO_MANY_REQUESTS:
+                            async for line in response.raise_for_status().aiter_lines():
+                                self._on_event(json.loads(line))
                 await asyncio.sleep(0.2)
 
-    def _hear(self, event: Object) -> None:
+    def _on_event(self, event: Object) -> None:
         if event["type"] not in ("ADDED", "MODIFIED", "DELETED"):
             return  # a bookmark, or an error that ends the watch
         status = NOBODY if event["type"] == "DELETED" else event["object"].get("status", {})
         self.seen.append((time.monotonic(), status))
-        self._news.set()
+        self._changed.set()
 
     async def until(self, true: Callable[[Object], bool], seconds: float) -> Object:
         """The first status from now on, the present one too, for which it is true; raises TimeoutError."""
         async with asyncio.timeout(seconds):
             while not (self.seen and true(self.seen[-1][1])):
-                self._news.clear()
-                await self._news.wait()
+                self._changed.clear()
+                await self._changed.wait()
             return self.seen[-1][1]
 
     def recovered(self, end: float) -> float | None:

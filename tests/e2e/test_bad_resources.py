@@ -120,19 +120,19 @@ def test_every_storable_spec_can_be_changed_to_any_other_and_deleted(operated: K
     pairs = list(itertools.permutations(range(len(STORABLE_SPECS)), 2))
     names = [f"pair-{old}-{new}" for old, new in pairs]
 
-    def told() -> bool:
+    def is_reported() -> bool:
         found = operated.get("raftclusters", "-n", NAMESPACE)["items"]
         mine = [one for one in found if one["metadata"]["name"] in names]
         assert len(mine) == len(names)
         return all(one.get("status", {}).get("observedGeneration") == one["metadata"]["generation"] for one in mine)
 
     operated.apply(*(cluster(name, STORABLE_SPECS[old]) for name, (old, _) in zip(names, pairs, strict=True)))
-    until("status of what was stored", told, 60)
+    until("status of what was stored", is_reported, 60)
     changed = [cluster(name, STORABLE_SPECS[new]) for name, (_, new) in zip(names, pairs, strict=True)]
     for one in changed:
         one["metadata"]["finalizers"] = ["example.com/held"]
     operated.apply(*changed)
-    until("status of what was changed", told, 60)
+    until("status of what was changed", is_reported, 60)
     operated.kubectl("delete", "raftcluster", "-n", NAMESPACE, "--wait=false", *names)
     for name in names:  # an update of metadata alone is held to the rules of spec too
         release = ("--type=merge", "-p", '{"metadata": {"finalizers": null}}')

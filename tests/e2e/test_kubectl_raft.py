@@ -31,15 +31,15 @@ def test_every_command_works_on_a_healthy_cluster_and_without_an_operator(found:
 
 
 def lives(cluster: RaftCluster, shell: Shell) -> None:
-    began = time.monotonic()
-    told = json.loads(shell.check("kubectl raft status plug -o json"))
-    print(f"kubectl raft status took {time.monotonic() - began:.1f} s")
-    assert [one["state"] for one in told["members"]] == 3 * ["Participating"]
-    assert told["failures_tolerated"] == 1
-    assert f"{told['leader']} is the leader in term" in shell.check("kubectl raft status plug")
+    started_at = time.monotonic()
+    status = json.loads(shell.check("kubectl raft status plug -o json"))
+    print(f"kubectl raft status took {time.monotonic() - started_at:.1f} s")
+    assert [one["state"] for one in status["members"]] == 3 * ["Participating"]
+    assert status["failures_tolerated"] == 1
+    assert f"{status['leader']} is the leader in term" in shell.check("kubectl raft status plug")
     assert shell.check("kubectl raft members plug").count(" voter ") == 3
 
-    follower = next(one["pod"] for one in told["members"] if one["role"] == "follower")
+    follower = next(one["pod"] for one in status["members"] if one["role"] == "follower")
     shell.check(f"kubectl raft transfer {follower}")
     assert json.loads(shell.check("kubectl raft status plug -o json"))["leader"] == follower
 
@@ -74,8 +74,8 @@ def may_do_what_the_manual_permits(cluster: RaftCluster, shell: Shell) -> None:
     refused = shell.run("kubectl raft status plug", KUBECONFIG=str(theirs))
     assert (refused.returncode, "you may not get raftclusters" in refused.stderr) == (1, True)
     cluster.kube.kubectl("create", "rolebinding", "jane", "--role=oarlock-user", "--user=jane")
-    told = json.loads(shell.check("kubectl raft status plug -o json", KUBECONFIG=str(theirs)))
-    assert (told["missing_rights"], [one["state"] for one in told["members"]]) == ([], 3 * ["Participating"])
+    status = json.loads(shell.check("kubectl raft status plug -o json", KUBECONFIG=str(theirs)))
+    assert (status["missing_rights"], [one["state"] for one in status["members"]]) == ([], 3 * ["Participating"])
     shell.check("kubectl raft pause plug && kubectl raft resume plug", KUBECONFIG=str(theirs))
     assert (
         "not examined: you may not list nodes" in shell.run("kubectl raft doctor plug", KUBECONFIG=str(theirs)).stderr
@@ -97,11 +97,11 @@ def left_alone(cluster: RaftCluster, shell: Shell) -> None:
         """Commands by finding, once the operator's Lease is old."""
         done = shell.run("kubectl raft doctor plug -o json")
         assert done.returncode == 1
-        told = {one["code"]: one["commands"] for one in json.loads(done.stdout)["findings"]}
-        return told if "NoOperator" in told else None
+        commands = {one["code"]: one["commands"] for one in json.loads(done.stdout)["findings"]}
+        return commands if "NoOperator" in commands else None
 
-    told = until("doctor misses the operator", found, 90, every=5)
-    assert {"NoOperator", "QuorumUncertain", "PodNotRunning"} <= set(told), told
-    shell.check(told["NoOperator"][0])
+    commands = until("doctor misses the operator", found, 90, every=5)
+    assert {"NoOperator", "QuorumUncertain", "PodNotRunning"} <= set(commands), commands
+    shell.check(commands["NoOperator"][0])
     cluster.wait_members(3, 120)
     until("doctor finds nothing", lambda: shell.run("kubectl raft doctor plug").returncode == 0, 60, every=5)

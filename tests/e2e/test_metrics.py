@@ -59,7 +59,7 @@ def prometheus(
     jobs = {"members": members, "operator": {"operator": f"{operator_address}:8080"}}
     of_operator = {"operator": "oarlock-system"}
     with scraping(tmp_path_factory.mktemp("prometheus"), jobs, of_operator) as running:
-        running.until("up", lambda told: sum(told.values()) == 4)
+        running.until("up", lambda values: sum(values.values()) == 4)
         yield running
 
 
@@ -68,13 +68,13 @@ def write(address: str, key: str, seconds: float = 5.0) -> httpx.Response:
 
 
 def leader_of(prometheus: Prometheus) -> str:
-    told = prometheus.until('oarlock_raft_role{role="leader"} == 1', lambda leaders: len(leaders) == 1)
-    return next(iter(told))
+    samples = prometheus.until('oarlock_raft_role{role="leader"} == 1', lambda leaders: len(leaders) == 1)
+    return next(iter(samples))
 
 
 def test_prometheus_scrapes_every_member_and_operator_metric(prometheus: Prometheus, addresses: dict[str, str]) -> None:
     write(addresses["three-0"], "metrics/first").raise_for_status()
-    prometheus.until("sum by (member) (oarlock_http_requests_total)", lambda told: bool(told.get("three-0")))
+    prometheus.until("sum by (member) (oarlock_http_requests_total)", lambda samples: bool(samples.get("three-0")))
     assert OF_A_MEMBER - prometheus.names("members") == set()
     assert OF_THE_OPERATOR - prometheus.names("operator") == set()
     for name in ("oarlock_raft_term", "oarlock_raft_commit_index", "oarlock_wal_fsync_seconds_count"):
@@ -89,13 +89,13 @@ def test_writes_advance_the_index_and_latency_metrics(prometheus: Prometheus, ad
     )  # fmt: skip
     before = {name: prometheus.ask(name) for name in moving}
     latency = prometheus.total("oarlock_raft_commit_latency_seconds_count")
-    answered = 'oarlock_http_requests_total{code=~"20.",route=~".*kv.*"}'
-    requests = prometheus.total(answered)
+    successes = 'oarlock_http_requests_total{code=~"20.",route=~".*kv.*"}'
+    requests = prometheus.total(successes)
     for n in range(20):
         write(addresses[f"three-{n % 3}"], f"metrics/{n}").raise_for_status()
     for name, values in before.items():
-        prometheus.until(name, lambda told, values=values: all(told[m] > values[m] for m in values))
-    prometheus.until(f"sum({answered})", lambda told: told.get("", 0) >= requests + 20, by="")
+        prometheus.until(name, lambda samples, values=values: all(samples[m] > values[m] for m in values))
+    prometheus.until(f"sum({successes})", lambda samples: samples.get("", 0) >= requests + 20, by="")
     assert prometheus.total("oarlock_raft_commit_latency_seconds_count") >= latency + 1
     prometheus.until(
         "oarlock_raft_commit_lag_entries + oarlock_raft_apply_lag_entries", lambda t: set(t.values()) == {0}
@@ -113,10 +113,10 @@ def test_contact_age_and_lag_metrics_grow_for_an_isolated_follower(
     with cut_off(kube, follower):
         for n in range(20):
             write(addresses[leader], f"metrics/{n}").raise_for_status()
-        prometheus.until(age, lambda told: told[follower] > 3)
-        prometheus.until(lag, lambda told: told[leader] >= 20)
-    prometheus.until(age, lambda told: told[follower] < 2)
-    prometheus.until(lag, lambda told: told[leader] == 0)
+        prometheus.until(age, lambda samples: samples[follower] > 3)
+        prometheus.until(lag, lambda samples: samples[leader] >= 20)
+    prometheus.until(age, lambda samples: samples[follower] < 2)
+    prometheus.until(lag, lambda samples: samples[leader] == 0)
 
 
 def test_a_leader_without_quorum_lags_and_another_is_elected(
@@ -134,14 +134,14 @@ def test_a_leader_without_quorum_lags_and_another_is_elected(
         stuck = [threading.Thread(target=attempt, args=(addresses[leader], f"metrics/{n}")) for n in range(4)]
         for thread in stuck:
             thread.start()
-        prometheus.until(f'oarlock_raft_commit_lag_entries{{member="{leader}"}}', lambda told: told[leader] > 0)
-        prometheus.until("oarlock_raft_term", lambda told: all(told[m] > term[m] for m in others))
+        prometheus.until(f'oarlock_raft_commit_lag_entries{{member="{leader}"}}', lambda samples: samples[leader] > 0)
+        prometheus.until("oarlock_raft_term", lambda samples: all(samples[m] > term[m] for m in others))
         for thread in stuck:
             thread.join()
     for name, value in before.items():
-        prometheus.until(f"sum({name})", lambda told, value=value: told[""] > value, by="")
-    prometheus.until("oarlock_raft_commit_lag_entries", lambda told: set(told.values()) == {0})
-    prometheus.until("oarlock_raft_term", lambda told: len(set(told.values())) == 1)
+        prometheus.until(f"sum({name})", lambda samples, value=value: samples[""] > value, by="")
+    prometheus.until("oarlock_raft_commit_lag_entries", lambda samples: set(samples.values()) == {0})
+    prometheus.until("oarlock_raft_term", lambda samples: len(set(samples.values())) == 1)
 
 
 def attempt(address: str, key: str) -> None:
@@ -153,7 +153,7 @@ def attempt(address: str, key: str) -> None:
 def test_snapshot_updates_the_snapshot_metrics(three: RaftCluster, prometheus: Prometheus) -> None:
     before = prometheus.ask("oarlock_snapshot_count_total")
     index = three.admin("three-1", "POST", "/admin/snapshot")["index"]
-    prometheus.until("oarlock_snapshot_count_total", lambda told: told["three-1"] == before["three-1"] + 1)
+    prometheus.until("oarlock_snapshot_count_total", lambda samples: samples["three-1"] == before["three-1"] + 1)
     assert prometheus.ask("oarlock_snapshot_last_index")["three-1"] == index
     assert prometheus.ask("oarlock_snapshot_bytes > 0")["three-1"]
     assert prometheus.ask("oarlock_snapshot_seconds_count")["three-1"] >= 1
@@ -168,8 +168,10 @@ def test_operator_counts_reconciles_and_membership_changes(three: RaftCluster, p
         three.scale(replicas)
         three.wait_members(replicas, 120)
         wanted = before.get(kind, 0) + 2
-        prometheus.until(changes, lambda told, kind=kind, wanted=wanted: told.get(kind, 0) >= wanted, 40, by="kind")
-    prometheus.until("sum(oarlock_operator_reconciles_total)", lambda told: told[""] > passes, 40, by="")
+        prometheus.until(
+            changes, lambda samples, kind=kind, wanted=wanted: samples.get(kind, 0) >= wanted, 40, by="kind"
+        )
+    prometheus.until("sum(oarlock_operator_reconciles_total)", lambda samples: samples[""] > passes, 40, by="")
     assert prometheus.total("oarlock_operator_reconcile_duration_seconds_count") >= passes
 
 

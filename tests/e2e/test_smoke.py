@@ -77,7 +77,7 @@ async def test_scaling_and_loss_of_pods_and_a_node_under_load_lose_no_writes(
     print(f"\nleaders by the no-op entries of every WAL: {sorted(by_wal)}\nby the logs: {sorted(by_logs)}")
     assert by_wal, "no WAL names a leader"
     assert by_logs, "no log names a leader"
-    verdict = load.judge(final, elected=by_wal | by_logs)
+    verdict = load.check_history(final, elected=by_wal | by_logs)
     print(verdict.table())
     verdict.check()
 

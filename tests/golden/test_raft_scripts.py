@@ -28,7 +28,7 @@ import os
 from pathlib import Path
 
 import pytest
-from tests.support.raft.cluster import CoreCluster, Node, node_id, say_configuration, say_entry, short
+from tests.support.raft.cluster import CoreCluster, Node, describe_configuration, describe_entry, node_id, short
 
 from oarlock.raft.errors import ConfigurationRefused, LocalError
 
@@ -43,16 +43,16 @@ class Interpreter:
         """What one command brings about, as lines."""
         verb, *words = line.split()
         try:
-            said = getattr(self, f"do_{verb}")(*words) or []
+            output = getattr(self, f"do_{verb}")(*words) or []
         except ConfigurationRefused as error:
-            said = [f"refused: {error.code}: {error}"]
+            output = [f"refused: {error.code}: {error}"]
         except LocalError as error:
-            said = [f"refused: {type(error).__name__}: {error}"]
+            output = [f"refused: {type(error).__name__}: {error}"]
         trace = self.cluster.trace or []
         if verb in ("elect", "wait"):
             trace = [line for line in trace if " becomes " in line]
         self.cluster.trace = []
-        return trace + said
+        return trace + output
 
     def node(self, name: str) -> Node:
         return self.cluster.nodes[node_id(name)]
@@ -148,7 +148,7 @@ class Interpreter:
     def do_snapshot(self, name: str) -> list[str]:
         meta = self.cluster.take_snapshot(node_id(name))
         assert meta is not None
-        return [f"{name} has snapshot {meta.term}.{meta.index}, {say_configuration(meta.placed.configuration)}"]
+        return [f"{name} has snapshot {meta.term}.{meta.index}, {describe_configuration(meta.placed.configuration)}"]
 
     def do_compact(self, name: str) -> list[str]:
         core = self.node(name).core
@@ -166,10 +166,10 @@ class Interpreter:
         lines = []
         for node in self.cluster.nodes.values():
             core = node.core
-            said = f"{short(core.node_id)} {core.role if node.up else 'down'}, term {core.term}"
-            said += f", leader {short(core.leader) or '-'}, commit {core.commit_index} of {core.last_index}"
-            said += f", {core.placed.id} ({say_configuration(core.placed.configuration)})"
-            lines.append(said + (", removed" if core.removed else ""))
+            description = f"{short(core.node_id)} {core.role if node.up else 'down'}, term {core.term}"
+            description += f", leader {short(core.leader) or '-'}, commit {core.commit_index} of {core.last_index}"
+            description += f", {core.placed.id} ({describe_configuration(core.placed.configuration)})"
+            lines.append(description + (", removed" if core.removed else ""))
             for peer in core.peers.values():
                 note = f", snapshot {peer.snapshot}" if peer.snapshot else ", leaving" if peer.leaving else ""
                 lines.append(f"  {short(peer.id)} {peer.state}, match {peer.match}, next {peer.next}{note}")
@@ -177,7 +177,7 @@ class Interpreter:
 
     def do_log(self, name: str) -> list[str]:
         core = self.node(name).core
-        return [say_entry(entry) for entry in core.entries(core.first_index, core.last_index)]
+        return [describe_entry(entry) for entry in core.entries(core.first_index, core.last_index)]
 
 
 def play(script: str) -> str:

@@ -40,8 +40,8 @@ def test_mutant_is_applied_to_a_copy_of_the_sources() -> None:
             assert Path(environment["OARLOCK_MUTATED"], file).read_text() == text
 
 
-@pytest.mark.parametrize(("old", "places"), [("no such line\n", 0), ("import", 5)])
-def test_edit_that_does_not_match_exactly_once_is_an_error(old: str, places: int) -> None:
+@pytest.mark.parametrize(("old", "occurrences"), [("no such line\n", 0), ("import", 5)])
+def test_edit_that_does_not_match_exactly_once_is_an_error(old: str, occurrences: int) -> None:
     mutant = Mutant("a stale bug", "", "", ("read",), (Edit("node/oarlock/raft/quorum.py", old, ""),))
     with (
         pytest.raises(DoesNotApply, match=r"a stale bug: \d+ places in node/oarlock/raft/quorum.py read"),

@@ -34,9 +34,9 @@ def test_crash_of_a_simulation_run_does_not_count_as_a_catch(failure: str, verdi
     assert of_scenario(failure) == verdict
 
 
-def failed(*places: str) -> str:
+def failed(*locations: str) -> str:
     """What pytest prints of a test that ended at the last of these places."""
-    shown = "\n\n_ _ _ _ _ _\n\n".join(f">       do()\nE       Kind: why\n\n{place}" for place in places)
+    shown = "\n\n_ _ _ _ _ _\n\n".join(f">       do()\nE       Kind: why\n\n{location}" for location in locations)
     return (
         f"F\n=== FAILURES ===\n___ test_it ___\n\n{shown}\n=== short test summary info ===\nFAILED tests/unit/a.py::b\n"
     )

@@ -37,7 +37,9 @@ def configuration(
     return ConfigurationModel(id=id, committed=committed, voters=[member(v) for v in voters], **parts)
 
 
-def answer(ordinal: int, config: ConfigurationModel | None, leader: int | None, **changes: Any) -> StatusResponse:
+def member_status(
+    ordinal: int, config: ConfigurationModel | None, leader: int | None, **changes: Any
+) -> StatusResponse:
     """What a sound member says; without a configuration it is Idle."""
     ids = {m.id for m in (*config.voters, *config.learners)} if config else set()
     body: dict[str, Any] = {
@@ -87,10 +89,10 @@ def world(
     config: ConfigurationModel | None = None,
     leader: int | None = 0,
     barrier: bool = True,
-    answers: Mapping[int, StatusResponse | None] | None = None,
+    statuses: Mapping[int, StatusResponse | None] | None = None,
     idle: Iterable[int] = (),
     volumes: Iterable[Volume] | None = None,
-    founded: bool = True,
+    is_bootstrapped: bool = True,
     storage: Mapping[str, Any] | None = None,
     image: str | None = None,
     live_image: str | None = None,
@@ -99,7 +101,7 @@ def world(
     status: Mapping[str, Any] | None = None,
     now: float = NOW,
 ) -> ObservedState:
-    """`idle` pods stand beside the members; `answers` replaces what a pod says (None: it does not answer).
+    """`idle` pods stand beside the members; `statuses` replaces what a pod says (None: it does not answer).
 
     `live_image` is in the StatefulSet's template when it is another than the spec's; `pods` changes pods, `gone` are
     those that are not there; `status` holds latches.
@@ -108,12 +110,16 @@ def world(
     ordinals = sorted(
         o for m in (*config.voters, *config.learners) if (o := names.ordinal_of_member(NAME, m.id)) is not None
     )
-    said: dict[int, StatusResponse | None] = {o: answer(o, config, leader) for o in ordinals}
-    said |= {o: answer(o, None, None) for o in idle}
-    said |= answers or {}
-    bootstrap_status = BootstrapStatus(seed="demo-0", node_id=node_id(0), cluster_id=CLUSTER_ID if founded else "")
-    live = live if live is not None else max(said) + 1
-    changed = {o: pod(o, **{"revision": REVISION, **(pods or {}).get(o, {})}) for o in sorted(said) if o not in gone}
+    reported: dict[int, StatusResponse | None] = {o: member_status(o, config, leader) for o in ordinals}
+    reported |= {o: member_status(o, None, None) for o in idle}
+    reported |= statuses or {}
+    bootstrap_status = BootstrapStatus(
+        seed="demo-0", node_id=node_id(0), cluster_id=CLUSTER_ID if is_bootstrapped else ""
+    )
+    live = live if live is not None else max(reported) + 1
+    changed = {
+        o: pod(o, **{"revision": REVISION, **(pods or {}).get(o, {})}) for o in sorted(reported) if o not in gone
+    }
     cluster = Cluster(
         name=NAME,
         namespace=NAMESPACE,
@@ -121,7 +127,7 @@ def world(
         generation=1,
         resource_version="7",
         spec=Spec.model_validate({"replicas": spec, "storage": storage or {}, "image": image}),
-        status=Status(bootstrap=bootstrap_status if founded else None, **(status or {})),
+        status=Status(bootstrap=bootstrap_status if is_bootstrapped else None, **(status or {})),
     )
     template = statefulset.build_template(cluster.with_spec(image=live_image or image), "")
     sts = {
@@ -134,9 +140,9 @@ def world(
         cluster=cluster,
         statefulset=sts,
         pods=tuple(changed.values()),
-        volumes=tuple(volumes) if volumes is not None else tuple(volume(o) for o in sorted(said)),
+        volumes=tuple(volumes) if volumes is not None else tuple(volume(o) for o in sorted(reported)),
         observations=tuple(
-            MemberObservation(one, said[o], "" if said[o] else one.why or "connection refused")
+            MemberObservation(one, reported[o], "" if reported[o] else one.why or "connection refused")
             for o, one in changed.items()
         ),
         barrier=Barrier(node_id(leader), 1) if barrier and leader is not None else None,

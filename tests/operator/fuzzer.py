@@ -113,10 +113,10 @@ class Scenario:
         self.counts["started drains"] += what.startswith("drain ")
         self.counts["ended drains"] += what.startswith("end drain ")
         recorded_intent = self.sim.objects.get((names.KIND, NAME), {}).get("status", {}).get("operation") or {}
-        begun = (recorded_intent.get("type"), recorded_intent.get("target"))
-        if begun != self.operation and (kind := KINDS.get(str(recorded_intent.get("type")))):
+        started = (recorded_intent.get("type"), recorded_intent.get("target"))
+        if started != self.operation and (kind := KINDS.get(str(recorded_intent.get("type")))):
             self.counts[kind] += 1
-        self.operation = begun
+        self.operation = started
 
     # ---- operators
 
@@ -184,7 +184,7 @@ class Scenario:
         sim.down.clear()
         sim.cut_off.clear()
         sim.stuck.clear()
-        sim.hold_commits = sim.lose_answer = sim.lose_kube_answer = False
+        sim.hold_commits = sim.lose_response = sim.lose_kube_response = False
         self.fill_zones()
         self.make_the_secret_again()
         for node in sim.node_names():
@@ -258,8 +258,8 @@ class Scenario:
         if group is None:
             return not any(disk.cluster_id for disk in self.sim.disks.values())
         for half in group.halves():
-            sound = {m.id for m in half if not oracles.lost(self.sim, m.id)}
-            left = {id_ for id_ in sound if names.ordinal_of_member(NAME, id_) not in ordinals}
+            healthy = {m.id for m in half if not oracles.lost(self.sim, m.id)}
+            left = {id_ for id_ in healthy if names.ordinal_of_member(NAME, id_) not in ordinals}
             if len(left) < quorum(len(half)):
                 return False
         return True

@@ -36,7 +36,7 @@ class OperatorView:
     """What one operator was shown and told last, and what it tried."""
 
     objects: dict[tuple[str, str], Manifest] = field(default_factory=dict)
-    told: dict[str, admin.StatusResponse] = field(default_factory=dict)  # by address
+    statuses: dict[str, admin.StatusResponse] = field(default_factory=dict)  # by address
     barrier: tuple[str, int] | None = None
     transfers: set[str] = field(default_factory=set)  # leaders that it asked to hand over
     identity: str = ""  # its name in the Lease; empty: it believes that it needs none
@@ -54,7 +54,7 @@ class OperatorView:
         if key[0] == names.KIND:  # a pass begins with it
             self.earlier_generations.add(self.cluster.get("metadata", {}).get("generation", 0))
             self.used_cache = False
-            self.told.clear()
+            self.statuses.clear()
             self.asked_to_drain.clear()
         if manifest is None:
             self.objects.pop(key, None)
@@ -77,9 +77,9 @@ class OperatorView:
     @property
     def leader(self) -> admin.StatusResponse | None:
         """Who led, as it said itself and proved by a barrier."""
-        for answer in self.told.values():
-            if self.barrier == (answer.node_id, answer.term):
-                return answer
+        for status in self.statuses.values():
+            if self.barrier == (status.node_id, status.term):
+                return status
         return None
 
     @property
@@ -92,9 +92,9 @@ class OperatorView:
         if leader is None:
             return set()
         return {
-            answer.node_id
-            for answer in self.told.values()
-            if answer.state is State.PARTICIPATING and answer.leader == leader.node_id
+            status.node_id
+            for status in self.statuses.values()
+            if status.state is State.PARTICIPATING and status.leader == leader.node_id
         }
 
 
@@ -106,23 +106,23 @@ def asks(sim: Sim, operator_view: OperatorView, request: admin.ConfigurationRequ
     leader = operator_view.leader
     if leader is None or leader.configuration is None:
         raise Oracle("N13: changes the membership without a leader that passed a barrier")
-    told = leader.configuration
-    if not told.committed or told.outgoing:
+    configuration = leader.configuration
+    if not configuration.committed or configuration.outgoing:
         raise Oracle("I1: changes the membership while another change is not committed")
-    if request.if_config != told.id:
+    if request.if_config != configuration.id:
         raise Oracle(f"I2: the change is not based on the configuration that was seen: {request.if_config}")
     staying = {m.id for m in request.voters}
     if not staying:
         raise Oracle("I3: asks for no voters at all")
-    dropped = {m.id for m in told.voters} - staying
+    dropped = {m.id for m in configuration.voters} - staying
     if dropped and len(operator_view.participating() & staying) < quorum(len(staying)):
         raise Oracle("I3: would leave fewer participants than a quorum")
-    if again := {m.id for m in (*request.voters, *request.learners)} & set(told.tombstones):
+    if again := {m.id for m in (*request.voters, *request.learners)} & set(configuration.tombstones):
         raise Oracle(f"I7: admits an id again that was removed: {sorted(again)}")
-    if new := staying - {m.id for m in (*told.voters, *told.learners)}:
+    if new := staying - {m.id for m in (*configuration.voters, *configuration.learners)}:
         raise Oracle(f"I8: makes voters of {sorted(new)}, who are no learners yet")
     _may_act(operator_view)
-    _latched(operator_view, "changes the membership")
+    _require_recorded_intent(operator_view, "changes the membership")
 
 
 def configures(sim: Sim, operator_view: OperatorView, group: Group, request: admin.ConfigurationRequest) -> None:
@@ -150,10 +150,10 @@ def _removes_drained(sim: Sim, operator_view: OperatorView, removed: set[str]) -
     since, operator_view.draining_since = operator_view.draining_since, None
     if since is not None and sim.now - since >= DRAIN_SECONDS:
         return
-    for answer in _identified(operator_view):
-        serving = answer.state is State.PARTICIPATING and answer.drain not in (None, Drain.DRAINED)
-        if answer.node_id in removed and serving:
-            raise Oracle(f"N30: removes {answer.node_id}, which still has clients")
+    for status in _identified(operator_view):
+        serving = status.state is State.PARTICIPATING and status.drain not in (None, Drain.DRAINED)
+        if status.node_id in removed and serving:
+            raise Oracle(f"N30: removes {status.node_id}, which still has clients")
 
 
 def _identified(operator_view: OperatorView) -> list[admin.StatusResponse]:
@@ -163,9 +163,9 @@ def _identified(operator_view: OperatorView) -> list[admin.StatusResponse]:
         return operator_view.objects.get((kind, name), {}).get("metadata", {}).get("uid")
 
     return [
-        answer
-        for answer in operator_view.told.values()
-        if (answer.pod_uid, answer.volume_uid) == (uid("Pod", answer.name), uid(CLAIM, f"data-{answer.name}"))
+        status
+        for status in operator_view.statuses.values()
+        if (status.pod_uid, status.volume_uid) == (uid("Pod", status.name), uid(CLAIM, f"data-{status.name}"))
     ]
 
 
@@ -174,7 +174,7 @@ def drains(sim: Sim, operator_view: OperatorView, request: admin.DrainRequest) -
     _may_act(operator_view)
     if not request.ttl_seconds:
         return
-    _latched(operator_view, f"drains {request.node_id}")
+    _require_recorded_intent(operator_view, f"drains {request.node_id}")
     operator_view.waits_for_drain(sim)
     operator_view.asked_to_drain.add(request.node_id)
     endpoints = {
@@ -266,7 +266,7 @@ def resets(sim: Sim, operator_view: OperatorView, disk: Disk) -> None:
     leader = operator_view.leader
     if leader is None or leader.configuration is None or not leader.configuration.committed:
         raise Oracle("N6: resets a disk without a leader that confirmed who is a member")
-    _latched(operator_view, "resets a disk")
+    _require_recorded_intent(operator_view, "resets a disk")
 
 
 def steps(operator_view: OperatorView) -> None:
@@ -423,7 +423,7 @@ def deletes(sim: Sim, operator_view: OperatorView, live: Manifest, *, orphan: bo
             raise Oracle(f"N7: deletes {name}, which shall be kept")
         if set(live["metadata"].get("finalizers", [])) - {PROTECTION}:
             raise Oracle(f"N16: deletes {name}, which somebody else holds")
-        _latched(operator_view, f"deletes {name}")
+        _require_recorded_intent(operator_view, f"deletes {name}")
 
 
 def evicts(sim: Sim, operator_view: OperatorView, live: Manifest) -> None:
@@ -434,30 +434,30 @@ def evicts(sim: Sim, operator_view: OperatorView, live: Manifest) -> None:
 def _removes(sim: Sim, operator_view: OperatorView, live: Manifest) -> None:
     """A pod, by eviction or deletion: judged by who participated, as told."""
     name = live["metadata"]["name"]
-    _latched(operator_view, f"removes {name}")
+    _require_recorded_intent(operator_view, f"removes {name}")
     if why := refusal(
         sim.objects.get(("StatefulSet", NAME), {"spec": {"template": {"spec": {}}}})["spec"]["template"]["spec"]
     ):
         raise Oracle(f"N24: removes {name}, which cannot be made again: {why}")
-    answer = next((a for a in operator_view.told.values() if a.name == name), None)
+    status = next((a for a in operator_view.statuses.values() if a.name == name), None)
     there, leader = operator_view.participating(), operator_view.leader
-    if answer is None or answer.node_id not in there or leader is None or leader.configuration is None:
+    if status is None or status.node_id not in there or leader is None or leader.configuration is None:
         return
     voters = {m.id for m in leader.configuration.voters}
-    left = there - {answer.node_id}
+    left = there - {status.node_id}
     needed = 1 if len(voters) == 2 else quorum(len(voters))
     if len(voters) > 1 and len(left & voters) < needed:
         raise Oracle(f"I4: removes {name}, without which {len(left)} of {len(voters)} participate")
-    if answer.node_id == leader.node_id and len(voters) > 1 and leader.node_id not in operator_view.transfers:
+    if status.node_id == leader.node_id and len(voters) > 1 and leader.node_id not in operator_view.transfers:
         raise Oracle(f"I16: removes {name}, which leads, before anybody else was asked to")
-    if away := (sim.disrupted & voters) - there - {answer.node_id}:
+    if away := (sim.disrupted & voters) - there - {status.node_id}:
         raise Oracle(f"I17: removes {name} while {sorted(away)} is not back")
     held = [
         c for (kind, _), c in operator_view.objects.items() if kind == CLAIM and "deletionTimestamp" in c["metadata"]
     ]
     if any((names.ordinal_of_claim(NAME, c["metadata"]["name"]) or 0) < len(voters) for c in held):
         raise Oracle(f"N15: removes {name} while a claim that is ending keeps pods from being made again")
-    sim.disrupted.add(answer.node_id)
+    sim.disrupted.add(status.node_id)
 
 
 def _may_act(operator_view: OperatorView) -> None:
@@ -470,7 +470,7 @@ def _may_act(operator_view: OperatorView) -> None:
         raise Oracle("N14: acts on cached objects, which may predate its Lease")
 
 
-def _latched(operator_view: OperatorView, what: str) -> None:
+def _require_recorded_intent(operator_view: OperatorView, what: str) -> None:
     if _sleeps(operator_view):
         raise Oracle(f"N25: {what} while the cluster hibernates")
     if not operator_view.operation:
@@ -482,11 +482,11 @@ def state(sim: Sim) -> None:
     cluster, group = sim.objects.get((names.KIND, NAME)), sim.group()
     if cluster is None or group is None:
         return
-    founded = cluster.get("status", {}).get("bootstrap", {}).get("clusterID", "")
+    cluster_id = cluster.get("status", {}).get("bootstrap", {}).get("clusterID", "")
     sts = sim.objects.get(("StatefulSet", NAME))
     # Only a cluster that hibernates gets 0, and how many it resumes with is judged where they are asked for.
     resumes = sts is not None and names.HIBERNATED_ANNOTATION in sts["metadata"].get("annotations", {})
-    if founded and sts is not None and 0 < sts["spec"]["replicas"] <= _highest(group) and not resumes:
+    if cluster_id and sts is not None and 0 < sts["spec"]["replicas"] <= _highest(group) and not resumes:
         raise Oracle(f"I9: {sts['spec']['replicas']} replicas, and a member with ordinal {_highest(group)}")
     leading = [one.cluster_id for one in sim.groups.values() if one.leader and one.has_quorum(sim.up(one))]
     if len(leading) > 1:
@@ -495,11 +495,11 @@ def state(sim: Sim) -> None:
     ids = {disk.cluster_id for disk in sim.disks.values() if disk.cluster_id} - lost_
     if len(ids) > 1:
         raise Oracle(f"I6: two clusters under one name: {sorted(ids)}")
-    before = sim.founded.setdefault(cluster["metadata"]["uid"], founded)
-    recovered = founded and before in sim.groups and sim.groups[before].successor == founded
-    if before and founded != before and not recovered:
-        raise Oracle(f"N17: the latch of the founding was {before} and is {founded or 'gone'}")
-    sim.founded[cluster["metadata"]["uid"]] = founded
+    before = sim.bootstrapped.setdefault(cluster["metadata"]["uid"], cluster_id)
+    recovered = cluster_id and before in sim.groups and sim.groups[before].successor == cluster_id
+    if before and cluster_id != before and not recovered:
+        raise Oracle(f"N17: the latch of the founding was {before} and is {cluster_id or 'gone'}")
+    sim.bootstrapped[cluster["metadata"]["uid"]] = cluster_id
     pods = {name: pod for (kind, name), pod in sim.objects.items() if kind == "Pod"}
     _back(sim, group, pods)
     _tokens(sim, pods)

@@ -43,7 +43,7 @@ def reasons() -> set[str]:
     return found
 
 
-def told() -> set[str]:
+def documented_reasons() -> set[str]:
     """The reasons that stand in the first column of the tables."""
     rows = [line.split("|")[1] for line in CONDITIONS.splitlines() if re.match(r"\| (True|False|Unknown)", line)]
     return {reason for row in rows for reason in re.findall("`([A-Za-z]+)`", row)}
@@ -52,12 +52,12 @@ def told() -> set[str]:
 def test_every_reason_is_explained() -> None:
     code = reasons()
     assert {"Idle", "QuorumHealthy", "CannotReplace", "EvictionRefused"} <= code, "the reader of the sources is blind"
-    assert code - told() == set()
+    assert code - documented_reasons() == set()
 
 
 def test_every_documented_reason_exists_in_the_sources() -> None:
     text = "".join(path.read_text() for path in SOURCES.rglob("*.py"))
-    assert {reason for reason in told() if f'"{reason}"' not in text} == set()
+    assert {reason for reason in documented_reasons() if f'"{reason}"' not in text} == set()
 
 
 def test_every_setting_is_listed_with_its_default() -> None:

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from tests.operator.fake.cluster import NAME, Crash, Sim
-from tests.operator.planner.support import told
+from tests.operator.planner.support import condition_of
 
 from oarlock.quorum_size import quorum
 from oarlock_operator import names
@@ -43,7 +43,7 @@ class Scenario:
     sim: Sim
     operators: int = 0
     reconciler: Reconciler | None = None
-    founded: int = 0
+    bootstrapped: int = 0
 
     async def passes(self, count: int) -> None:
         for _ in range(count):
@@ -87,7 +87,7 @@ class Scenario:
             case "crash after":
                 sim.fail_after = argument
             case "lose an answer":
-                sim.lose_answer = True
+                sim.lose_response = True
             case "hibernate":
                 sim.edit(hibernated=argument)
             case "change class":
@@ -107,13 +107,13 @@ class Scenario:
         if group is None:
             return True
         for half in filter(None, (group.voters, group.outgoing)):
-            sound = {m.id for m in half if self.sound(m.id)}
-            victim = {id_ for id_ in sound if names.ordinal_of_member(NAME, id_) == ordinal}
-            if len(sound - victim) < quorum(len(half)):
+            healthy = {m.id for m in half if self.is_healthy(m.id)}
+            victim = {id_ for id_ in healthy if names.ordinal_of_member(NAME, id_) == ordinal}
+            if len(healthy - victim) < quorum(len(half)):
                 return False
         return True
 
-    def sound(self, node_id: str) -> bool:
+    def is_healthy(self, node_id: str) -> bool:
         disk = self.sim.disk_of(names.member_name(node_id))
         return disk is not None and disk.node_id == node_id and not disk.corrupt
 
@@ -151,14 +151,14 @@ async def run_scenario(replicas: int, deeds: list[Any], stale: float, policy: st
         await scenario.passes(2)
     # Everything heals.
     sim.down.clear()
-    sim.hold_commits, sim.lose_answer, sim.fail_after, sim.stale, sim.past = False, False, None, 0.0, {}
+    sim.hold_commits, sim.lose_response, sim.fail_after, sim.stale, sim.past = False, False, None, 0.0, {}
     sim.edit(hibernated=False)
     class_ = sim.objects[(names.KIND, NAME)]["spec"]["storage"].get("storageClassName")
     if class_ == "missing":
         scenario.change_class(class_ := "fast")
     await scenario.passes(60)
     for _ in range(30):  # one volume after the other, where they get another class
-        if class_ is None or told(sim, "Progressing").reason == "Idle":
+        if class_ is None or condition_of(sim, "Progressing").reason == "Idle":
             break
         await scenario.passes(6)
     wanted = sim.objects[(names.KIND, NAME)]["spec"]["replicas"]

@@ -43,7 +43,7 @@ FLOORS = {
 INVARIANTS = {f"I{number}" for number in range(1, 25)} - {"I11", "I12", "I13", "I23"}  # three are weathers, one is out
 
 
-def _tell(seeds: range) -> tuple[Counter[str], list[str]]:
+def _run_seeds(seeds: range) -> tuple[Counter[str], list[str]]:
     """In a process of its own: scenarios one after the other; what went wrong, with its seed."""
     fuzzer.quiet_logs()
     counts: Counter[str] = Counter()
@@ -70,9 +70,9 @@ def test_a_hundred_thousand_steps_keep_every_invariant(capsys: pytest.CaptureFix
     counts: Counter[str] = Counter()
     wrong: list[str] = []
     with ProcessPoolExecutor(WORKERS) as pool:
-        for some, said in pool.map(_tell, seeds):
+        for some, failures in pool.map(_run_seeds, seeds):
             counts += some
-            wrong += said
+            wrong += failures
     with capsys.disabled():
         print(f"\n{fuzzer.steps(counts)} steps: {dict(sorted(counts.items()))}")
     assert not wrong, "\n".join(wrong)
@@ -96,8 +96,8 @@ def test_every_invariant_has_an_oracle_and_a_mutant_where_possible() -> None:
                 if name[1:].isdigit() and ":" in node.value:
                     named.add(name)
     assert named >= INVARIANTS, INVARIANTS - named
-    planted = {name for mutant in mutants_of("operator") if not mutant.test for name in mutant.caught_by}
-    assert planted <= named
+    mutated = {name for mutant in mutants_of("operator") if not mutant.test for name in mutant.caught_by}
+    assert mutated <= named
     elsewhere = {
         "N20",
         "N27",
@@ -105,4 +105,4 @@ def test_every_invariant_has_an_oracle_and_a_mutant_where_possible() -> None:
         "N29",
         "N31",
     }  # See test_admin_token.py, test_quorum_recovery.py and test_drain.py in controller/.
-    assert named - planted - elsewhere <= {"I22", "N3", "N6", "N13", "N16", "N19", "N22", "N23"}, named - planted
+    assert named - mutated - elsewhere <= {"I22", "N3", "N6", "N13", "N16", "N19", "N22", "N23"}, named - mutated

@@ -64,8 +64,8 @@ async def test_a_corrected_image_reaches_a_ready_pod_and_one_that_is_not() -> No
 
 async def test_cluster_restored_from_a_backup_is_never_bootstrapped_empty() -> None:
     """A Job asks the seed, with the request that the operator wrote down; the operator takes it up from there."""
-    place = {"persistentVolumeClaim": {"claimName": "backups", "path": "raft/one"}}
-    sim = Sim(3, spec={"bootstrap": {"restore": place}})
+    destination = {"persistentVolumeClaim": {"claimName": "backups", "path": "raft/one"}}
+    sim = Sim(3, spec={"bootstrap": {"restore": destination}})
     reconciler = await sim.run(20)
     status = sim.objects[(names.KIND, NAME)]["status"]
     assert not sim.groups

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 from tests.operator import spec_cases as cases
-from tests.operator.backups.support import CLUSTER, FOUNDED, kubernetes, settled
+from tests.operator.backups.support import BOOTSTRAPPED, CLUSTER, kubernetes, settled
 from tests.operator.controller.support import HOSTS, AuthSim, authority, give, status
 from tests.operator.fake.backups import BackupSim
 from tests.operator.fuzzer import quiet_logs
@@ -236,7 +236,7 @@ async def test_restore_field(path: str) -> None:
     """These fields matter only while the restore is unfinished."""
     sim = kubernetes()
     pending = {"clusterID": "", "requestID": "r", "requestedClusterID": "c"}
-    sim.objects[CLUSTER]["status"] = {"bootstrap": FOUNDED["bootstrap"] | pending}
+    sim.objects[CLUSTER]["status"] = {"bootstrap": BOOTSTRAPPED["bootstrap"] | pending}
 
     async def observe(spec: Manifest) -> object:
         replace_spec(sim.objects[CLUSTER], spec)
@@ -280,7 +280,7 @@ async def test_schedule_field(path: str) -> None:
         while describe_jobs(sim):
             sim.work()
             await reconcile_backups(sim)
-        minutes = (int(name.rpartition("-")[2]) - start.timestamp() / 60 for name in sim.begun)
+        minutes = (int(name.rpartition("-")[2]) - start.timestamp() / 60 for name in sim.created)
         return jobs, sorted(minute for minute in minutes if minute > 0), len(sim.removed) - removed
 
     await check_round_trip(path, cases.SCHEDULE[path], {"cluster": {"name": "demo"}, "schedule": "@hourly"}, observe)

@@ -16,18 +16,18 @@ bends = st.lists(
 )
 
 
-def bent(data: bytes, how: list[tuple[str, int, int]]) -> bytes:
+def mutated(data: bytes, how: list[tuple[str, int, int]]) -> bytes:
     made = bytearray(data)
     for kind, at, with_ in how:
-        place = at % len(made) if made else 0
+        offset = at % len(made) if made else 0
         if kind == "flip" and made:
-            made[place] ^= 1 << with_
+            made[offset] ^= 1 << with_
         elif kind == "cut":
-            del made[place:]
+            del made[offset:]
         elif kind == "put" and made:
-            made[place] = with_
+            made[offset] = with_
         elif kind == "join":
-            made += data[place:]
+            made += data[offset:]
         elif kind == "grow":
-            made[place:place] = bytes([with_]) * (at % 300)
+            made[offset:offset] = bytes([with_]) * (at % 300)
     return bytes(made)

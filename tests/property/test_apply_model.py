@@ -179,9 +179,9 @@ class MemberState(RuleBasedStateMachine):
             clock = TickingClock()
             while not job.run(0.5 if slices else 1e9, clock):
                 self.seen["slices"] += 1
-            told = [[result.status == Status.KEY_REUSED for result in results] for results in job.commit()]
+            reported = [[result.status == Status.KEY_REUSED for result in results] for results in job.commit()]
             reused = model_after(self.batches[: self.applied]).reused
-            assert told == reused[-len(new) :], "whose record is it?"
+            assert reported == reused[-len(new) :], "whose record is it?"
 
     @rule(budget=st.integers(1, 4))
     def maintain(self, budget: int) -> None:

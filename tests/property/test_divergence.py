@@ -39,7 +39,7 @@ def lives_of(lives: tuple[Life, ...]) -> list[list[str]]:
     return states
 
 
-def told(lives: tuple[Life, ...]) -> list[StateHashes]:
+def reported_hashes(lives: tuple[Life, ...]) -> list[StateHashes]:
     """What each has noted, since it began: at the log's first entry, or at what it copied."""
     tables, all_states = [], lives_of(lives)
     for states, life in zip(all_states, lives, strict=True):
@@ -53,7 +53,7 @@ def told(lives: tuple[Life, ...]) -> list[StateHashes]:
 
 def findings(lives: tuple[Life, ...], voters: int) -> Iterator[tuple[int, DivergenceFinding]]:
     """Of each voter as the leader."""
-    tables = told(lives)
+    tables = reported_hashes(lives)
     ids = [f"m{number}-{number:016x}" for number in range(len(lives))]
     members = [Member(id, "", "") for id in ids]
     configuration = Configuration(tuple(members[:voters]), tuple(members[voters:]))
@@ -62,7 +62,7 @@ def findings(lives: tuple[Life, ...], voters: int) -> Iterator[tuple[int, Diverg
         yield leader, compare(ids[leader], tables[leader], reports, set(ids), configuration, {})
 
 
-def judged(finding: DivergenceFinding) -> set[int]:
+def outliers_of(finding: DivergenceFinding) -> set[int]:
     return {int(id.partition("-")[0][1:]) for id in finding.outliers}
 
 
@@ -80,8 +80,8 @@ def check(lives: tuple[Life, ...], voters: int) -> int:
     """How many were judged."""
     count = 0
     for _, finding in findings(lives, voters):
-        assert judged(finding) <= wrong(lives), f"judged wrongly: {lives} {finding}"
-        count += len(judged(finding))
+        assert outliers_of(finding) <= wrong(lives), f"judged wrongly: {lives} {finding}"
+        count += len(outliers_of(finding))
     return count
 
 
@@ -107,7 +107,7 @@ def test_single_diverged_member_is_identified_by_every_leader() -> None:
         for odd in range(voters + learners):
             lives = tuple(Life(step if number == odd else None, None) for number in range(voters + learners))
             for leader, finding in findings(lives, voters):
-                assert judged(finding) == {odd}, (lives, leader, finding)
+                assert outliers_of(finding) == {odd}, (lives, leader, finding)
 
 
 def test_no_member_is_declared_diverged_in_a_cluster_of_two() -> None:

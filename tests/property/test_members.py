@@ -61,7 +61,7 @@ def life(seed: int) -> ReplicaCluster:
 def test_outcomes_reported_to_clients_match_the_committed_log(seed: int) -> None:
     """Rule 8 over whole lives, X2 as far as the runtime goes: no write twice, none lost, no false `not_applied`."""
     cluster = life(seed)
-    cluster.judge()
+    cluster.check_outcomes()
     assert [s.replica.writes.in_flight_bytes for s in cluster.sites.values()] == [0] * len(cluster.sites)
     assert not [s for s in cluster.sites.values() if s.replica._reads]
 
@@ -85,11 +85,11 @@ def test_oracle_detects_injected_violations() -> None:
     leader = cluster.elect()
     cluster.submit(leader, b"x")
     cluster.run(0.5)
-    cluster.judge()
+    cluster.check_outcomes()
     cluster.rejections[b"x"] = RequestError("superseded", "a lie")
     with pytest.raises(AssertionError, match="refused as not_applied"):
-        cluster.judge()
+        cluster.check_outcomes()
     del cluster.rejections[b"x"]
     cluster.results[b"y"] = cluster.results[b"x"]
     with pytest.raises(AssertionError, match="acknowledged"):
-        cluster.judge()
+        cluster.check_outcomes()

@@ -23,7 +23,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from pydantic import BaseModel
-from tests.property.fuzz_support import bends, bent
+from tests.property.fuzz_support import bends, mutated
 from tests.support.encoding import encode_frame, payload_of
 from tests.support.state_machine_driver import Driver
 from tests.unit.peers.support import EXAMPLE_IDS, EXAMPLES
@@ -200,7 +200,7 @@ def read_error(data: bytes) -> None:
     assert isinstance(found, OarlockError)
 
 
-ANSWER = (
+RESPONSE = (
     b"HTTP/1.1 200 OK\r\ncontent-type: application/octet-stream\r\ntransfer-encoding: chunked\r\n\r\n"
     b"10\r\n" + encode_frame(b"8 bytes!") + b"\r\n9\r\n" + encode_frame(b"y") + b"\r\n0\r\n\r\n"
 )
@@ -229,23 +229,23 @@ class NoTransport(asyncio.Transport):
         pass
 
 
-def read_answer(data: bytes) -> None:
+def read_response(data: bytes) -> None:
     """As a socket hands it over, in two pieces, and then ends."""
 
-    async def hear(connection: StreamConnection) -> None:
+    async def receive(connection: StreamConnection) -> None:
         await connection.read_headers()
         await connection.read(lambda piece: FrameReader().feed(piece) and None)
 
     async def play() -> None:
         connection = StreamConnection(b"")
         connection.connection_made(NoTransport())
-        hearing = asyncio.create_task(hear(connection))
+        receiving = asyncio.create_task(receive(connection))
         for piece in (data[: len(data) // 2], data[len(data) // 2 :]):
             connection.data_received(piece)
             await asyncio.sleep(0)
             await asyncio.sleep(0)
         connection.connection_lost(None)
-        await hearing
+        await receiving
 
     asyncio.run(play())
 
@@ -287,7 +287,7 @@ PARSERS: dict[str, tuple[bytes, Callable[[bytes], object], tuple[type[Exception]
         f"message {name}": (encode_message(message), decode_message, (Undecodable,))
         for name, message in zip(EXAMPLE_IDS, EXAMPLES, strict=True)
     },
-    "answer": (ANSWER, read_answer, (StreamBroken, FrameError)),
+    "answer": (RESPONSE, read_response, (StreamBroken, FrameError)),
     "refusal": (REFUSAL, read_refusal, ()),
     "kind": (b"kind=control", _stream_kind, ()),
     "hello": (encode_handshake(HELLO), decode_handshake, (BadHandshake,)),
@@ -325,7 +325,7 @@ def test_parser_returns_or_raises_a_declared_error_within_bounded_memory(
     data, parse, declared = PARSERS[name]
     tracemalloc.start()
     try:
-        parse(bent(data, how) if noise is None else noise)
+        parse(mutated(data, how) if noise is None else noise)
     except declared:
         pass
     finally:
@@ -408,7 +408,7 @@ class Owner:
     def deliver(self, message: PeerMessage) -> None:
         self.delivered.append(message)
 
-    def admit_response(self, answer: Handshake) -> None:
+    def admit_response(self, response: Handshake) -> None:
         pass
 
     def received_handshake(self, handshake: Handshake) -> None:
@@ -418,7 +418,7 @@ class Owner:
         self.ended.set()
 
 
-async def hear(data: bytes, peer: str, kind: StreamKind) -> tuple[PeerCounters, list[PeerMessage]]:
+async def receive_stream(data: bytes, peer: str, kind: StreamKind) -> tuple[PeerCounters, list[PeerMessage]]:
     owner = Owner(data)
     link = Link(owner, peer, kind)  # type: ignore[arg-type]
     link.start()
@@ -436,12 +436,12 @@ def test_mutated_stream_is_delivered_or_counted_as_rejected() -> None:
     @given(message=st.sampled_from(EXAMPLES), kind=st.sampled_from(StreamKind), how=bends, inside=st.booleans())
     def streams(message: PeerMessage, kind: StreamKind, how: list[tuple[str, int, int]], inside: bool) -> None:
         payload = encode_message(message)
-        data = encode_frame(bent(payload, how)) if inside else bent(encode_frame(payload), how)
+        data = encode_frame(mutated(payload, how)) if inside else mutated(encode_frame(payload), how)
         try:
             frames, broken = len(FrameReader().feed(data)), ""
         except FrameError as error:
             frames, broken = 0, error.code
-        counters, delivered = asyncio.run(hear(data, peer, kind))
+        counters, delivered = asyncio.run(receive_stream(data, peer, kind))
         rejected = counters.rejected
         assert counters.frames_received == frames
         lost = sum(rejected[reason] for reason in ("undecodable", "misaddressed", "wrong_stream"))
@@ -502,7 +502,7 @@ def apply_entry(kind: int, data: bytes) -> bool:
 @given(how=bends)
 def test_mutated_entry_is_applied_or_reported_as_unknown(kind: EntryKind, how: list[tuple[str, int, int]]) -> None:
     """Rule 34: what this member cannot read stops it before the entry, with nothing changed."""
-    apply_entry(kind, bent(ENTRIES[kind], how))
+    apply_entry(kind, mutated(ENTRIES[kind], how))
 
 
 @pytest.mark.parametrize("kind", EntryKind)
@@ -536,7 +536,7 @@ def test_key_value_store_handles_any_command_payload(payload: bytes, how: list[t
     """A command that makes no sense is INVALID on every member, and changes nothing (machine.protocol)."""
     with tempfile.TemporaryDirectory() as directory:
         driver = Driver(Path(directory) / "state.mdb", KvMachine())
-        driver.commands(payload, bent(encode_put(b"k", b"v"), how), encode_put(b"after", b"all"))
+        driver.commands(payload, mutated(encode_put(b"k", b"v"), how), encode_put(b"after", b"all"))
         assert driver.environment.applied.index == len(driver.entries)
 
 
@@ -548,6 +548,6 @@ def test_custom_state_machine_handles_any_command_payload(payload: bytes, how: l
     with tempfile.TemporaryDirectory() as directory:
         driver = Driver(Path(directory) / "state.mdb", USERS)
         driver.apply([driver.entry(EntryKind.MACHINE, ENTRIES[EntryKind.MACHINE])])
-        results = driver.commands(payload, bent(written, how), written)
+        results = driver.commands(payload, mutated(written, how), written)
         assert results[-1].status == Status.OK
         driver.close()

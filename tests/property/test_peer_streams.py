@@ -21,7 +21,7 @@ CLUSTERS = ("", "one", "two")
 WINDOW, CHUNK = 1000, 300
 
 
-def hello_of(sender: str, target: str, cluster_id: str) -> Handshake:
+def handshake_of(sender: str, target: str, cluster_id: str) -> Handshake:
     return Handshake(1, cluster_id, sender, "http://b:2380", "", target, 1, HandshakeKind.CONTROL)
 
 
@@ -31,7 +31,7 @@ def test_handshake_is_accepted_only_for_the_right_sender_target_and_cluster(mine
     belong to none."""
     me = LocalIdentity(A, mine, "http://a:2380", "", 1)
     for sender, target, theirs in product((A, B), (A, B, C, ""), CLUSTERS):
-        verdict = check_identity(me, hello_of(sender, target, theirs))
+        verdict = check_identity(me, handshake_of(sender, target, theirs))
         fits = target == A and sender != A and theirs != "" and mine in ("", theirs)
         assert (verdict is HandshakeResult.OK) == fits, (sender, target, theirs, verdict)
 
@@ -41,7 +41,7 @@ def test_handshake_response_from_the_wrong_member_is_rejected() -> None:
     for asked, answering in product((A, B, C), repeat=2):
         refused = False
         try:
-            check_response(hello_of(C, asked, "one"), hello_of(answering, C, "one"))
+            check_response(handshake_of(C, asked, "one"), handshake_of(answering, C, "one"))
         except HandshakeRejected as rejection:
             refused = rejection.code == "wrong_target"
         assert refused == (asked != answering)
@@ -51,9 +51,9 @@ def test_handshake_response_from_the_wrong_member_is_rejected() -> None:
 def test_flipped_bit_in_a_stream_never_delivers_a_damaged_frame(cut: int) -> None:
     """What comes out is what was sent, up to the damage, and never all of it."""
     sent = [b"first", b"\0" * 9, b"the last of them"]
-    whole = b"".join(encode_frame(payload) for payload in (sent[0], b"", *sent[1:]))
-    for bit in range(8 * len(whole)):
-        damaged = bytearray(whole)
+    stream = b"".join(encode_frame(payload) for payload in (sent[0], b"", *sent[1:]))
+    for bit in range(8 * len(stream)):
+        damaged = bytearray(stream)
         damaged[bit // 8] ^= 1 << bit % 8
         reader, got = FrameReader(), []
         try:

@@ -71,9 +71,9 @@ def test_two_recoveries_without_a_common_member_never_both_proceed() -> None:
 def test_missing_members_of_a_joint_configuration_are_reported() -> None:
     """In particular not as a majority of the half that a joint configuration leaves behind."""
     joint = configuration("ad", outgoing="abc", at="3.7", committed=False)
-    told = [frozen("a", configuration("abc"), joint)]
-    assert {m.id for m in decide_recovery(told, ids("d")).missing} == ids("bc")
-    assert decide_recovery(told, ids("bcd")).can_proceed
+    reports = [frozen("a", configuration("abc"), joint)]
+    assert {m.id for m in decide_recovery(reports, ids("d")).missing} == ids("bc")
+    assert decide_recovery(reports, ids("bcd")).can_proceed
 
 
 def test_decision_uses_the_latest_committed_configuration_and_all_later_ones() -> None:

@@ -18,10 +18,10 @@ from oarlock.wire.recovery_steps import AdminCall, AdminFailure, AdminReply, Rec
 
 
 def drive(steps: RecoverySteps[Any], serve: Callable[[AdminCall], AdminReply]) -> Any:
-    said: AdminReply = None
+    reply: AdminReply = None
     while True:
         try:
-            said = serve(steps.send(said))
+            reply = serve(steps.send(reply))
         except StopIteration as end:
             return end.value
 
@@ -41,17 +41,17 @@ def test_two_concurrent_recoveries_create_at_most_one_cluster() -> None:
         ending = rng.random() < 0.3
         steps: list[RecoverySteps[Any]] = [recovering("1", models)]
         steps.append(cancel("2", CLUSTER, models, ()) if ending else recovering("2", models))
-        said: list[AdminReply] = [None, None]
+        replies: list[AdminReply] = [None, None]
         running, one = [0, 1], 0
         while running:
             if one not in running or rng.random() < 0.15:
                 one = rng.choice(running)
             try:
-                call = steps[one].send(said[one])
+                call = steps[one].send(replies[one])
             except StopIteration:
                 running.remove(one)
             else:
-                said[one] = models[call.url].serve(call, readable=rng.random() < 0.8)
+                replies[one] = models[call.url].serve(call, readable=rng.random() < 0.8)
         recovered = [m for m in models.values() if m.cluster != CLUSTER]
         awake = [m for m in models.values() if m.cluster == CLUSTER and not m.request]
         made[len(recovered)] += 1
@@ -67,8 +67,10 @@ def test_chosen_survivor_is_remembered_until_the_recovery_is_started_over(how: s
     chosen, *others = models.values()
 
     def serve(call: AdminCall) -> AdminReply:
-        said = models[call.url].serve(call) if how == "recovered" or not isinstance(call.body, RecoverRequest) else None
-        return said or AdminFailure("", "no answer")
+        reply = (
+            models[call.url].serve(call) if how == "recovered" or not isinstance(call.body, RecoverRequest) else None
+        )
+        return reply or AdminFailure("", "no answer")
 
     drive(recovering("1", models), serve)
     chosen.up = False

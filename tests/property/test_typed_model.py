@@ -44,19 +44,19 @@ def play(state: Any, steps: list[Any]) -> list[Any]:
     """What a command does, on the machine or on the model alike."""
     seen: list[Any] = []
     for kind, key, number in steps:
-        place = (number % 3, key)
+        row_key = (number % 3, key)
         match kind:
             case "set":
                 state.numbers[key] = number
             case "pop":
                 seen.append(state.numbers.pop(key, None))
             case "append":
-                state.lists.setdefault(place, []).append(number)
+                state.lists.setdefault(row_key, []).append(number)
             case "change":
                 for one in state.lists.values():
                     one.append(number)
             case "drop":
-                state.lists.pop(place, None)
+                state.lists.pop(row_key, None)
             case "look":
                 seen.append([sorted(state.numbers), len(state.lists), [list(one) for one in state.lists.values()]])
             case "reject":

@@ -10,19 +10,19 @@ import sys
 import time
 from collections import Counter
 
-from tests.simulation.runs import Told, run_all, shrink
+from tests.simulation.runs import RunResult, run_all, shrink
 
 LINES = 60  # of a failed run's trace, without --trace
 
 
-def tell_failure(told: Told, events: int, without: list[str], golden: pathlib.Path | None) -> None:
-    print(f"seed {told.seed}: {told.failure}", flush=True)
-    shrunk = shrink(told, events, without)
-    print(*shrunk.told.lines[-LINES:], sep="\n")
+def report_failure(result: RunResult, events: int, without: list[str], golden: pathlib.Path | None) -> None:
+    print(f"seed {result.seed}: {result.failure}", flush=True)
+    shrunk = shrink(result, events, without)
+    print(*shrunk.result.lines[-LINES:], sep="\n")
     print(f"again: {shrunk.command}\n", flush=True)
     if golden is not None:
-        path = golden / f"seed-{told.seed}.txt"
-        path.write_text("\n".join([f"# {shrunk.command}", *shrunk.told.lines]) + "\n")
+        path = golden / f"seed-{result.seed}.txt"
+        path.write_text("\n".join([f"# {shrunk.command}", *shrunk.result.lines]) + "\n")
         print(f"written: {path}")
 
 
@@ -36,21 +36,21 @@ def main() -> int:
     parser.add_argument("--golden", type=pathlib.Path, help="a directory for the scripts of runs that fail")
     arguments = parser.parse_args()
     without = [name for name in arguments.without.split(",") if name]
-    began = time.monotonic()
+    started_at = time.monotonic()
     together: Counter[str] = Counter()
     failed = acknowledged = events = 0
-    for told in run_all(range(arguments.first, arguments.first + arguments.seeds), arguments.events, without):
-        together.update(told.reached)
-        acknowledged += told.acknowledged
-        events += told.events
+    for result in run_all(range(arguments.first, arguments.first + arguments.seeds), arguments.events, without):
+        together.update(result.reached)
+        acknowledged += result.acknowledged
+        events += result.events
         if arguments.trace:
-            print(*told.lines, sep="\n")
-        if told.failure:
+            print(*result.lines, sep="\n")
+        if result.failure:
             failed += 1
-            tell_failure(told, arguments.events, without, arguments.golden)
+            report_failure(result, arguments.events, without, arguments.golden)
     for point, count in sorted(together.items()):
         print(f"{count:>9}  {point}")
-    took = f"{events} events, {acknowledged} acknowledged writes in {time.monotonic() - began:.0f} s"
+    took = f"{events} events, {acknowledged} acknowledged writes in {time.monotonic() - started_at:.0f} s"
     print(f"{arguments.seeds} seeds, {took}; failed: {failed}")
     return 1 if failed else 0
 

@@ -30,7 +30,7 @@ class Admin:
         self.wanted = {p.name for p in processes[:wanted]}
         self.restless = restless  # how likely a round changes something that nobody needs changed
         self.min_voters = world.rng.choice((1, 1, wanted))
-        self.founded = False
+        self.bootstrapped = False
         self.busy = False
         self.given_up: set[str] = set()  # ids that a person found to be astray
         self._alarmed_at: float | None = None
@@ -73,7 +73,7 @@ class Admin:
         """Once in a while. One thing at a time."""
         if self.busy:
             return
-        if not self.founded:
+        if not self.bootstrapped:
             self._found()
             return
         for process in self.processes:
@@ -83,7 +83,7 @@ class Admin:
                     continue  # it waits for a newer version, not for another disk
                 self._do(process, "reset", self._reset(process))
                 return
-            if self._nobody_tells(process):
+            if self._is_unaware_of_removal(process):
                 self.world.note("adm", f"wipes {process.name}")
                 process.kill()
                 process.swap_disk(None)
@@ -110,10 +110,10 @@ class Admin:
         elif self._alarmed_at is None:
             self._alarmed_at = self.world.now
         elif self.world.now - self._alarmed_at > ALARM_SECONDS:
-            if self.world.astray.keys() - self.given_up:
+            if self.world.diverged.keys() - self.given_up:
                 self.world.reach("admin: a person told who went astray")
-            self.given_up |= self.world.astray.keys()
-            if self.wanted <= {one.rpartition("-")[0] for one in self.world.astray}:  # nobody would have the state
+            self.given_up |= self.world.diverged.keys()
+            if self.wanted <= {one.rpartition("-")[0] for one in self.world.diverged}:  # nobody would have the state
                 self.wanted |= self.names_in(self.configuration() or Configuration())
 
     def _is_lost(self, node: Node) -> bool:
@@ -127,7 +127,7 @@ class Admin:
         hasty = self.configuration(committed=True) is None  # it must refuse then, if its vote may be needed
         return hasty or node.node_id.rpartition("-")[0] not in self.names_in(driver.core.committed_placed.configuration)
 
-    def _nobody_tells(self, process: Process) -> bool:
+    def _is_unaware_of_removal(self, process: Process) -> bool:
         """It was removed while it was cut off, and where it looks for those whom it knew is no member: they are removed
         too, or are elsewhere. It refuses a reset. A person can see why, and delete its data."""
         configuration, node = self.configuration(committed=True), process.node
@@ -153,7 +153,7 @@ class Admin:
 
     async def _bootstrap(self, node: Node) -> None:
         await node.bootstrap("request-1", CLUSTER, self.min_voters)
-        self.founded = True
+        self.bootstrapped = True
 
     def _reconcile(self, leader: Process) -> bool:
         """Toward the members that are wanted: lost ones are replaced, new ones come as learners that shall vote."""
@@ -222,7 +222,7 @@ class Admin:
     def _too_few(self, voters: list[Member]) -> bool:
         """Without one of them that has lost what it knew, and is about to find out: it takes two others to go on."""
         rotten = {p.name for p in self.processes if p.disk.rotten}
-        lost = any(m.id in self.world.astray or m.id.rpartition("-")[0] in rotten for m in voters)
+        lost = any(m.id in self.world.diverged or m.id.rpartition("-")[0] in rotten for m in voters)
         return lost and len(voters) < 3
 
     async def _change(self, node: Node, voters: list[Member], learners: list[Member], token: str) -> None:

@@ -17,10 +17,10 @@ from tests.simulation import large_stores
 from tests.simulation.checks import coverage, linearizability
 from tests.simulation.checks.ledger import Ledger
 from tests.simulation.checks.oracles import ROUNDED_MS, violated
-from tests.simulation.infrastructure.http_exchange import Answer, Exchange
+from tests.simulation.infrastructure.http_exchange import Exchange, Response
 from tests.simulation.infrastructure.scheduler import Loop, World
-from tests.simulation.operations import LISTS, WRITES, Operation, Refusal, hear, request_of
-from tests.support.load.linearizability import Answer as Found
+from tests.simulation.operations import LISTS, WRITES, Operation, Refusal, record_response, request_of
+from tests.support.load.linearizability import Decision as Found
 
 from oarlock.kv.commands import encode_delete, encode_put
 from oarlock.kv.query import KeyValue
@@ -110,7 +110,7 @@ class Clients:
         if not self._repeats or self._repeats[0][0] > self.world.now:
             return None
         _, op = self._repeats.popleft()
-        return replace(op, again=True, end=0.0, outcome="unknown", code="", result=None, tries=1, answered=False)
+        return replace(op, again=True, end=0.0, outcome="unknown", code="", result=None, tries=1, has_response=False)
 
     def _send(self, client: int, op: Operation) -> None:
         world = self.world
@@ -123,35 +123,35 @@ class Clients:
         if process.up:
             process.loop.after(world.rng.uniform(0.0002, 0.002), self._arrive, process, client, op, attempt)
         else:
-            self.loop.after(0.001, self._answer, client, op, attempt, None)
+            self.loop.after(0.001, self._on_response, client, op, attempt, None)
 
     def _arrive(self, process: Process, client: int, op: Operation, attempt: int) -> None:
         """On the member's loop."""
 
-        def told(answer: Answer | None) -> None:
-            self.loop.after(self.world.rng.uniform(0.0002, 0.002), self._answer, client, op, attempt, answer)
+        def on_response(response: Response | None) -> None:
+            self.loop.after(self.world.rng.uniform(0.0002, 0.002), self._on_response, client, op, attempt, response)
 
         app = process.api
         if app is None:
-            told(None)
+            on_response(None)
             return
-        exchange = Exchange(process, request_of(op), coverage.see_answer(process, told))
+        exchange = Exchange(process, request_of(op), coverage.observe_response(process, on_response))
         process.loop.after(op.patience_seconds, exchange.leave)
         exchange.begin(app)
 
     def _late(self, client: int, op: Operation, attempt: int) -> None:
-        if op.tries == attempt and not op.answered:
+        if op.tries == attempt and not op.has_response:
             self.world.reach("client: no answer in time")
             if op.unfinished and op.outcome != "unsettled":
                 self._refused(client, op, Refusal("unfinished", "not_applied"))
             else:
                 self._retry(client, op, "late")
 
-    def _answer(self, client: int, op: Operation, attempt: int, answer: Answer | None) -> None:
+    def _on_response(self, client: int, op: Operation, attempt: int, response: Response | None) -> None:
         """Without an answer there was no connection."""
-        if op.answered or op.tries != attempt:
+        if op.has_response or op.tries != attempt:
             return
-        rejection = hear(op, answer) if answer is not None else Refusal("unreachable", "not_applied")
+        rejection = record_response(op, response) if response is not None else Refusal("unreachable", "not_applied")
         if rejection is not None:
             self._refused(client, op, rejection)
         elif op.next:
@@ -183,10 +183,10 @@ class Clients:
         self._finish(client, op)
 
     def _finish(self, client: int, op: Operation) -> None:
-        op.answered, op.end = True, self.world.now
+        op.has_response, op.end = True, self.world.now
         self.done.append(op)
         self.open.discard(client)
-        self._judge_now(op)
+        self._check_now(op)
         if op.outcome == "acknowledged":
             self._learn(op)
         if op.idempotency and op.outcome != "not_applied" and self.world.rng.random() < 0.3:
@@ -205,45 +205,45 @@ class Clients:
 
     # -- judging
 
-    def _judge_now(self, op: Operation) -> None:
+    def _check_now(self, op: Operation) -> None:
         if op.outcome != "acknowledged":
             return
         if op.kind in WRITES:
-            self._judge_write(op)
+            self._check_write(op)
             return
         if not op.stale and not op.pinned and op.revision < op.floor:
             raise violated("linearizable", f"{op} is stale: revision {op.floor} had been seen before it began")
         if op.kind in LISTS:
-            self._judge_list(op)
+            self._check_list(op)
             return
         wanted = self.ledger.at(op.key, op.revision)
         found = op.item
-        said = None if found is None else (found.value, found.create_revision, found.mod_revision, found.version)
+        actual = None if found is None else (found.value, found.create_revision, found.mod_revision, found.version)
         right = None if wanted is None else (wanted.value, wanted.create_revision, wanted.mod_revision, wanted.version)
-        if said != right:
-            raise violated("read", f"{op} read {said} at revision {op.revision}, and the log says {right}")
+        if actual != right:
+            raise violated("read", f"{op} read {actual} at revision {op.revision}, and the log says {right}")
 
-    def _judge_write(self, op: Operation) -> None:
+    def _check_write(self, op: Operation) -> None:
         result = op.result
         assert result is not None
         exact = op.kind == "put" and op.changes
         fates = self.ledger.fates.get(op.mark, [])
-        told = [
+        matches = [
             f
             for f in fates
             if (f.status, f.body) == (result.status, result.body)
             and (f.revision == result.revision if exact else f.revision <= result.revision)
         ]
-        if not told:
+        if not matches:
             raise violated("acknowledged", f"{op} was answered, and the log says {fates}")
-        if op.again and not told[-1].anew:
+        if op.again and not matches[-1].newly_applied:
             self.world.reach("client: a repeat got the first answer")
-        self.ledger.acknowledged = max(self.ledger.acknowledged, told[0].index)
-        op.revision = told[0].revision
+        self.ledger.acknowledged = max(self.ledger.acknowledged, matches[0].index)
+        op.revision = matches[0].revision
         if op.revision < op.floor or (op.changes and op.tries == 1 and op.revision <= op.floor):
             raise violated("linearizable", f"{op} took effect before what had ended when it began")
 
-    def _judge_list(self, op: Operation) -> None:
+    def _check_list(self, op: Operation) -> None:
         wanted = self.ledger.listed(op.key, op.revision)
         if op.kind == "count":
             if op.count != len(wanted):
@@ -251,12 +251,12 @@ class Clients:
             return
         if op.kind == "stream" and op.limit:
             wanted = wanted[: op.limit]
-        said = [(i.key, i.value, i.create_revision, i.mod_revision, i.version) for i in op.items]
+        actual = [(i.key, i.value, i.create_revision, i.mod_revision, i.version) for i in op.items]
         right = [(key, i.value, i.create_revision, i.mod_revision, i.version) for key, i in wanted]
-        if said != right:
-            raise violated("list", f"{op} listed {said} at revision {op.revision}, and the log says {right}")
+        if actual != right:
+            raise violated("list", f"{op} listed {actual} at revision {op.revision}, and the log says {right}")
 
-    def judge_at_end(self) -> None:
+    def check_at_end(self) -> None:
         """Once everything is committed that ever will be."""
         outlived = set()  # keys with a write that was applied anew once its record had ended
         for op in self.done:
@@ -265,16 +265,16 @@ class Clients:
                 raise violated("outcome", f"{op} was refused as not applied, and is in the log: {fates}")
             if len(fates) > 1 and not op.idempotency:
                 raise violated("doubled", f"{op} stands in the log {len(fates)} times: {fates}")
-            anew = [fate for fate in fates if fate.anew]
-            for first, second in itertools.pairwise(anew):
+            fresh = [fate for fate in fates if fate.newly_applied]
+            for first, second in itertools.pairwise(fresh):
                 outlived.add(op.key)
                 self.world.reach("client: a repeat came after its record's end")
                 if second.at_ms - first.at_ms < self.ledger.lifetime_ms - ROUNDED_MS:
                     raise violated("doubled", f"{op} was applied twice while its key was to be remembered: {fates}")
             if op.outcome == "acknowledged" and op.kind in WRITES and not fates:
                 raise violated("lost", f"{op} was acknowledged, and is not in the log")
-        for key, answer in linearizability.judge(op for op in self.done if op.key not in outlived).items():
-            if answer is not Found.YES:
+        for key, response in linearizability.check_keys(op for op in self.done if op.key not in outlived).items():
+            if response is not Found.YES:
                 history = "\n".join(str(op) for op in self.done if op.key == key)
-                raise violated("search", f"is the history of {key!r} linearizable? {answer}\n{history}")
+                raise violated("search", f"is the history of {key!r} linearizable? {response}\n{history}")
             self.world.reach("end: a short history was searched")

@@ -319,14 +319,14 @@ class Faults:
         """The next ranges of a snapshot, of which some has come already, break off on their way."""
         left = self.world.rng.randint(1, 3)
 
-        def begun(connection: Connection) -> None:
+        def started(connection: Connection) -> None:
             nonlocal left
             if left and not self.ended:
                 left -= 1
                 self.did("a snapshot broken off")
                 self.keeper.after(self.world.rng.uniform(0.0, 0.001), lambda: connection.lost(""))
 
-        self.network.on_range = begun
+        self.network.on_range = started
 
     def noisy(self) -> None:
         self.did("messages lost, doubled, swapped")
@@ -366,12 +366,12 @@ class Faults:
             disk = process.disk
             disk.fail = failing(self.world.rng.choice(("sync", "write", "read")))
 
-            def mend() -> None:
+            def repair() -> None:
                 disk.fail = healthy
                 if not process.up:
                     process.start()
 
-            self._later(mend, 1.0)
+            self._later(repair, 1.0)
 
     def full_disk(self) -> None:
         if process := self._one():
@@ -387,7 +387,7 @@ class Faults:
         configuration = self.admin.configuration(committed=True)  # else the one before it may still have to decide
         if configuration is None or configuration.outgoing or len(configuration.voters) < 3 or self.admin.busy:
             return False
-        if any(m.id in self.world.astray for m in (*configuration.voters, *configuration.learners)):
+        if any(m.id in self.world.diverged for m in (*configuration.voters, *configuration.learners)):
             return False
         if any(p.disk.rotten for p in self.processes):
             return False
@@ -484,8 +484,8 @@ class Faults:
         hashes = process.node.active_driver().replica.reports.states
         for table in (hashes._recent, hashes._checkpoints):  # A hash that changes without an entry would be damage.
             table.pop(environment.applied.index, None)
-        self.world.astray[process.node.node_id] = environment
-        self.world.strayed.add(process.node.node_id)
+        self.world.diverged[process.node.node_id] = environment
+        self.world.ever_diverged.add(process.node.node_id)
         self.world.wrong.add((environment.applied.index, environment.state_hash))
         self.did("a state gone astray")
 

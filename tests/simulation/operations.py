@@ -12,7 +12,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 from tests.simulation.checks.oracles import violated
-from tests.simulation.infrastructure.http_exchange import Answer, Request
+from tests.simulation.infrastructure.http_exchange import Request, Response
 
 from oarlock.kv.commands import Put, decode_operation, pack_number
 from oarlock.kv.query import KeyValue
@@ -52,7 +52,7 @@ class Operation:
     next: str = ""  # the page after these
     revision: int = 0  # at which it saw the store, or changed it
     tries: int = 0
-    answered: bool = field(default=False, repr=False)
+    has_response: bool = field(default=False, repr=False)
 
     @property
     def changes(self) -> bool:
@@ -107,80 +107,80 @@ def _write(op: Operation) -> Request:
     return Request("PUT", _target(op.key, {}), tuple(headers), parts, op.unfinished, op.mark)
 
 
-def hear(op: Operation, answer: Answer) -> Refusal | None:
+def record_response(op: Operation, response: Response) -> Refusal | None:
     """Writes down what it says. A list may have a `next` page then."""
-    status, headers = answer.status, answer.headers
+    status, headers = response.status, response.headers
     revision = int(headers[b"oarlock-revision"])
     if op.kind in WRITES:
-        result = _result(op, answer, revision)
+        result = _result(op, response, revision)
         if result is None:
-            return _refusal(op, answer)
+            return _refusal(op, response)
         op.result, op.revision = result, result.revision
     elif status == 200 and op.kind == "read":
         numbers = (headers[b"oarlock-create-revision"], headers[b"etag"].strip(b'"'), headers[b"oarlock-version"])
-        op.item = KeyValue(op.key, answer.body, *map(int, numbers))
+        op.item = KeyValue(op.key, response.body, *map(int, numbers))
         op.revision = op.pinned or revision
     elif status == 304 and op.cached is not None:
-        _check(op, answer, headers[b"etag"] == b'"%d"' % op.cached.mod_revision)
+        _check(op, response, headers[b"etag"] == b'"%d"' % op.cached.mod_revision)
         op.item, op.revision = op.cached, op.pinned or revision
     elif status == 404 and op.kind == "read":
         op.revision = op.pinned or revision
     elif status == 200:
-        return _hear_list(op, answer, revision)
+        return _record_list(op, response, revision)
     else:
-        return _refusal(op, answer)
+        return _refusal(op, response)
     return None
 
 
-def _hear_list(op: Operation, answer: Answer, revision: int) -> Refusal | None:
+def _record_list(op: Operation, response: Response, revision: int) -> Refusal | None:
     if op.kind == "stream":
-        lines = [msgspec.json.decode(line) for line in answer.body.splitlines()]
+        lines = [msgspec.json.decode(line) for line in response.body.splitlines()]
         if lines and "code" in lines[-1]:
             return Refusal(lines[-1]["code"], lines[-1]["outcome"])
         op.items, op.revision = tuple(map(_item, lines)), op.pinned or revision
         return None
-    told = msgspec.json.decode(answer.body)
-    _check(op, answer, told["revision"] == (op.revision or op.pinned or told["revision"]))
-    op.revision = told["revision"]
+    body = msgspec.json.decode(response.body)
+    _check(op, response, body["revision"] == (op.revision or op.pinned or body["revision"]))
+    op.revision = body["revision"]
     if op.kind == "count":
-        op.count = told["count"]
+        op.count = body["count"]
     else:
-        op.items += tuple(map(_item, told["items"]))
-        op.next = told.get("next", "")
-        _check(op, answer, told["more"] == bool(op.next))
+        op.items += tuple(map(_item, body["items"]))
+        op.next = body.get("next", "")
+        _check(op, response, body["more"] == bool(op.next))
     return None
 
 
-def _item(told: dict[str, Any]) -> KeyValue:
-    numbers = (told["create_revision"], told["mod_revision"], told["version"])
-    return KeyValue(told["key"].encode(), told["value"].encode(), *numbers)
+def _item(fields: dict[str, Any]) -> KeyValue:
+    numbers = (fields["create_revision"], fields["mod_revision"], fields["version"])
+    return KeyValue(fields["key"].encode(), fields["value"].encode(), *numbers)
 
 
-def _result(op: Operation, answer: Answer, revision: int) -> Result | None:
+def _result(op: Operation, response: Response, revision: int) -> Result | None:
     """None: a refusal, which the log knows nothing of."""
-    match answer.status:
+    match response.status:
         case 200 | 201:
-            told = msgspec.json.decode(answer.body)
-            right = told["key"].encode() == op.key and answer.headers[b"etag"] == b'"%d"' % told["revision"]
-            _check(op, answer, right and told["revision"] <= revision)
-            status = Status.CREATED if answer.status == 201 else Status.OK
-            return Result(status, told["revision"], pack_number(told["version"]))
+            body = msgspec.json.decode(response.body)
+            right = body["key"].encode() == op.key and response.headers[b"etag"] == b'"%d"' % body["revision"]
+            _check(op, response, right and body["revision"] <= revision)
+            status = Status.CREATED if response.status == 201 else Status.OK
+            return Result(status, body["revision"], pack_number(body["version"]))
         case 204:
             return Result(Status.OK, revision)
         case 404:
             return Result(Status.NOT_FOUND, revision)
         case 412:
-            current = msgspec.json.decode(answer.body)["current_mod_revision"]
+            current = msgspec.json.decode(response.body)["current_mod_revision"]
             return Result(Status.PRECONDITION, revision, pack_number(current))
     return None
 
 
-def _refusal(op: Operation, answer: Answer) -> Refusal:
-    problem = msgspec.json.decode(answer.body)
-    _check(op, answer, answer.status not in UNDESERVED or (op.stale and problem["code"] == FUTURE))
+def _refusal(op: Operation, response: Response) -> Refusal:
+    problem = msgspec.json.decode(response.body)
+    _check(op, response, response.status not in UNDESERVED or (op.stale and problem["code"] == FUTURE))
     return Refusal(problem["code"], problem["outcome"])
 
 
-def _check(op: Operation, answer: Answer, right: bool) -> None:
+def _check(op: Operation, response: Response, right: bool) -> None:
     if not right:
-        raise violated("answer", f"{op} was answered {answer}")
+        raise violated("answer", f"{op} was answered {response}")

@@ -26,7 +26,7 @@ SHORTEST = 500  # events
 _ORACLE = re.compile(r"Violated: \[([a-z ]+)\]")
 
 
-class Told(NamedTuple):
+class RunResult(NamedTuple):
     seed: int
     failure: str  # "" for none
     lines: tuple[str, ...]
@@ -43,7 +43,7 @@ class Told(NamedTuple):
         return found[1] if found else ""
 
 
-def run(seed: int, events: int, without: Collection[str] = (), within: str | None = MEMORY) -> Told:
+def run(seed: int, events: int, without: Collection[str] = (), within: str | None = MEMORY) -> RunResult:
     """One scenario. What an oracle found is told, what nobody expected is raised."""
     warnings.filterwarnings("ignore", "coroutine .* was never awaited")  # of processes that were killed at birth
     sys.unraisablehook = lambda _: None  # of coroutines that are thrown away between two scenarios, where no loop runs
@@ -53,7 +53,7 @@ def run(seed: int, events: int, without: Collection[str] = (), within: str | Non
         scenario, failure = error.__dict__["scenario"], f"{type(error).__name__}: {error}"
     assert isinstance(scenario, Scenario)
     world = scenario.world
-    return Told(
+    return RunResult(
         seed,
         failure,
         tuple(world.lines),
@@ -70,7 +70,7 @@ def _begin_process() -> None:
     gc.freeze()  # or the collection before each scenario would go through all modules
 
 
-def run_all(seeds: Iterable[int], events: int, without: Collection[str] = ()) -> Iterator[Told]:
+def run_all(seeds: Iterable[int], events: int, without: Collection[str] = ()) -> Iterator[RunResult]:
     """What each told, in the order of the seeds. Ctrl-C ends the processes at once, as a run would take the exception
     for one of its own; so the directories that they leave are removed here."""
     with (
@@ -83,7 +83,7 @@ def run_all(seeds: Iterable[int], events: int, without: Collection[str] = ()) ->
 
 @dataclass(frozen=True)
 class Shrunk:
-    told: Told
+    result: RunResult
     events: int
     without: tuple[str, ...]
 
@@ -91,20 +91,20 @@ class Shrunk:
     def command(self) -> str:
         """That repeats it."""
         less = f" --without {','.join(self.without)}" if self.without else ""
-        return f".venv/bin/python -m tests.simulation --seeds 1 --from {self.told.seed} --events {self.events}{less}"
+        return f".venv/bin/python -m tests.simulation --seeds 1 --from {self.result.seed} --events {self.events}{less}"
 
 
-def shrink(told: Told, events: int, without: Collection[str] = ()) -> Shrunk:
+def shrink(result: RunResult, events: int, without: Collection[str] = ()) -> Shrunk:
     """Fewer kinds of fault and fewer events, as long as the same oracle stops the run."""
-    best = Shrunk(told, events, tuple(without))
-    for fault in told.faults:
+    best = Shrunk(result, events, tuple(without))
+    for fault in result.faults:
         less = (*best.without, fault)
-        again = run(told.seed, best.events, less)
-        if again.failure and again.oracle == told.oracle:
+        again = run(result.seed, best.events, less)
+        if again.failure and again.oracle == result.oracle:
             best = Shrunk(again, best.events, less)
     while best.events > SHORTEST:
-        again = run(told.seed, best.events // 2, best.without)
-        if not again.failure or again.oracle != told.oracle:
+        again = run(result.seed, best.events // 2, best.without)
+        if not again.failure or again.oracle != result.oracle:
             break
         best = Shrunk(again, best.events // 2, best.without)
     return best

@@ -79,9 +79,9 @@ class Scenario:
         if not world.run(HEALING_EVENTS, HEALING_SECONDS, lambda: self.clients.acknowledged > before):
             raise violated("liveness", f"no write is acknowledged after all had healed: {self.states()}")
         self.clients.stopped = True
-        if not world.run(HEALING_EVENTS, HEALING_SECONDS, self._whole_at_times):
+        if not world.run(HEALING_EVENTS, HEALING_SECONDS, self._is_healthy_at_times):
             raise violated("convergence", f"not whole after all had healed: {self.states()}")
-        self.clients.judge_at_end()
+        self.clients.check_at_end()
         self._compare_states()
         for process in self.processes:
             if process.name in self.admin.wanted:
@@ -140,10 +140,10 @@ class Scenario:
                     wanted.add(process.name)
         self.faults.heal()
 
-    def _whole_at_times(self) -> bool:
-        return self.world.events % 20 == 0 and not self.clients.open and self.whole()
+    def _is_healthy_at_times(self) -> bool:
+        return self.world.events % 20 == 0 and not self.clients.open and self.is_healthy()
 
-    def whole(self) -> bool:
+    def is_healthy(self) -> bool:
         """One leader, the wanted members its voters, every one of them up, caught up, of one mind and of one state, and
         nobody waits for them."""
         leader = self.admin.leader()

@@ -18,7 +18,7 @@ import msgspec
 from tests.simulation.admin import Admin
 from tests.simulation.checks import coverage
 from tests.simulation.infrastructure import process
-from tests.simulation.infrastructure.http_exchange import Answer, Exchange, Request
+from tests.simulation.infrastructure.http_exchange import Exchange, Request, Response
 from tests.simulation.infrastructure.network import Network
 from tests.simulation.infrastructure.process import ForgetfulKv, Process
 from tests.simulation.infrastructure.scheduler import World
@@ -39,7 +39,7 @@ class Call:
 
     world: World
     sent_at: float
-    response: Answer | None = None
+    response: Response | None = None
     finished_at: float | None = None
     lines: list[Any] = field(default_factory=list)
     paused: bool = False
@@ -55,7 +55,7 @@ class Call:
         assert self.response is not None, "there is no response yet"
         return msgspec.json.decode(self.response.body)
 
-    def respond(self, response: Answer) -> None:
+    def respond(self, response: Response) -> None:
         self.response, self.finished_at = response, self.world.now
 
     def begin(self, headers: object) -> None:

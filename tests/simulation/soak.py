@@ -19,30 +19,30 @@ EVENTS = 20_000
 BATCH = 40  # scenarios between two looks at the clock
 
 
-def soak(hours: float, began: float) -> dict[str, Any]:
-    """What was told until `hours` after `began` (seconds of Unix time, which also says which seeds are new)."""
-    first = int(began) * 1000
-    told = {"seeds": 0, "from": first, "events": 0, "acknowledged": 0, "failed": 0}
+def soak(hours: float, started_at: float) -> dict[str, Any]:
+    """What was told until `hours` after `started_at` (seconds of Unix time, which also says which seeds are new)."""
+    first = int(started_at) * 1000
+    totals = {"seeds": 0, "from": first, "events": 0, "acknowledged": 0, "failed": 0}
     for start in itertools.count(first, BATCH):
-        if told["seeds"] and time.time() - began > hours * 3600:
-            return told
+        if totals["seeds"] and time.time() - started_at > hours * 3600:
+            return totals
         for one in run_all(range(start, start + BATCH), EVENTS):
-            told["seeds"] += 1
-            told["events"] += one.events
-            told["acknowledged"] += one.acknowledged
+            totals["seeds"] += 1
+            totals["events"] += one.events
+            totals["acknowledged"] += one.acknowledged
             if one.failure:
-                told["failed"] += 1
+                totals["failed"] += 1
                 shrunk = shrink(one, EVENTS)
                 keep(shrunk)
                 print(f"seed {one.seed}: {one.failure}\nagain: {shrunk.command}", flush=True)
-        print(f"{told['seeds']} scenarios told, {told['failed']} failed", flush=True)
+        print(f"{totals['seeds']} scenarios told, {totals['failed']} failed", flush=True)
     raise AssertionError("time does not end")
 
 
 def keep(shrunk: Shrunk) -> None:
     kept = json.loads(KEPT.read_text())
-    told = shrunk.told
+    result = shrunk.result
     kept.append(
-        {"seed": told.seed, "events": shrunk.events, "without": list(shrunk.without), "what": told.failure[:200]}
+        {"seed": result.seed, "events": shrunk.events, "without": list(shrunk.without), "what": result.failure[:200]}
     )
     KEPT.write_text(json.dumps(kept, indent=1) + "\n")

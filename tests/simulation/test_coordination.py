@@ -50,7 +50,7 @@ def test_oracle_detects_a_lease_that_expired_early(scenario: CoordinationScenari
     scenario.clients.kept[7] = scenario.world.most_ms()
     scenario.clients.ledger.ended_ms[7] = scenario.world.most_ms() - 100
     with pytest.raises(Violated, match=r"^\[lease\]"):
-        scenario.clients.judge_at_end()
+        scenario.clients.check_at_end()
     del scenario.clients.kept[7]
 
 
@@ -73,13 +73,13 @@ def test_oracle_detects_incorrect_watch_events(scenario: CoordinationScenario, w
         {"key": key.decode(), "type": "put" if item else "delete", "value": item.value.decode() if item else ""}
         for key, item in ledger.changes[revision]
     ]
-    told = {
+    message = {
         "missed": {"revision": revision + 1, "events": []},
         "twice": {"revision": revision, "events": events},
         "halved": {"revision": revision, "events": events[:1]},
         "ahead": {"revision": revision},
     }[wrong]
     if wrong == "twice":
-        watcher.read(watcher._connection, msgspec.json.encode(told))
+        watcher.read(watcher._connection, msgspec.json.encode(message))
     with pytest.raises(Violated, match=r"^\[watch\]"):
-        watcher.read(watcher._connection, msgspec.json.encode(told))
+        watcher.read(watcher._connection, msgspec.json.encode(message))

@@ -191,13 +191,13 @@ def test_member_restarted_after_a_power_loss_rejoins_quickly_as_a_non_duplicate(
             if member.name in (connection.opener, connection.server):
                 connection.forth.swallows = connection.back.swallows = True
         member.kill(power=True)
-        began = cluster.now
+        started_at = cluster.now
         start(cluster, member)
         assert member.node is not None
         node_id, peers = member.node.node_id, [one.node for one in cluster.members if one is not member and one.node]
         cluster.sleep(0.9)
         assert all(peer.transport.counters.rejected["duplicate"] for peer in peers), "the old streams look alive"
         cluster.until(lambda: all(peer.transport.connected(node_id) for peer in peers))
-        assert cluster.now - began < 1.5
+        assert cluster.now - started_at < 1.5
         cluster.sleep(5)
         assert [status(one).duplicates for one in cluster.members] == [(), (), ()]

@@ -75,9 +75,9 @@ def test_writes_watches_and_pinned_reads_continue_across_the_switch(cluster: Scr
         cluster.sleep(6)
     gate.is_open = True
     while not gate.run.done():
-        began = cluster.now
+        started_at = cluster.now
         put(cluster, "key")
-        assert cluster.now < began + 0.5
+        assert cluster.now < started_at + 0.5
     gate.run.result()
     put(cluster, "key", b"last")
     cluster.sleep(2)

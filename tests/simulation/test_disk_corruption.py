@@ -30,7 +30,7 @@ def cut(scenario: Scenario) -> bool:
     leader = scenario.admin.leader()
     if leader is None or leader.node is None or leader.node.driver is None or len(scenario.admin.wanted) != 3:
         return False
-    return leader.node.driver.core.first_index > 1 and scenario.clients.acknowledged > 150 and scenario.whole()
+    return leader.node.driver.core.first_index > 1 and scenario.clients.acknowledged > 150 and scenario.is_healthy()
 
 
 def wipe_another(scenario: Scenario, leader: Process) -> Process:
@@ -49,7 +49,7 @@ def test_wiped_member_catches_up_even_if_the_leaders_snapshots_are_corrupted(sce
         for path in leader.disk.snapshot_files():
             leader.disk.flip(path, len(leader.disk.contents(path)) // 2, 3)
     other = wipe_another(scenario, leader)
-    assert scenario.world.run(400_000, 10.0, lambda: scenario.world.events % 20 == 0 and scenario.whole()), (
+    assert scenario.world.run(400_000, 10.0, lambda: scenario.world.events % 20 == 0 and scenario.is_healthy()), (
         scenario.states()
     )
     assert other.node is not None

@@ -44,9 +44,9 @@ class ChainCluster:
 
     def arm(self, seconds: int) -> float:
         """Starts a timer, and returns the virtual time at which it is due."""
-        began = self.cluster.now
+        started_at = self.cluster.now
         self.do("arm", "alarm", timer="alarm", delay_ms=seconds * 1000)
-        return began + seconds
+        return started_at + seconds
 
     def fired_at(self) -> float:
         self.cluster.until(lambda: self.executions("ring"), 100)

@@ -76,7 +76,7 @@ def test_oracle_detects_a_wrong_branch_and_a_wrong_write(clients, created, mod_r
 def test_oracle_detects_a_rejected_write_in_the_log(clients, created, monkeypatch):
     monkeypatch.setattr(clients, "rejected_values", {created.value})
     with pytest.raises(Violated, match=r"^\[etcd txn\]"):
-        clients.judge_at_end()
+        clients.check_at_end()
 
 
 @pytest.mark.parametrize(("age", "is_truncated"), [(0, False), (1, True)])

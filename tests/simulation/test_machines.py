@@ -59,13 +59,13 @@ def test_oracle_detects_cluster_version_3_with_different_states(monkeypatch: pyt
         [run_scenario(seed, EVENTS, kind=DriftingScenario) for seed in range(1, 12, 2)]
 
 
-@pytest.mark.parametrize("said", [77, "not_applied"])
-def test_oracle_detects_a_wrong_result_reported_to_a_client(said: int | str) -> None:
+@pytest.mark.parametrize("outcome", [77, "not_applied"])
+def test_oracle_detects_a_wrong_result_reported_to_a_client(outcome: int | str) -> None:
     with opened(1, kind=SavingsScenario) as scenario:
         scenario.run(2_000)
         movers: Movers = scenario.clients  # type: ignore[assignment]
         ledger: Account = scenario.oracles.ledger  # type: ignore[assignment]
         mark = next(mark for mark, fates in ledger.fates.items() if fates[0][1] >= 0)
-        movers.told[mark] = said
+        movers.outcomes[mark] = outcome
         with pytest.raises(Violated):
-            movers.judge_at_end()
+            movers.check_at_end()

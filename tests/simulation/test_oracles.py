@@ -11,10 +11,10 @@ from tests.simulation import clients, runs
 from tests.simulation.checks import linearizability
 from tests.simulation.checks.ledger import Fate
 from tests.simulation.checks.oracles import participants
-from tests.simulation.infrastructure.http_exchange import Answer
+from tests.simulation.infrastructure.http_exchange import Response
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop, Violated, World
-from tests.simulation.operations import Operation, Refusal, hear
+from tests.simulation.operations import Operation, Refusal, record_response
 from tests.simulation.scenario import Scenario, opened
 
 from oarlock.kv import KeyValue
@@ -32,7 +32,7 @@ def quiet() -> Iterator[Scenario]:
     with opened(SEED) as one:
         one.faults.known = []
         one.admin.restless = 0.0
-        assert one.world.run(60_000, until=lambda: one.clients.acknowledged > 40 and one.whole())
+        assert one.world.run(60_000, until=lambda: one.clients.acknowledged > 40 and one.is_healthy())
         yield one
 
 
@@ -132,9 +132,9 @@ def test_oracle_detects_a_decreasing_commit_index(quiet: Scenario) -> None:
 def test_oracle_detects_a_committed_entry_that_differs_between_members(quiet: Scenario) -> None:
     process, core = leader_of(quiet)
     known = quiet.oracles.witness.entries
-    place = (core.last_index, core.last_term)
-    entry, previous = known[place]
-    known[place] = (msgspec.structs.replace(entry, data=b"another"), previous)
+    position = (core.last_index, core.last_term)
+    entry, previous = known[position]
+    known[position] = (msgspec.structs.replace(entry, data=b"another"), previous)
     quiet.oracles.witness.forget(core.node_id)
     quiet.oracles._quick.clear()
     with found_by("invariant"):
@@ -170,9 +170,9 @@ def test_oracle_detects_an_acknowledged_write_missing_from_the_log(quiet: Scenar
     op = acknowledged(quiet)
     del quiet.oracles.ledger.fates[op.mark]
     with found_by("acknowledged"):
-        quiet.clients._judge_now(op)
+        quiet.clients._check_now(op)
     with found_by("lost"):
-        quiet.clients.judge_at_end()
+        quiet.clients.check_at_end()
 
 
 def test_oracle_detects_a_write_that_gets_the_result_of_another_write(quiet: Scenario) -> None:
@@ -180,13 +180,13 @@ def test_oracle_detects_a_write_that_gets_the_result_of_another_write(quiet: Sce
     assert op.result is not None
     wrong = Result(op.result.status, op.result.revision - 1, op.result.body)
     with found_by("acknowledged"):
-        quiet.clients._judge_now(replace(op, result=wrong))
+        quiet.clients._check_now(replace(op, result=wrong))
 
 
 @pytest.mark.parametrize("kind", ["put", "read"])
 def test_oracle_detects_an_operation_that_violates_real_time_order(quiet: Scenario, kind: str) -> None:
     with found_by("linearizable"):
-        quiet.clients._judge_now(replace(acknowledged(quiet, kind), stale=False, floor=10**6))
+        quiet.clients._check_now(replace(acknowledged(quiet, kind), stale=False, floor=10**6))
 
 
 @pytest.mark.parametrize("stale", [False, True])
@@ -195,7 +195,7 @@ def test_oracle_detects_a_read_of_a_value_that_never_existed(quiet: Scenario, st
     op = replace(acknowledged(quiet, "read"), stale=stale)
     quiet.oracles.ledger.history[op.key] = [(1, KeyValue(op.key, b"x", 1, 1, 1))]
     with found_by("read"):
-        quiet.clients._judge_now(op)
+        quiet.clients._check_now(op)
 
 
 def test_oracle_detects_an_available_revision_rejected_as_compacted(quiet: Scenario) -> None:
@@ -210,49 +210,49 @@ def test_oracle_detects_an_available_revision_rejected_as_compacted(quiet: Scena
 def test_oracle_detects_a_list_that_matches_no_revision(quiet: Scenario, kind: str, stale: bool) -> None:
     """As it would be if its parts came from different revisions."""
     op = acknowledged(quiet, kind)
-    quiet.clients._judge_now(op)
+    quiet.clients._check_now(op)
     quiet.oracles.ledger.history[op.key + b"1x"] = [(1, KeyValue(op.key, b"x", 1, 1, 1))]
     with found_by("list"):
-        quiet.clients._judge_now(replace(op, stale=stale or op.stale))
+        quiet.clients._check_now(replace(op, stale=stale or op.stale))
 
 
 def test_oracle_detects_a_self_contradictory_response() -> None:
     op = Operation(b"m1", "put", b"a", 0)
     headers = {b"oarlock-revision": b"7", b"etag": b'"7"'}
-    hear(op, Answer(200, headers, b'{"key":"a","revision":7,"version":2}'))
+    record_response(op, Response(200, headers, b'{"key":"a","revision":7,"version":2}'))
     for wrong in (
-        Answer(200, {**headers, b"etag": b'"6"'}, b'{"key":"a","revision":7,"version":2}'),
-        Answer(200, {**headers, b"oarlock-revision": b"6"}, b'{"key":"a","revision":7,"version":2}'),
-        Answer(200, headers, b'{"key":"b","revision":7,"version":2}'),
-        Answer(500, headers, b'{"code":"internal","outcome":"unknown"}'),
+        Response(200, {**headers, b"etag": b'"6"'}, b'{"key":"a","revision":7,"version":2}'),
+        Response(200, {**headers, b"oarlock-revision": b"6"}, b'{"key":"a","revision":7,"version":2}'),
+        Response(200, headers, b'{"key":"b","revision":7,"version":2}'),
+        Response(500, headers, b'{"code":"internal","outcome":"unknown"}'),
     ):
         with found_by("answer"):
-            hear(op, wrong)
+            record_response(op, wrong)
 
 
 def test_oracle_detects_an_idempotent_write_that_is_applied_twice(quiet: Scenario) -> None:
     """Once its record has ended it may be."""
     op = next(op for op in quiet.clients.done if op.idempotency and op.changes)
     fates, lifetime_ms = quiet.oracles.ledger.fates[op.mark], quiet.oracles.ledger.lifetime_ms
-    (first,) = [fate for fate in fates if fate.anew]
+    (first,) = [fate for fate in fates if fate.newly_applied]
     fates.append(replace(first, at_ms=first.at_ms + lifetime_ms))
-    quiet.clients.judge_at_end()
+    quiet.clients.check_at_end()
     fates.append(replace(first, at_ms=first.at_ms + 2 * lifetime_ms - 10))
     with found_by("doubled"):
-        quiet.clients.judge_at_end()
+        quiet.clients.check_at_end()
 
 
 def test_oracle_detects_a_rejected_write_that_was_applied(quiet: Scenario) -> None:
     quiet.clients.done.append(replace(acknowledged(quiet), outcome="not_applied"))
     with found_by("outcome"):
-        quiet.clients.judge_at_end()
+        quiet.clients.check_at_end()
 
 
 def test_oracle_detects_a_write_that_is_in_the_log_twice(quiet: Scenario) -> None:
     fates = quiet.oracles.ledger.fates[acknowledged(quiet).mark]
     fates.append(Fate(fates[0].index + 1, 0, 10**6, b""))
     with found_by("doubled"):
-        quiet.clients.judge_at_end()
+        quiet.clients.check_at_end()
 
 
 @pytest.mark.parametrize("by_ms", [-1, 10_000])
@@ -290,7 +290,7 @@ def test_oracle_detects_a_cluster_that_never_becomes_available_again(
 
 def test_oracle_detects_a_cluster_that_never_converges(quiet: Scenario, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.simulation.scenario.HEALING_SECONDS", 15.0)
-    monkeypatch.setattr(quiet, "whole", lambda: False)
+    monkeypatch.setattr(quiet, "is_healthy", lambda: False)
     with found_by("convergence"):
         quiet.run(2000)
 
@@ -314,13 +314,13 @@ def test_shrinking_keeps_the_failure_and_drops_unneeded_faults_and_events(monkey
         if len(self.done) > 20:
             raise Violated("[read] planted")
 
-    monkeypatch.setattr(clients.Clients, "_judge_now", suspicious)
-    told = runs.run(SEED, 8000)
-    assert told.oracle == "read"
-    assert told.faults
-    shrunk = runs.shrink(told, 8000)
-    assert shrunk.told.oracle == "read"
-    assert set(shrunk.without) == set(told.faults)
+    monkeypatch.setattr(clients.Clients, "_check_now", suspicious)
+    result = runs.run(SEED, 8000)
+    assert result.oracle == "read"
+    assert result.faults
+    shrunk = runs.shrink(result, 8000)
+    assert shrunk.result.oracle == "read"
+    assert set(shrunk.without) == set(result.faults)
     assert shrunk.events < 8000
     assert f"--from {SEED} --events {shrunk.events} --without" in shrunk.command
 
@@ -331,18 +331,18 @@ def test_members_detect_and_replace_a_diverged_member(quiet: Scenario) -> None:
     quiet.world.rng.choice = lambda _: others[0]  # type: ignore[assignment, method-assign]
     quiet.faults.go_astray()
     del quiet.world.rng.choice
-    (astray,) = quiet.world.astray
+    (diverged,) = quiet.world.diverged
     quiet.world.run(20, seconds=0.01)
-    assert not quiet.whole()  # its state is another
+    assert not quiet.is_healthy()  # its state is another
     reset = quiet.world.reached["admin: a member was reset"]
     assert quiet.world.run(200_000, 60.0, lambda: quiet.world.reached["admin: a member was reset"] > reset)
     assert any(
         "member_disabled state=Corrupt" in line and "majority of the voters" in line for line in quiet.world.lines
     )
-    assert quiet.world.run(200_000, 60.0, quiet.whole)
+    assert quiet.world.run(200_000, 60.0, quiet.is_healthy)
     configuration = quiet.admin.configuration()
     assert configuration is not None
-    assert astray in configuration.tombstones
+    assert diverged in configuration.tombstones
 
 
 def test_oracle_tracks_injected_divergence_by_the_content_of_the_state(quiet: Scenario) -> None:
@@ -351,15 +351,15 @@ def test_oracle_tracks_injected_divergence_by_the_content_of_the_state(quiet: Sc
     assert process.node is not None
     assert process.node.driver is not None
     environment = process.node.driver.environment
-    oracles, astray = quiet.oracles, quiet.world.astray
-    astray["m8-1"] = environment
+    oracles, diverged = quiet.oracles, quiet.world.diverged
+    diverged["m8-1"] = environment
     oracles._compare("m8", "m8-1", environment)
     oracles._compare("m9", "m9-1", environment)
-    assert astray.keys() == {"m8-1", "m9-1"}
+    assert diverged.keys() == {"m8-1", "m9-1"}
     quiet.world.wrong.clear()
-    astray["m8-1"] = object()  # which it has no more
+    diverged["m8-1"] = object()  # which it has no more
     oracles._compare("m8", "m8-1", environment)
-    assert astray.keys() == {"m9-1"}
+    assert diverged.keys() == {"m9-1"}
     oracles.hashes[environment.applied.index] = ("another", "m7")
     with found_by("state hash"):
         oracles._compare("m8", "m8-1", environment)
@@ -379,9 +379,9 @@ def test_cluster_with_a_stuck_write_does_not_count_as_converged(quiet: Scenario)
     assert process.node is not None
     assert process.node.driver is not None
     quiet.clients.stopped = True
-    assert quiet.world.run(20_000, 10.0, lambda: not quiet.clients.open and quiet.whole())
+    assert quiet.world.run(20_000, 10.0, lambda: not quiet.clients.open and quiet.is_healthy())
     process.node.driver.replica.writes.in_flight_bytes += 1
-    assert not quiet.whole()
+    assert not quiet.is_healthy()
 
 
 def two_reads(one: Scenario) -> tuple[Operation, Operation] | None:
@@ -398,7 +398,7 @@ def searched(quiet: Scenario, monkeypatch: pytest.MonkeyPatch) -> Scenario:
     quiet.clients.stopped = True
     assert quiet.world.run(60_000, until=lambda: not quiet.clients.open)
     monkeypatch.setattr(linearizability, "SHORT", 10_000)
-    quiet.clients.judge_at_end()
+    quiet.clients.check_at_end()
     return quiet
 
 
@@ -408,13 +408,13 @@ def test_oracle_detects_a_history_that_is_not_linearizable(searched: Scenario) -
     early, late = pair
     late.item = early.item
     with found_by("search"):
-        searched.clients.judge_at_end()
+        searched.clients.check_at_end()
 
 
 def test_undecided_linearizability_search_is_a_failure(searched: Scenario, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(linearizability, "MAX_STEPS", 3)
     with found_by("search"):
-        searched.clients.judge_at_end()
+        searched.clients.check_at_end()
 
 
 def test_oracle_detects_a_removed_id_that_is_a_member_again(quiet: Scenario) -> None:
@@ -431,10 +431,10 @@ def test_oracle_detects_a_false_report_of_divergence(quiet: Scenario) -> None:
     process.node.reported.divergence = frozenset({("m9-1", False)})
     with found_by("false alarm"):
         quiet.oracles.look_for_false_alarms(quiet.processes)
-    quiet.world.strayed.add("m7-1")
+    quiet.world.ever_diverged.add("m7-1")
     with found_by("false alarm"):
         quiet.oracles.look_for_false_alarms(quiet.processes)
-    quiet.world.strayed.add("m9-1")
+    quiet.world.ever_diverged.add("m9-1")
     quiet.oracles.look_for_false_alarms(quiet.processes)
     process.node.participation.disabled = disabled_by(StateDiverged(5, "x", "y"))
     with found_by("false alarm"):

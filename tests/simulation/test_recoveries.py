@@ -24,13 +24,13 @@ def test_two_clusters_never_both_accept_writes(first: int) -> None:
 
 
 def test_oracles_detect_injected_violations() -> None:
-    told = Acknowledged()
-    told.add(b"a", "one", 5, begun=1.0, now=2.0)
-    told.add(b"b", "two", 9, begun=3.0, now=4.0)
-    told.add(b"c", "one", 6, begun=3.5, now=4.5)  # asked, and perhaps committed, before the other began
+    acknowledged = Acknowledged()
+    acknowledged.add(b"a", "one", 5, started_at=1.0, now=2.0)
+    acknowledged.add(b"b", "two", 9, started_at=3.0, now=4.0)
+    acknowledged.add(b"c", "one", 6, started_at=3.5, now=4.5)  # asked, and perhaps committed, before the other began
     with pytest.raises(Violated, match="two clusters"):
-        told.add(b"d", "one", 7, begun=4.1, now=4.6)
+        acknowledged.add(b"d", "one", 7, started_at=4.1, now=4.6)
     with pytest.raises(Violated, match="revision"):
-        told.add(b"e", "three", 8, begun=5.0, now=6.0)
+        acknowledged.add(b"e", "three", 8, started_at=5.0, now=6.0)
     with pytest.raises(Violated, match="kept"):
         check_kept([b"a"], "m0")

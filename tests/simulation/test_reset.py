@@ -13,7 +13,7 @@ def test_voter_rejects_a_reset_until_its_removal_is_committed() -> None:
     """The others may have the joint configuration only, in which they cannot elect without it."""
     with opened(3) as scenario:
         scenario.faults.known, scenario.admin.restless = [], 0.0
-        assert scenario.world.run(60_000, until=scenario.whole)
+        assert scenario.world.run(60_000, until=scenario.is_healthy)
         leader = scenario.admin.leader()
         node = leader.node
         scenario.admin.wanted.remove(leader.name)
@@ -21,4 +21,4 @@ def test_voter_rejects_a_reset_until_its_removal_is_committed() -> None:
         with pytest.raises(RequestError, match="not known to be committed") as caught:
             _quarantine_cause(node, None)
         assert caught.value.retryable
-        assert scenario.world.run(60_000, until=scenario.whole)
+        assert scenario.world.run(60_000, until=scenario.is_healthy)

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from tests.simulation import __main__, soak
 from tests.simulation.checks.coverage import CI_FLOORS, CI_SEEDS, CRASHES, FIXED_SEEDS, FLOORS, POINTS, RESERVE_SEEDS
-from tests.simulation.runs import Shrunk, Told, run, run_all, shrink
+from tests.simulation.runs import RunResult, Shrunk, run, run_all, shrink
 from tests.simulation.soak import KEPT
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -23,69 +23,69 @@ EVENTS = 20_000
 
 
 @pytest.fixture(scope="module")
-def first_runs() -> list[Told]:
+def first_runs() -> list[RunResult]:
     return list(run_all(CI_SEEDS, EVENTS))
 
 
 @pytest.fixture(scope="module")
-def scenarios(first_runs: list[Told]) -> list[Told]:
+def scenarios(first_runs: list[RunResult]) -> list[RunResult]:
     """The runs of all fixed seeds."""
     return [*first_runs, *run_all(FIXED_SEEDS[len(CI_SEEDS) :], EVENTS)]
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
-def test_fixed_seeds_violate_no_oracle(first_runs: list[Told]) -> None:
+def test_fixed_seeds_violate_no_oracle(first_runs: list[RunResult]) -> None:
     check_no_failure(first_runs)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
-def test_all_fixed_seeds_violate_no_oracle(scenarios: list[Told]) -> None:
+def test_all_fixed_seeds_violate_no_oracle(scenarios: list[RunResult]) -> None:
     check_no_failure(scenarios)
 
 
-def check_no_failure(scenarios: list[Told]) -> None:
-    failed = [told for told in scenarios if told.failure]
-    for told in failed[:3]:
-        shrunk = shrink(told, EVENTS)
-        print(f"seed {told.seed}: {told.failure}", *shrunk.told.lines[-60:], f"again: {shrunk.command}", sep="\n")
-    assert not failed, [(told.seed, told.failure) for told in failed]
-    assert all(told.events >= EVENTS for told in scenarios)
+def check_no_failure(scenarios: list[RunResult]) -> None:
+    failed = [result for result in scenarios if result.failure]
+    for result in failed[:3]:
+        shrunk = shrink(result, EVENTS)
+        print(f"seed {result.seed}: {result.failure}", *shrunk.result.lines[-60:], f"again: {shrunk.command}", sep="\n")
+    assert not failed, [(result.seed, result.failure) for result in failed]
+    assert all(result.events >= EVENTS for result in scenarios)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
-def test_every_coverage_point_is_reached(scenarios: list[Told]) -> None:
+def test_every_coverage_point_is_reached(scenarios: list[RunResult]) -> None:
     """Any change to the member changes what a seed does, so a rare point may need some of the reserve seeds."""
     assert len(POINTS) >= 45
-    missing = set(POINTS).difference(*(+told.reached for told in scenarios))
+    missing = set(POINTS).difference(*(+result.reached for result in scenarios))
     for first in RESERVE_SEEDS[::20]:
         if not missing:
             break
         print(f"running 20 more seeds from {first} to reach {sorted(missing)}")
         further = list(run_all(range(first, first + 20), EVENTS))
         check_no_failure(further)
-        missing.difference_update(*(+told.reached for told in further))
+        missing.difference_update(*(+result.reached for result in further))
     assert not missing
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
-def test_runs_reach_the_expected_coverage(first_runs: list[Told]) -> None:
+def test_runs_reach_the_expected_coverage(first_runs: list[RunResult]) -> None:
     check_floors(first_runs, CI_FLOORS)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
-def test_all_runs_reach_the_expected_coverage(scenarios: list[Told]) -> None:
+def test_all_runs_reach_the_expected_coverage(scenarios: list[RunResult]) -> None:
     check_floors(scenarios, FLOORS)
 
 
-def check_floors(scenarios: list[Told], floors: dict[str, int]) -> None:
-    done: Counter[str] = sum((told.reached for told in scenarios), Counter())
+def check_floors(scenarios: list[RunResult], floors: dict[str, int]) -> None:
+    done: Counter[str] = sum((result.reached for result in scenarios), Counter())
     done["crashes"] = sum(done[point] for point in CRASHES)
-    done["acknowledged writes"] = sum(told.acknowledged for told in scenarios)
+    done["acknowledged writes"] = sum(result.acknowledged for result in scenarios)
     for what, floor in floors.items():
         print(f"{done[what]:>9} {what} (at least {floor})")
         assert done[what] >= floor, what
@@ -94,8 +94,8 @@ def check_floors(scenarios: list[Told], floors: dict[str, int]) -> None:
 def test_seeds_that_once_failed_pass() -> None:
     """kept.json lists every seed that has failed, in a soak or in this tier."""
     for one in json.loads(KEPT.read_text()):
-        told = run(one["seed"], one["events"], one["without"])
-        assert not told.failure, one
+        result = run(one["seed"], one["events"], one["without"])
+        assert not result.failure, one
 
 
 def test_soak_records_failing_seeds(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -103,9 +103,9 @@ def test_soak_records_failing_seeds(monkeypatch: pytest.MonkeyPatch, tmp_path: P
     monkeypatch.setattr(soak, "KEPT", tmp_path / "kept.json")
     soak.KEPT.write_text("[]")
     monkeypatch.setattr(soak, "run_all", lambda seeds, events: iter([bad]))
-    monkeypatch.setattr(soak, "shrink", lambda told, events: Shrunk(told, 600, ("kill",)))
-    told = soak.soak(0.0, 5.0)
-    assert (told["seeds"], told["failed"], told["from"]) == (1, 1, 5000)
+    monkeypatch.setattr(soak, "shrink", lambda result, events: Shrunk(result, 600, ("kill",)))
+    result = soak.soak(0.0, 5.0)
+    assert (result["seeds"], result["failed"], result["from"]) == (1, 1, 5000)
     assert json.loads(soak.KEPT.read_text()) == [
         {"seed": 3, "events": 600, "without": ["kill"], "what": "Violated: [read] planted"}
     ]
@@ -115,27 +115,27 @@ def test_command_in_the_first_line_of_a_trace_reproduces_the_trace(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     bad = run(3, 600)._replace(failure="Violated: [read] planted")
-    monkeypatch.setattr(__main__, "shrink", lambda told, events, without: Shrunk(told, 600, ()))
-    __main__.tell_failure(bad, 20_000, [], tmp_path)
+    monkeypatch.setattr(__main__, "shrink", lambda result, events, without: Shrunk(result, 600, ()))
+    __main__.report_failure(bad, 20_000, [], tmp_path)
     command, *lines = (tmp_path / "seed-3.txt").read_text().splitlines()
     assert command.startswith("# .venv/bin/python -m tests.simulation ")
     program = [sys.executable, *command.removeprefix("# .venv/bin/python ").split(), "--trace"]
-    told = subprocess.run(program, cwd=ROOT, capture_output=True, text=True).stdout.splitlines()
+    result = subprocess.run(program, cwd=ROOT, capture_output=True, text=True).stdout.splitlines()
     assert len(lines) > 50
-    assert told[: len(lines)] == lines
+    assert result[: len(lines)] == lines
 
 
 def test_same_seed_gives_the_same_run_in_any_process() -> None:
     """Whatever the order of sets and dictionaries, and whatever was told before in the same process."""
     program = "from tests.simulation.runs import run; print([run(s, 6000).fingerprint for s in (3, 17, 24)])"
-    told = [run(seed, 6000).fingerprint for seed in (24, 3, 17)]
+    fingerprints = [run(seed, 6000).fingerprint for seed in (24, 3, 17)]
     paths = os.pathsep.join((str(ROOT), os.environ.get("PYTHONPATH", "")))
     for order in ("0", "12345"):
         environment = {**os.environ, "PYTHONHASHSEED": order, "PYTHONPATH": paths}
         again = subprocess.run(
             [sys.executable, "-c", program], env=environment, cwd=ROOT, capture_output=True, text=True
         )
-        assert again.stdout.strip() == str([told[1], told[2], told[0]]), again.stderr
+        assert again.stdout.strip() == str([fingerprints[1], fingerprints[2], fingerprints[0]]), again.stderr
 
 
 def test_interrupt_stops_every_process_and_removes_temporary_disks() -> None:

@@ -58,7 +58,7 @@ class Server:
     def __init__(
         self,
         limits: Limits,
-        door: TlsPolicy | None,
+        policy: TlsPolicy | None,
         methods: Iterable[Method],
         memory_bytes: int,
         app: App,
@@ -83,7 +83,7 @@ class Server:
         shared = None if inner else SharedInput(self.memory, self.scheduler)
         config = configuration(app, limits, rejected, EmbeddedConfig, shared)
         detector = None if inner else partial(ProtocolDetector, port=self.grpc, gate=None)
-        self.uvicorn = PortServer(config, door, limits, rejected, detector)
+        self.uvicorn = PortServer(config, policy, limits, rejected, detector)
 
     def _record(self, call: Call, *requests: bytes) -> None:
         call.listener = recorded = Recorded(call, list(requests))
@@ -123,7 +123,7 @@ until = partial(async_wait_until, seconds=30, interval=0.002)
 
 @asynccontextmanager
 async def serving(
-    door: TlsPolicy | None = None,
+    policy: TlsPolicy | None = None,
     methods: Iterable[Method] = (),
     memory_bytes: int = 512 << 20,
     app: App = _hello,
@@ -134,7 +134,7 @@ async def serving(
 
     With `inner`, the server works like that of the peer port or the metrics port.
     """
-    server = Server(Limits(**limits), door, methods, memory_bytes, app, inner)
+    server = Server(Limits(**limits), policy, methods, memory_bytes, app, inner)
     uvicorn = server.uvicorn
     uvicorn.config.load()
     uvicorn.lifespan = uvicorn.config.lifespan_class(uvicorn.config)

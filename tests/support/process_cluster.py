@@ -177,8 +177,8 @@ class ProcessCluster:
         await asyncio.gather(*(self.answering(name) for name in names))
         first = self.members[names[0]]
         request = {"request_id": "begin", "cluster_id": "test", "min_voters": len(names)}
-        answer = await self.http.post(f"{first.peer_url}/admin/bootstrap", json=request)
-        assert answer.status_code == 200, answer.text
+        response = await self.http.post(f"{first.peer_url}/admin/bootstrap", json=request)
+        assert response.status_code == 200, response.text
         await self.leader()
         if len(names) > 1:
             await self.reconfigure(*names)
@@ -190,9 +190,9 @@ class ProcessCluster:
                         await asyncio.sleep(0.02)
 
     async def status(self, name: str) -> dict[str, Any]:
-        answer = await self.http.get(f"{self.members[name].peer_url}/admin/status")
-        answer.raise_for_status()
-        status: dict[str, Any] = answer.json()
+        response = await self.http.get(f"{self.members[name].peer_url}/admin/status")
+        response.raise_for_status()
+        status: dict[str, Any] = response.json()
         return status
 
     async def answering(self, name: str, seconds: float = 60) -> dict[str, Any]:
@@ -237,8 +237,8 @@ class ProcessCluster:
             for name in names:
                 while True:
                     with contextlib.suppress(httpx.TransportError):
-                        answer = await self.http.get(f"{self.members[name].ops_url}/healthz/ready")
-                        if answer.status_code == 200:
+                        response = await self.http.get(f"{self.members[name].ops_url}/healthz/ready")
+                        if response.status_code == 200:
                             break
                     await asyncio.sleep(0.05)
 
@@ -252,13 +252,13 @@ class ProcessCluster:
         """Makes exactly these the voters: newcomers catch up as learners first, then one joint change (rule 13)."""
         deadline = time.monotonic() + seconds
         while True:
-            answer = await self._step_towards(names)
-            if answer is None:
+            response = await self._step_towards(names)
+            if response is None:
                 return
-            assert time.monotonic() < deadline, f"{names}: {answer.status_code} {answer.text}"
+            assert time.monotonic() < deadline, f"{names}: {response.status_code} {response.text}"
             # 412: a change under way; 421/503: the leader moved; 425: not caught up; 504: unknown, so look again
-            slow_newcomer = answer.status_code == 409 and answer.json()["code"] == "member_unreachable"
-            assert slow_newcomer or answer.status_code in (200, 412, 421, 425, 503, 504), answer.text
+            slow_newcomer = response.status_code == 409 and response.json()["code"] == "member_unreachable"
+            assert slow_newcomer or response.status_code in (200, 412, 421, 425, 503, 504), response.text
             await asyncio.sleep(0.1)
 
     async def _step_towards(self, names: Iterable[str]) -> httpx.Response | None:

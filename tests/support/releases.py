@@ -19,24 +19,24 @@ RELEASED = ("bc21fff", "4ac693a", "9ec53cf", V0_2_0, V0_3_0, V0_4_0)
 NEWEST = RELEASED[-1]
 
 
-def extract(commit: str, place: pathlib.Path, *paths: str) -> None:
-    """The files of that release below `place`. Skips the test where this checkout has not its history."""
+def extract(commit: str, directory: pathlib.Path, *paths: str) -> None:
+    """The files of that release below `directory`. Skips the test where this checkout has not its history."""
     try:
         done = subprocess.run(["git", "archive", commit, *paths], cwd=ROOT, capture_output=True)
     except FileNotFoundError:
         pytest.skip("needs git, for the released sources")
     if done.returncode:
         pytest.skip(f"needs the commit {commit}, which this checkout has not")
-    place.mkdir(parents=True, exist_ok=True)
-    subprocess.run(["tar", "-x", "-C", place], input=done.stdout, check=True)
+    directory.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["tar", "-x", "-C", directory], input=done.stdout, check=True)
 
 
-def python(commit: str, place: pathlib.Path) -> list[str]:
-    """The command that runs Python with the sources of that release, which it extracts to `place`."""
-    extract(commit, place, "node", "operator")
-    sources = os.pathsep.join([f"{place}/node", f"{place}/operator", os.environ.get("PYTHONPATH", "")])
+def python(commit: str, directory: pathlib.Path) -> list[str]:
+    """The command that runs Python with the sources of that release, which it extracts to `directory`."""
+    extract(commit, directory, "node", "operator")
+    sources = os.pathsep.join([f"{directory}/node", f"{directory}/operator", os.environ.get("PYTHONPATH", "")])
     command = ["env", f"PYTHONPATH={sources}", sys.executable]
     where = [*command, "-c", "import oarlock, oarlock_operator; print(oarlock.__file__, oarlock_operator.__file__)"]
-    told = subprocess.run(where, capture_output=True, text=True, check=True).stdout
-    assert told.count(str(place)) == 2, f"these are not the released sources: {told}"
+    done = subprocess.run(where, capture_output=True, text=True, check=True).stdout
+    assert done.count(str(directory)) == 2, f"these are not the released sources: {done}"
     return command

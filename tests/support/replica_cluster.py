@@ -373,8 +373,8 @@ class ReplicaCluster:
             assert len(commands) == limits.batch_commands or size > limits.batch_bytes, f"{site.id} leaves some behind"
 
     def _deliver(self, site: Site, turn: IterationWork) -> None:
-        answered = [w for w, _ in turn.results] + [w for w, _ in turn.rejections] + turn.readable
-        for waiter in answered:
+        completed = [w for w, _ in turn.results] + [w for w, _ in turn.rejections] + turn.readable
+        for waiter in completed:
             assert waiter not in {**self.results, **self.rejections, **self.readable}, f"{waiter!r} is answered twice"
         self.results.update(turn.results)
         self.rejections.update(turn.rejections)
@@ -454,7 +454,7 @@ class ReplicaCluster:
 
         assert self.until(level, 60.0), "the members do not converge"
 
-    def judge(self) -> None:
+    def check_outcomes(self) -> None:
         """Rule 8, once everything has settled: a result is in the log at its revision, once; what was refused as
         `not_applied` is nowhere; what is unknown is there once or not at all."""
         committed = self.payloads()

@@ -65,8 +65,8 @@ class Driver:
         return Entry(self.environment.applied.index + 1, term, kind, self.time_ms, data)
 
     def batch(self, *commands: bytes | Command, wall_ms: int = WALL_MS) -> Entry:
-        whole = tuple(c if isinstance(c, Command) else Command(c) for c in commands)
-        return self.entry(EntryKind.COMMANDS, encode_batch(Batch(wall_ms, whole)))
+        batch = tuple(c if isinstance(c, Command) else Command(c) for c in commands)
+        return self.entry(EntryKind.COMMANDS, encode_batch(Batch(wall_ms, batch)))
 
     def apply(self, entries: Sequence[Entry]) -> list[list[Result]]:
         self.entries.extend(entries)
@@ -105,8 +105,8 @@ def publish(environment: Environment, store: SnapshotStore, files: FileSystem) -
     staged.unlink(missing_ok=True)
     content = environment.copy_to(staged)
     digest, size = digest_file(staged, files)
-    place = content.applied.index, content.applied.term, content.applied.time_ms
-    return store.publish(staged, SnapshotMeta(*place, content.placed, content.cluster_version, size, digest))
+    position = content.applied.index, content.applied.term, content.applied.time_ms
+    return store.publish(staged, SnapshotMeta(*position, content.placed, content.cluster_version, size, digest))
 
 
 def replay(environment: Environment, entries: Iterable[Entry]) -> None:

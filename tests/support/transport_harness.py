@@ -100,7 +100,7 @@ class TestMember:
         url = self.peer_url or self.url
         return LocalIdentity(self.id, self.cluster_id, url, self.ip, 1, scope=self.scope, process_id=self.process_id)
 
-    async def judge(self, handshake: Handshake) -> HandshakeResult:
+    async def decide_handshake(self, handshake: Handshake) -> HandshakeResult:
         if self.verdict is HandshakeResult.OK and not self.cluster_id and handshake.kind in ("control", "data"):
             self.cluster_id = handshake.cluster_id  # an Idle member believes the first cluster that means it
         return self.verdict
@@ -120,7 +120,7 @@ class TestMember:
             local=self.identity,
             local_id=lambda: self.id,
             tokens=self.tokens,
-            admit=self.judge,
+            admit=self.decide_handshake,
             is_removed=lambda node_id: node_id in self.tombstones,
             on_message=self._take,
             on_connected=lambda peer: self.events.append(("connected", peer)),
@@ -160,7 +160,7 @@ class TestMember:
         self._server.should_exit = True
         await self._serving
 
-    def hello_to(self, other: TestMember, kind: HandshakeKind) -> Handshake:
+    def handshake_to(self, other: TestMember, kind: HandshakeKind) -> Handshake:
         return make_handshake(self.identity(), other.id, kind)
 
 

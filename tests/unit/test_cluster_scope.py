@@ -126,10 +126,10 @@ HELLO = make_handshake(
 
 def test_rejection_from_a_different_scope_is_ignored() -> None:
     for scope, believed in (("prod", True), ("staging", False)):
-        answer = replace(HELLO, node_id="a-00", scope=scope)
-        assert bool(removed_by(HELLO, HandshakeRejected(410, "removed", "", answer))) == believed
+        response = replace(HELLO, node_id="a-00", scope=scope)
+        assert bool(removed_by(HELLO, HandshakeRejected(410, "removed", "", response))) == believed
         assert (
-            is_cluster_mismatch(HELLO, HandshakeRejected(409, "wrong_cluster", "", replace(answer, cluster_id="x")))
+            is_cluster_mismatch(HELLO, HandshakeRejected(409, "wrong_cluster", "", replace(response, cluster_id="x")))
             == believed
         )
 

@@ -37,14 +37,14 @@ serve("-".join(["a", "token", "that", "nobody", "may", "see"]), "a\\x1b[2J\\r\\n
 def test_logs_omit_local_variables_and_escape_control_characters(configure: str, format_: str) -> None:
     program = configure.format(format_) + BAD_LUCK
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    said = done.stderr + done.stdout
-    assert said.count("Traceback (most recent call last)") == 2
-    assert said.count("request_failed") == 1
-    assert SECRET not in said
-    assert not {"\x1b", "\r"} & set(said)
-    assert said.count("failed at a") >= 3
+    output = done.stderr + done.stdout
+    assert output.count("Traceback (most recent call last)") == 2
+    assert output.count("request_failed") == 1
+    assert SECRET not in output
+    assert not {"\x1b", "\r"} & set(output)
+    assert output.count("failed at a") >= 3
     if format_ == "json":
-        assert len(said.splitlines()) == 2
+        assert len(output.splitlines()) == 2
 
 
 def test_repr_does_not_contain_tokens() -> None:

@@ -84,17 +84,17 @@ def test_pem_files_with_comments_and_crlf_are_accepted(files: TlsFiles, tmp_path
 @pytest.mark.slow
 def test_damaged_certificate_raises_nothing_but_value_error(files: TlsFiles) -> None:
     """Wherever a bit of it is wrong: some that are read have parts that make no sense."""
-    sound, key, authority = (path.read_bytes() for path in files)
-    for place in range(len(der := ssl.PEM_cert_to_DER_cert(sound.decode()))):
+    valid, key, authority = (path.read_bytes() for path in files)
+    for offset in range(len(der := ssl.PEM_cert_to_DER_cert(valid.decode()))):
         for bit in range(8):
-            changed = bytes([*der[:place], der[place] ^ 1 << bit, *der[place + 1 :]])
+            changed = bytes([*der[:offset], der[offset] ^ 1 << bit, *der[offset + 1 :]])
             pem = ssl.DER_cert_to_PEM_cert(changed).encode()
             with suppress(ValueError):
                 certificate_infos(pem)
             with suppress(ValueError):
-                is_signed_by_any(sound, pem)
+                is_signed_by_any(valid, pem)
             ca.key_matches(KeyPair(pem, key))
-    assert is_signed_by_any(sound, authority)
+    assert is_signed_by_any(valid, authority)
 
 
 def test_error_for_an_unusable_file_names_the_file_and_the_cause(
@@ -103,7 +103,7 @@ def test_error_for_an_unusable_file_names_the_file_and_the_cause(
     other = authority.issue("other", ["other"])
     nothing, nowhere = tmp_path / "empty.pem", tmp_path / "nowhere.pem"
     nothing.write_text("")
-    for wrong, said in [
+    for wrong, message in [
         (files._replace(certificate=nowhere), f"{nowhere} cannot be read: No such file or directory"),
         (files._replace(certificate=files.key), f"{files.key} does not contain a PEM certificate"),
         (files._replace(certificate=nothing), f"{nothing} does not contain a PEM certificate"),
@@ -115,26 +115,26 @@ def test_error_for_an_unusable_file_names_the_file_and_the_cause(
     ]:
         with pytest.raises(TlsError) as raised:
             read_credentials(wrong)
-        assert str(raised.value).startswith(said)
+        assert str(raised.value).startswith(message)
 
 
-async def said(port: int, data: bytes, tls: ssl.SSLContext | None = None) -> bytes:
+async def raw_response(port: int, data: bytes, tls: ssl.SSLContext | None = None) -> bytes:
     reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls)
     writer.write(data)
-    answer = await asyncio.wait_for(reader.read(1000), 10)
+    response = await asyncio.wait_for(reader.read(1000), 10)
     writer.close()
-    return answer
+    return response
 
 
 async def test_port_detects_tls_or_plaintext_from_the_first_bytes(files: TlsFiles) -> None:
     trusted = client_context_from_file(files.authority)
     async with listening(files, Mode.PERMISSIVE) as (port, refused):
-        assert await said(port, b"hello") == b"hello"
-        assert await said(port, b"hello", trusted) == b"hello"
+        assert await raw_response(port, b"hello") == b"hello"
+        assert await raw_response(port, b"hello", trusted) == b"hello"
         assert refused == []
     async with listening(files, Mode.REQUIRED) as (port, refused):
-        assert await said(port, b"hello", trusted) == b"hello"
-        assert await said(port, b"GET / HTTP/1.1\r\n\r\n") == NEEDS_TLS
+        assert await raw_response(port, b"hello", trusted) == b"hello"
+        assert await raw_response(port, b"GET / HTTP/1.1\r\n\r\n") == NEEDS_TLS
         assert refused == [1]
 
 
@@ -158,10 +158,10 @@ async def test_tls_versions_before_1_2_are_rejected(files: TlsFiles) -> None:
             context.set_ciphers("DEFAULT@SECLEVEL=0")  # so that this client would speak it
             context.minimum_version = context.maximum_version = version
             if speaks:
-                assert await said(port, b"x", context) == b"x"
+                assert await raw_response(port, b"x", context) == b"x"
             else:
                 with pytest.raises((ssl.SSLError, ConnectionError)):
-                    await said(port, b"x", context)
+                    await raw_response(port, b"x", context)
         assert refused == [1]
 
 
@@ -172,7 +172,7 @@ async def test_weak_ciphers_are_rejected(files: TlsFiles) -> None:
             context.maximum_version = ssl.TLSVersion.TLSv1_2
             context.set_ciphers(f"{ciphers}:@SECLEVEL=0")
             with pytest.raises((ssl.SSLError, ConnectionError)):
-                await said(port, b"x", context)
+                await raw_response(port, b"x", context)
         assert refused == [1, 1, 1]
 
 
@@ -188,13 +188,13 @@ async def test_client_certificate_is_verified_if_presented(
     """Administrators need show none, as they have the token."""
     expired = authority.issue("expired", ["127.0.0.1"], days=-0.5)
     async with listening(files, Mode.REQUIRED, to_openers=True) as (port, refused):
-        assert await said(port, b"x", client_context_from_file(files.authority)) == b"x"
-        assert await said(port, b"x", read_credentials(files).peer_client) == b"x"
+        assert await raw_response(port, b"x", client_context_from_file(files.authority)) == b"x"
+        assert await raw_response(port, b"x", read_credentials(files).peer_client) == b"x"
         for shown in (expired, stranger):
             context = client_context_from_file(files.authority)
             context.load_cert_chain(shown.certificate, shown.key)
             with suppress(ssl.SSLError, ConnectionError):
-                assert await said(port, b"x", context) == b""
+                assert await raw_response(port, b"x", context) == b""
         assert refused == [1, 1]
 
 
@@ -207,7 +207,7 @@ async def test_member_rejects_an_expired_foreign_or_misnamed_peer_certificate(
     for shown in wrong:
         async with listening(shown, Mode.REQUIRED) as (port, _):
             with pytest.raises(ssl.SSLCertVerificationError):
-                await said(port, b"x", read_credentials(files).peer_client)
+                await raw_response(port, b"x", read_credentials(files).peer_client)
 
 
 async def test_intermediate_ca_is_trusted_without_its_root(tmp_path: Path) -> None:
@@ -233,7 +233,7 @@ async def test_intermediate_ca_is_trusted_without_its_root(tmp_path: Path) -> No
     for path, text in zip(files, (shown.certificate, shown.key, between.certificate), strict=True):
         path.write_bytes(text)
     async with listening(files, Mode.REQUIRED, to_openers=True) as (port, refused):
-        assert await said(port, b"x", read_credentials(files).peer_client) == b"x"
+        assert await raw_response(port, b"x", read_credentials(files).peer_client) == b"x"
         assert refused == []
     assert is_signed_by_any(shown.certificate + between.certificate, above.certificate)
     assert not is_signed_by_any(shown.certificate, above.certificate)
@@ -249,10 +249,10 @@ async def test_peer_handshake_requires_a_certificate_for_the_peer_url(
     """One that the same authority has issued to a client does not do, nor does the token alone."""
     handshake = Handshake(1, "c", "m1", "https://m1.example:2380", "", "m2", 2, HandshakeKind.HELLO)
     shown = None if names is None else {"subjectAltName": tuple(("DNS", name) for name in names)}
-    told: list[Message] = []
+    messages: list[Message] = []
 
     async def send(message: Message) -> None:
-        told.append(message)
+        messages.append(message)
 
     async def member(scope: Scope, receive: Receive, send: Send) -> None:
         await respond(send, 200, [], b"")
@@ -262,7 +262,7 @@ async def test_peer_handshake_requires_a_certificate_for_the_peer_url(
 
     scope = {"type": "http", "headers": [(HEADER_NAME.encode(), encode_handshake(handshake))], CERTIFICATE: shown}
     await RequireCertificate(member)(scope, receive, send)
-    assert told[0]["status"] == status
+    assert messages[0]["status"] == status
 
 
 async def test_pending_tls_handshakes_are_limited_in_time_and_number(
@@ -289,8 +289,8 @@ async def test_certificate_is_reloaded_once_its_key_matches(
     monkeypatch.setattr("oarlock.cli.process.cert_reload.EVERY_SECONDS", 0.01)
     used = TlsFiles(*[Path(shutil.copy(path, tmp_path)) for path in files])
     certificates = CertificateReloader(used)
-    told: list[object] = []
-    certificates.changed = told.append
+    reloaded: list[object] = []
+    certificates.changed = reloaded.append
     following = asyncio.create_task(certificates.follow())
     new = authority.issue("m1-new", ["m1.example"])
     used.certificate.write_bytes(new.certificate.read_bytes())  # without its key: half of a change
@@ -298,7 +298,7 @@ async def test_certificate_is_reloaded_once_its_key_matches(
     assert certificates.now.certificate == read_certificate(files.certificate)
     used.key.write_bytes(new.key.read_bytes())
     async with asyncio.timeout(10):
-        while not told:  # noqa: ASYNC110
+        while not reloaded:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
     assert certificates.now.certificate == read_certificate(new.certificate)
     following.cancel()

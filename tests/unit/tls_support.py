@@ -28,8 +28,8 @@ async def listening(
     certificates, refused = CertificateReloader(files), []
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.setblocking(False)
-        door = TlsPolicy(mode, lambda: certificates.now.peer_port if to_openers else certificates.now.client_port)
-        acceptor = Acceptor(listener, door, Echo, lambda: refused.append(1), lambda: 1000, seconds)
+        policy = TlsPolicy(mode, lambda: certificates.now.peer_port if to_openers else certificates.now.client_port)
+        acceptor = Acceptor(listener, policy, Echo, lambda: refused.append(1), lambda: 1000, seconds)
         try:
             yield listener.getsockname()[1], refused
         finally:

@@ -49,9 +49,9 @@ def go() -> None:
 def isolation() -> None:
     """Networks, mounts, processes and clocks of a process' own; file systems in files."""
     root()
-    with tempfile.TemporaryDirectory() as place:
+    with tempfile.TemporaryDirectory() as directory:
         unshare = ["unshare", "--mount", "--net", "--pid", "--uts", "--ipc", "--time", "--fork"]
-        _require_permission([*unshare, "mount", "-t", "tmpfs", "none", place], "namespaces")
+        _require_permission([*unshare, "mount", "-t", "tmpfs", "none", directory], "namespaces")
     _require_permission(["losetup", "--find"], "loop devices")
 
 

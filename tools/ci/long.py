@@ -230,9 +230,9 @@ def pytest(part: str, name: str, *arguments: str, **environment: str) -> Result:
         old.unlink(missing_ok=True)
     stored = {"OARLOCK_LOADS": str(loads), "OARLOCK_AUDIT": str(audit_log)}
     command = [sys.executable, "-m", "pytest", "-q", "-s", "--level=long", f"--junitxml={report}", *arguments]
-    began = time.monotonic()
+    started_at = time.monotonic()
     code = subprocess.run(command, env={**os.environ, **environment, **stored}, cwd=tiers.ROOT).returncode
-    seconds = time.monotonic() - began
+    seconds = time.monotonic() - started_at
     if code and (dumped := tiers.LOGS / part).exists():  # the next scenario writes to the same place
         shutil.copytree(dumped, log_of(part, name, "failed"), dirs_exist_ok=True)
     passed = outcomes(report)
@@ -369,7 +369,7 @@ def mutant_groups() -> dict[str, list[str]]:
 
 def mutants(group: list[str], earlier: Result) -> Result:
     """Runs a group, or only its mutants that survived the `earlier` run. The last line of the output has the counts."""
-    began, last, survivors = time.monotonic(), "", []
+    started_at, last, survivors = time.monotonic(), "", []
     same_size = earlier.get("counts", {}).get("mutants") == len(group)
     names = earlier["survivors"] if same_size and set(earlier["survivors"]) <= set(group) else []
     command = [sys.executable, "-m", "tests.mutants", *(names or group)]
@@ -380,7 +380,7 @@ def mutants(group: list[str], earlier: Result) -> Result:
         survivors += re.findall(r"^(\S.*?) +SURVIVED", last)
     counts = {what: int(count) for what, count in re.findall(r"(\w+) (\d+)", last)}
     passed = process.wait() == 0 and counts.get("survived") == 0
-    result = {"passed": passed, "seconds": time.monotonic() - began, "counts": counts, "survivors": survivors}
+    result = {"passed": passed, "seconds": time.monotonic() - started_at, "counts": counts, "survivors": survivors}
     if names and "survived" in counts:
         total = earlier["counts"]["mutants"]
         counts.update(mutants=total, caught=total - counts["survived"])
@@ -392,13 +392,13 @@ def soak(hours: float) -> Result:
     """Stories of seeds that were never told, and beside them the recipes on members that are killed."""
     from tests.simulation.soak import soak as run_soak
 
-    began = time.time()
+    started_at = time.time()
     longer = {**os.environ, "OARLOCK_RECIPES_SECONDS": str(hours * 3600)}
     command = [sys.executable, "-m", "pytest", "-q", "-o", "timeout=0", "tests/integration/client/test_recipes.py"]
     recipes = subprocess.Popen(command, env=longer, cwd=tiers.ROOT)
     os.nice(10)  # the stories have no clock; the recipes' members must answer in time
     try:
-        totals = run_soak(hours, began)
+        totals = run_soak(hours, started_at)
     finally:
         code = recipes.wait()
     counts = {
@@ -406,7 +406,7 @@ def soak(hours: float) -> Result:
         "failed": totals["failed"],
         "writes acknowledged": totals["acknowledged"],
     }
-    return {"passed": not totals["failed"] and code == 0, "seconds": time.time() - began, "counts": counts}
+    return {"passed": not totals["failed"] and code == 0, "seconds": time.time() - started_at, "counts": counts}
 
 
 if __name__ == "__main__":

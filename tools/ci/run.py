@@ -89,7 +89,7 @@ def print_plan(tiers: Collection[Tier], skip_reasons: dict[str, str]) -> None:
 
 def run(tier: Tier) -> Result:
     result = Result(tier)
-    began = time.monotonic()
+    started_at = time.monotonic()
     try:
         prepare_tier(tier)
     except CannotRun as why:
@@ -98,17 +98,17 @@ def run(tier: Tier) -> Result:
     except NotPrepared as why:
         result.state, result.why = "failed", str(why)
         return result
-    result.prepared_seconds = time.monotonic() - began
+    result.prepared_seconds = time.monotonic() - started_at
 
     limit_minutes = tier.limit_minutes + (CPU_WAIT_MINUTES if tier.cpu_bound else 0)
     report = LOGS / f"{tier.name}.xml"
     report.unlink(missing_ok=True)
     timeout = [f"--timeout={CPU_WAIT_MINUTES * 60}"] if tier.cpu_bound else []
     command = tier.command(["-q", *tier.options, *timeout, *tier.paths, f"--junitxml={report}"])
-    began = time.monotonic()
+    started_at = time.monotonic()
     log = LOGS / f"{tier.name}.log"
     code, result.processor_seconds = execute(command, log, limit_minutes * 60, low_priority=tier.cpu_bound)
-    result.seconds = time.monotonic() - began
+    result.seconds = time.monotonic() - started_at
     count_tests(result, report)
     if code is None:
         result.state, result.why = "failed", f"ended after {limit_minutes:g} minutes"

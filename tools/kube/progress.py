@@ -24,7 +24,7 @@ class Progress:
     def __init__(self, text: str) -> None:
         self.text = text
         self._terminal = sys.stderr.isatty()
-        self._began = time.monotonic()
+        self._started_at = time.monotonic()
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._show, daemon=True)
 
@@ -50,7 +50,7 @@ class Progress:
                 self.print_line(self._line())
 
     def _line(self) -> str:
-        minutes, seconds = divmod(int(time.monotonic() - self._began), 60)
+        minutes, seconds = divmod(int(time.monotonic() - self._started_at), 60)
         return f"{minutes:>2}:{seconds:02}  {self.text}"
 
 

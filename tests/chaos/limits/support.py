@@ -108,7 +108,7 @@ class ObservedCluster:
 
     def _longest_iteration(self, since: float) -> float:
         rows = (map(float, line.split()) for line in (self.processes.root / "iterations").read_text().splitlines())
-        return max((cpu for began, wall, cpu in rows if began + wall >= since), default=0.0)
+        return max((cpu for started_at, wall, cpu in rows if started_at + wall >= since), default=0.0)
 
 
 def _anonymous_bytes(member: MemberProcess) -> int:

@@ -76,17 +76,17 @@ def archiver_address(cluster: RaftCluster) -> str:
 
 def wait_until_archived(cluster: RaftCluster) -> None:
     """Waits until the archive has every write that was acknowledged before this call."""
-    began, url = datetime.now(UTC), f"http://{archiver_address(cluster)}/status"
+    started_at, url = datetime.now(UTC), f"http://{archiver_address(cluster)}/status"
 
     def is_archived() -> bool:
-        elapsed_seconds = (datetime.now(UTC) - began).total_seconds()
+        elapsed_seconds = (datetime.now(UTC) - started_at).total_seconds()
         return bool(httpx.get(url, timeout=30, trust_env=False).json()["lag_seconds"] < elapsed_seconds)
 
     until("the writes are archived", is_archived, SECONDS)
 
 
 def check_dashboard(cluster: RaftCluster, directory: Path) -> None:
-    began, targets = (
+    started_at, targets = (
         datetime.now(UTC).timestamp(),
         {archivers(cluster)[0]["metadata"]["name"]: archiver_address(cluster)},
     )
@@ -95,7 +95,7 @@ def check_dashboard(cluster: RaftCluster, directory: Path) -> None:
         queries = [query for query in grafana.queries() if query.of_archiver]
         values = {"namespace": "default", "cluster": cluster.name, "rate_interval": "5m"}
         assert queries
-        assert grafana.complaints(prometheus, queries, values, began, datetime.now(UTC).timestamp()) == []
+        assert grafana.complaints(prometheus, queries, values, started_at, datetime.now(UTC).timestamp()) == []
 
 
 def check_copy_leaves_the_archive_alone(original: RaftCluster, bucket: Path) -> None:

@@ -27,8 +27,8 @@ def test_a_backup_reports_a_quota_and_is_found_again_after_it_was_recreated(foun
         assert not kube.find("job", "one-take", *where)
         return backup()
 
-    room = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
-    apply("PersistentVolumeClaim", "backups", room)
+    claim_spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    apply("PersistentVolumeClaim", "backups", claim_spec)
     assert ask("PUT", cluster, b"1").status_code == 201
     try:
         apply("ResourceQuota", "small", {"hard": {"limits.cpu": "300m"}})

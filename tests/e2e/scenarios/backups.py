@@ -20,12 +20,12 @@ from tests.e2e.shell import Shell
 
 
 def of(cluster: RaftCluster, kind: str, name: str, **spec: Any) -> Object:
-    place = {"persistentVolumeClaim": {"claimName": "backups", "path": "raft"}}
+    destination = {"persistentVolumeClaim": {"claimName": "backups", "path": "raft"}}
     return {
         "apiVersion": "oarlock.dev/v1alpha1",
         "kind": kind,
         "metadata": {"name": name, "namespace": cluster.namespace},
-        "spec": {"cluster": {"name": cluster.name}, "destination": place, **spec},
+        "spec": {"cluster": {"name": cluster.name}, "destination": destination, **spec},
     }
 
 
@@ -35,9 +35,9 @@ async def test_backups_under_load_survive_operator_crashes_and_can_be_restored(
 ) -> None:
     cluster = found("saved")
     kube, where = cluster.kube, ("-n", cluster.namespace)
-    room = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    claim_spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     meta = {"name": "backups", "namespace": cluster.namespace}
-    kube.apply({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta, "spec": room})
+    kube.apply({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta, "spec": claim_spec})
     often = of(cluster, "RaftBackupSchedule", "often", schedule="* * * * *", retention={"keepLast": 1})
 
     def backup(name: str) -> Object:

@@ -18,10 +18,10 @@ def tokens(cluster: RaftCluster) -> dict[str, str]:
     return {key: base64.b64decode(value).decode() for key, value in live.get("data", {}).items()}
 
 
-def says(cluster: RaftCluster, kind: str, reason: str, *words: str, seconds: float = 90) -> None:
+def wait_for_condition(cluster: RaftCluster, kind: str, reason: str, *words: str, seconds: float = 90) -> None:
     def so() -> bool:
-        said = cluster.condition(kind)[1]
-        return said.startswith(f"{reason}: ") and all(word in said for word in words)
+        message = cluster.condition(kind)[1]
+        return message.startswith(f"{reason}: ") and all(word in message for word in words)
 
     try:
         until(f"{kind} says {reason}", so, seconds)
@@ -40,7 +40,7 @@ async def test_admin_secret_is_recreated_and_its_token_rotated_without_restarts(
 
     def replaced() -> None:
         until("one new token", lambda: len(now := tokens(cluster)) == 1 and now != before, 240)
-        says(cluster, "Progressing", "Idle")
+        wait_for_condition(cluster, "Progressing", "Idle")
 
     async with trial(cluster, logs, cluster.name) as tried:
         restored = lambda: until("the same token", lambda: tokens(cluster) == before, 60)  # noqa: E731
@@ -63,7 +63,7 @@ def test_second_disruption_budget_blocks_an_update_until_it_is_removed(found: Fo
     cluster.kube.apply({**everything, "spec": spec})
     try:
         cluster.change(resources={"requests": {"memory": "96Mi"}})
-        says(cluster, "Progressing", "EvictionRefused", "budgets, everything", "kubectl delete pdb")
+        wait_for_condition(cluster, "Progressing", "EvictionRefused", "budgets, everything", "kubectl delete pdb")
         assert uids(cluster) == pods
     finally:
         cluster.kube.kubectl("delete", "pdb", "everything")
@@ -77,7 +77,7 @@ def test_crashing_template_is_rolled_back_after_one_member(found: Found) -> None
     cluster = found("crashing")
     pods = uids(cluster)
     cluster.change(resources={"limits": {"memory": "40Mi"}})
-    says(cluster, "Progressing", "RolledBack", "crashed: exit code 137", seconds=180)
+    wait_for_condition(cluster, "Progressing", "RolledBack", "crashed: exit code 137", seconds=180)
     cluster.wait_members(3, 60)
     assert len(uids(cluster) & pods) == 2
 
@@ -106,13 +106,19 @@ def test_conditions_report_why_pods_are_missing(installed: Kubernetes) -> None:
     installed.apply(namespace, {**quota, "spec": {"hard": {"pods": "1"}}})
     try:
         installed.apply(manifest("quota", "narrow"))
-        says(RaftCluster(installed, "quota", "narrow"), "Available", "AwaitingBootstrap", "exceeded quota: few")
-        says(RaftCluster(installed, "quota", "narrow"), "Progressing", "PodsRefused", "exceeded quota: few")
+        wait_for_condition(
+            RaftCluster(installed, "quota", "narrow"), "Available", "AwaitingBootstrap", "exceeded quota: few"
+        )
+        wait_for_condition(
+            RaftCluster(installed, "quota", "narrow"), "Progressing", "PodsRefused", "exceeded quota: few"
+        )
         storage = {"size": "1Gi", "storageClassName": "no-such-class"}
         installed.apply(manifest("class", replicas=1, storage=storage))
-        says(RaftCluster(installed, "class"), "Available", "AwaitingBootstrap", '"no-such-class" not found')
+        wait_for_condition(
+            RaftCluster(installed, "class"), "Available", "AwaitingBootstrap", '"no-such-class" not found'
+        )
         installed.apply(manifest("bytes", replicas=1, storage={"size": "10"}))
-        says(RaftCluster(installed, "bytes"), "Degraded", "VolumesTooSmall", "128Mi")
+        wait_for_condition(RaftCluster(installed, "bytes"), "Degraded", "VolumesTooSmall", "128Mi")
     finally:
         installed.kubectl("delete", "raftcluster", "class", "bytes", "--ignore-not-found")
         installed.kubectl("delete", "namespace", "narrow")

@@ -61,7 +61,7 @@ def credentials(cluster: RaftCluster) -> tuple[str, str]:
     return admin["token"], certificate["ca.crt"]
 
 
-def says(cluster: RaftCluster, kind: str, words: str) -> None:
+def wait_for_condition(cluster: RaftCluster, kind: str, words: str) -> None:
     until(f"{kind} says {words}", lambda: words in cluster.condition(kind)[1], 150)
 
 
@@ -84,14 +84,14 @@ async def test_a_copy_under_load_leaves_the_original_intact(
         if case == "old-original":
             backup.objects[-1]["spec"]["image"] = IMAGES["node"]
         restore(kube, backup, copy.namespace)
-        says(copy, "Available", "kubectl raft detach")
+        wait_for_condition(copy, "Available", "kubectl raft detach")
         assert f"a copy of {namespace}/db" in copy.condition("Available")[1]
         assert not put(copy, "refused")
         doctor = shell.run(f"kubectl raft doctor db -n {copy.namespace}")
         assert doctor.returncode == 1
         assert "kubectl raft detach" in doctor.stdout
-        told = json.loads(shell.check(f"kubectl raft detach db -n {copy.namespace} --yes -o json"))
-        assert told["recovered_from"] == before["clusterID"] != told["cluster_id"]
+        result = json.loads(shell.check(f"kubectl raft detach db -n {copy.namespace} --yes -o json"))
+        assert result["recovered_from"] == before["clusterID"] != result["cluster_id"]
         copy.wait_members(3, 120)
 
     async with trial(prod, logs, "copied") as tried, tried.disturbance("the namespace is copied", lambda: None):
@@ -121,7 +121,7 @@ async def test_a_deleted_namespace_is_restored(
     kube.kubectl("delete", "namespace", namespace, "--timeout=120s")
 
     restore(kube, backup, namespace)
-    says(cluster, "Degraded", "VolumesRestored")
+    wait_for_condition(cluster, "Degraded", "VolumesRestored")
     assert "kubectl raft recover" in shell.run(f"kubectl raft doctor db -n {namespace}").stdout
     shell.check(f"kubectl raft recover db -n {namespace} --yes")
     cluster.wait_members(3, 120)

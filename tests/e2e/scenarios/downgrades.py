@@ -17,10 +17,10 @@ from tests.support.releases import RELEASED, V0_3_0, extract
 from tools.images import build
 
 
-def load(kube: Kubernetes, commit: str, place: Path, *targets: str) -> str:
-    """Loads that release's images under the names that it used, and returns their tag. Extracts it to `place`."""
-    extract(commit, place)
-    kube.load(*(build.archive(target, f"docker.io/oarlock/{target}:{commit}", place) for target in targets))
+def load(kube: Kubernetes, commit: str, directory: Path, *targets: str) -> str:
+    """Loads that release's images under the names that it used, and returns their tag. Extracts it to `directory`."""
+    extract(commit, directory)
+    kube.load(*(build.archive(target, f"docker.io/oarlock/{target}:{commit}", directory) for target in targets))
     return commit
 
 
@@ -31,8 +31,8 @@ def load_under_former_names(kube: Kubernetes) -> None:
 
 def lease(cluster: RaftCluster) -> bool:
     """Which no member of the oldest release could read; refused until every member knows leases."""
-    answer = httpx.post(f"{cluster.service()}/v1/leases", json={"ttl_seconds": 60}, trust_env=False)
-    return answer.status_code == 201
+    response = httpx.post(f"{cluster.service()}/v1/leases", json={"ttl_seconds": 60}, trust_env=False)
+    return response.status_code == 201
 
 
 @pytest.mark.timeout(900)

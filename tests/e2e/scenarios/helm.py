@@ -78,7 +78,7 @@ def wait_gone(kube: Kubernetes, namespace: str) -> None:
     until(f"nothing is left in {namespace}", lambda: not left(kube, namespace), GONE_SECONDS)
 
 
-def test_helm_takes_over_a_kubectl_installation_only_when_told_to(by_helm: Helm) -> None:
+def test_helm_takes_over_a_kubectl_installation_only_on_request(by_helm: Helm) -> None:
     """In place: under the name that install.yaml has, it is the same Deployment. Where values differ, Helm's hold."""
     kube, where = by_helm.kube, ("deployment", "oarlock-operator", "-n", operators.NAMESPACE)
     before = kube.get(*where)["metadata"]["uid"]
@@ -89,14 +89,14 @@ def test_helm_takes_over_a_kubectl_installation_only_when_told_to(by_helm: Helm)
         "oarlock-operator", operators.NAMESPACE, *TAKE_OVER, "--set=log.level=DEBUG"
     )
     assert kube.get(*where)["metadata"]["uid"] == before
-    said = by_helm("test", "oarlock-operator", "-n", operators.NAMESPACE, "--logs")
-    assert "Phase:" in said
-    assert "Succeeded" in said
+    output = by_helm("test", "oarlock-operator", "-n", operators.NAMESPACE, "--logs")
+    assert "Phase:" in output
+    assert "Succeeded" in output
 
 
 def test_a_cluster_is_installed_and_tested(by_helm: Helm, db: RaftCluster) -> None:
-    said = by_helm.install_cluster("db")
-    assert f"kubectl -n {KEYS} wait raftcluster/db" in said
+    output = by_helm.install_cluster("db")
+    assert f"kubectl -n {KEYS} wait raftcluster/db" in output
     assert "Succeeded" in by_helm("test", "db", "-n", KEYS)
     db.wait_members(3, 60)
     put(db, "greeting", "hello")

@@ -113,7 +113,7 @@ async def time_out_a_job_without_its_leader(cluster: RaftCluster, client: AsyncC
     leader = await asyncio.to_thread(cluster.leader)
     follower = next(url for pod, url in (await asyncio.to_thread(cluster.members)).items() if pod != leader)
     await workers.do(client, "put", payload="abandoned", queue="slow")
-    began = time.monotonic()
+    started_at = time.monotonic()
     lost = await client.do("take", worker="crashed", queue="slow", timeout_seconds=VISIBILITY_SECONDS)
 
     async def wait_for_the_job() -> Any:
@@ -121,7 +121,7 @@ async def time_out_a_job_without_its_leader(cluster: RaftCluster, client: AsyncC
             arguments = {"worker": "patient", "queue": "slow", "timeout_seconds": 3600}
             response = await http.post(f"{follower}/v1/commands/take?wait_seconds=120", json=arguments)
         assert response.status_code == 200, response.text
-        assert time.monotonic() - began >= VISIBILITY_SECONDS, "the timer fired early"
+        assert time.monotonic() - started_at >= VISIBILITY_SECONDS, "the timer fired early"
         return response.json()["result"]
 
     job, _ = await asyncio.gather(wait_for_the_job(), asyncio.to_thread(cluster.kube.kubectl, "delete", "pod", leader))

@@ -60,9 +60,9 @@ async def test_member_is_not_replaced_when_its_node_loses_power_for_a_minute(fou
 
 def without_power(kube: Kubernetes, n: int, seconds: float) -> None:
     kube.stop_node(n)
-    began = time.monotonic()
+    started_at = time.monotonic()
     until(f"kt-{n} NotReady", lambda: not is_ready(kube.get("node", f"kt-{n}")), seconds)
-    time.sleep(max(0.0, began + seconds - time.monotonic()))
+    time.sleep(max(0.0, started_at + seconds - time.monotonic()))
     kube.start_node(n)
     until(f"kt-{n} Ready", lambda: is_ready(kube.get("node", f"kt-{n}")), 60)
 

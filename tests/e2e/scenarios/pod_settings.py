@@ -80,10 +80,10 @@ async def test_pod_and_service_settings_are_validated_and_applied(
     settings = {**ASKED, "priorityClassName": PRIORITY, "extraContainers": [sidecar]}
 
     def refused() -> None:
-        def told() -> bool:
+        def is_reported() -> bool:
             return cluster.condition("Progressing")[1].startswith("TemplateRefused")
 
-        until("TemplateRefused", told, 60)
+        until("TemplateRefused", is_reported, 60)
         assert f"no PriorityClass with name {PRIORITY} was found" in cluster.condition("Progressing")[1]
         assert uids(cluster) == first
 

@@ -15,7 +15,7 @@ from tests.e2e import operators
 from tests.e2e.cluster import until
 from tests.e2e.raftcluster import Found, RaftCluster
 from tests.e2e.shell import Shell
-from tests.support.load.generator import STEADY_CLIENTS, STEADY_RATE, STEADY_WINDOW_SECONDS, read_answer
+from tests.support.load.generator import STEADY_CLIENTS, STEADY_RATE, STEADY_WINDOW_SECONDS, classify_response
 from tests.support.load.history_checker import Outcome
 from tests.support.load.http_client import LoadClient, Lost, NotSent
 
@@ -38,8 +38,8 @@ class Counted:
         async with LoadClient(2.0) as http:
             for number in numbers:
                 with contextlib.suppress(NotSent, Lost):
-                    answer = await http.request("PUT", f"{self._url}/{number}", str(number).encode())
-                    if read_answer(answer)[0] is Outcome.ACKNOWLEDGED:
+                    response = await http.request("PUT", f"{self._url}/{number}", str(number).encode())
+                    if classify_response(response)[0] is Outcome.ACKNOWLEDGED:
                         self.acknowledged[number] = time.monotonic()
                 await asyncio.sleep(0.03)
 
@@ -77,11 +77,11 @@ async def test_quorum_is_recovered_after_two_of_three_volumes_are_lost(found: Fo
         last = max(counted.acknowledged.values())  # pods that end serve on for some seconds
         command = f"kubectl raft recover {cluster.name} -n {cluster.namespace} --yes -o json"
         recovering = asyncio.create_task(asyncio.to_thread(shell.check, command))
-        begun = lambda: cluster.get()["status"].get("recovery")  # noqa: E731
-        await asyncio.to_thread(until, "the recovery begins", begun, 60, 0.05)
+        recovery_status = lambda: cluster.get()["status"].get("recovery")  # noqa: E731
+        await asyncio.to_thread(until, "the recovery begins", recovery_status, 60, 0.05)
         assert operators.kill(), "there is no operator to kill"
         await asyncio.to_thread(operators.replace_pods, kube)
-        told = json.loads(await recovering)
+        result = json.loads(await recovering)
         await asyncio.to_thread(cluster.wait_members, 3, 180)
         await asyncio.to_thread(cluster.wait_available, 60)
         await asyncio.sleep(5)
@@ -89,7 +89,7 @@ async def test_quorum_is_recovered_after_two_of_three_volumes_are_lost(found: Fo
         writing.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await writing
-    assert (told["outcome"], told["recovered_from"]) == ("Recovered", before)
+    assert (result["outcome"], result["recovered_from"]) == ("Recovered", before)
     assert max(counted.acknowledged.values()) > last, "no write was acknowledged after the recovery"
     missing = await counted.missing()
     print(f"{len(counted.acknowledged)} writes acknowledged, {len(missing)} lost with the disks")

@@ -83,13 +83,13 @@ def test_cluster_is_restored_from_the_bucket_alone(kube_with_namespaces: Kuberne
     with server.serving(tmp_path / "s3", free_ports(1)[0], host=BRIDGE) as s3:
         s3.request("PUT", "/backups")
         credentials = s3.user("writer", "backups", "s3:ListBucket", "s3:GetObject", "s3:PutObject")
-        place = {"s3": {"bucket": "backups", "prefix": "raft", "endpoint": s3.url, "credentialsSecretName": "s3"}}
+        destination = {"s3": {"bucket": "backups", "prefix": "raft", "endpoint": s3.url, "credentialsSecretName": "s3"}}
         for namespace, spec in ((prod, {"tls": {}, "auth": {}}), (staging, {"job": {"scratch": {"size": "64Mi"}}})):
             create_namespace(kube, namespace, credentials)
             cluster = start(kube, namespace, **spec)
             for value in ("old", "new"):
                 ask(cluster, "PUT", f"{namespace} {value}".encode())
-                back_up(cluster, value, place)
+                back_up(cluster, value, destination)
         kube.kubectl("delete", "namespace", prod, staging, "--timeout=240s")
 
         create_namespace(kube, prod, credentials)
@@ -123,15 +123,15 @@ def test_cluster_that_was_recreated_empty_is_restored_from_the_backup_pvc(
     size = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "320Mi"}}}
     meta = {"name": "backups", "namespace": namespace}
     kube.apply({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta, "spec": size})
-    place = {"persistentVolumeClaim": {"claimName": "backups"}}
+    destination = {"persistentVolumeClaim": {"claimName": "backups"}}
     cluster = start(kube, namespace)
     ask(cluster, "PUT", b"kept")
-    back_up(cluster, "full", place)
+    back_up(cluster, "full", destination)
     original = cluster.get()["status"]["clusterID"]
     kube.kubectl("delete", "raftbackups", "--all", "-n", namespace)
     cluster.remove()
 
-    back_up(start(kube, namespace), "empty", place)
+    back_up(start(kube, namespace), "empty", destination)
     command = f"kubectl raft restore db --from pvc://backups --latest --yes -n {namespace}"
     refused = shell.run(command)
     assert refused.returncode == 1

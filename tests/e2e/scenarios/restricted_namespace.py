@@ -89,9 +89,9 @@ def test_a_cluster_is_backed_up_and_restored_under_an_assigned_user(
         assert pod["spec"]["containers"][0]["resources"]["requests"] == LIMITS["defaultRequest"]
     assert ask("PUT", cluster, b"1").status_code == 201
 
-    room = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    claim_spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     backup = "b" * 52
-    kube.apply(core("PersistentVolumeClaim", "backups", room), of(cluster, "RaftBackup", backup))
+    kube.apply(core("PersistentVolumeClaim", "backups", claim_spec), of(cluster, "RaftBackup", backup))
     until("the backup is stored", lambda: succeeded(kube.get("raftbackup", backup, *WHERE)), 180)
     cluster.remove()
 

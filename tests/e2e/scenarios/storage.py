@@ -104,8 +104,8 @@ def fill(cluster: RaftCluster) -> None:
     at = pathlib.Path("/run/oarlock-e2e-volume")
     for volume in sorted(volumes(cluster)):
         with cluster.kube.volume(volume, at) as data, (data / "not-ours").open("wb") as file:
-            room = os.statvfs(data)
-            os.posix_fallocate(file.fileno(), 0, room.f_bavail * room.f_frsize * 98 // 100)
+            space = os.statvfs(data)
+            os.posix_fallocate(file.fileno(), 0, space.f_bavail * space.f_frsize * 98 // 100)
     until("all disks are full", lambda: low(cluster) == [True] * 3, 60)
 
 

@@ -56,9 +56,9 @@ async def test_running_cluster_switches_to_tls_and_rotates_its_ca(
     async with httpx.AsyncClient(verify=trusted, trust_env=False) as client:
         assert (await client.get(f"{url}/v1/kv/a")).json()["code"] == "tls_required"
         address = url.removeprefix("http://")
-        answer = await client.put(
+        response = await client.put(
             f"https://{address}/v1/kv/a", content=b"1", extensions={"sni_hostname": "secret.default.svc"}
         )
-        assert answer.is_success, answer.text
-    said = kube.kubectl("exec", "secret-0", "--", "oarlock", "get", "a")
-    assert said.strip() == "1", "the commands in a pod know their authority"
+        assert response.is_success, response.text
+    output = kube.kubectl("exec", "secret-0", "--", "oarlock", "get", "a")
+    assert output.strip() == "1", "the commands in a pod know their authority"

@@ -34,10 +34,10 @@ def release(request: pytest.FixtureRequest) -> str:
 @pytest.fixture(scope="module")
 def former(installed: Kubernetes, release: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Sources of the release, whose images are on every node, with its commit as their tag."""
-    place = tmp_path_factory.mktemp("former")
-    load(installed, release, place, *IMAGES)
+    directory = tmp_path_factory.mktemp("former")
+    load(installed, release, directory, *IMAGES)
     load_under_former_names(installed)
-    return place
+    return directory
 
 
 @dataclass(frozen=True)

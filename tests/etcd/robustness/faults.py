@@ -78,7 +78,7 @@ class Faults:
     async def force_snapshot(self, victim: str) -> None:
         """Isolates a member until the others have discarded the entries that it lacks, so it installs a snapshot."""
         members = self.cluster.members
-        installed = len(members[victim].said("snapshot_installed"))
+        installed = len(members[victim].log_lines_with("snapshot_installed"))
         others = [members[name] for name in NAMES if name != victim]
         self.network.cut(between([victim], NAMES), verdict=RESET)
         await self.wait_for_progress(without=victim)
@@ -92,7 +92,7 @@ class Faults:
         await self.wait_for_progress(without=victim)
         self.network.heal()
         await self.wait_for_progress()
-        assert len(members[victim].said("snapshot_installed")) > installed
+        assert len(members[victim].log_lines_with("snapshot_installed")) > installed
 
 
 Fault: TypeAlias = Callable[[Faults, str], Awaitable[None]]

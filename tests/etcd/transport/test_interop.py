@@ -58,13 +58,13 @@ async def run(client: Path, port: int, case: str, *options: str) -> subprocess.C
 @pytest.mark.parametrize("tls", [False, True], ids=["plaintext", "tls"])
 @pytest.mark.parametrize("case", CASES)
 async def test_interoperability_case_passes(client: Path, tmp_path: Path, case: str, tls: bool) -> None:
-    door, options = None, []
+    policy, options = None, []
     if tls:
         files = DevCa(tmp_path, datetime.datetime.now(datetime.UTC)).issue("member", ["127.0.0.1"])
         credentials = read_credentials(files)
-        door = TlsPolicy(Mode.REQUIRED, lambda: credentials.client_port)
+        policy = TlsPolicy(Mode.REQUIRED, lambda: credentials.client_port)
         options = ["--use_tls", "--use_test_ca", f"--ca_file={files.authority}"]
-    async with serving(door, METHODS) as server:
+    async with serving(policy, METHODS) as server:
         result = await run(client, server.port, case, *options)
         assert result.returncode == 0, result.stderr
         await until(lambda: not server.connections)

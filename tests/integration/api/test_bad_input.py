@@ -12,7 +12,7 @@ import pytest
 import pytest_asyncio
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from tests.property.fuzz_support import bends, bent
+from tests.property.fuzz_support import bends, mutated
 from tests.support.process_cluster import ProcessCluster, cluster
 
 GARBAGE = bytes(range(256)) * 16
@@ -49,8 +49,8 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 async def running(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[ProcessCluster]:
     async with cluster(tmp_path_factory.mktemp("bad-input"), "a", "b", "c") as made:
         for n in range(20):
-            answer = await made.http.put(f"{made.members['a'].client_url}/v1/kv/kept/{n}", content=b"%d" % n)
-            assert answer.status_code == 201
+            response = await made.http.put(f"{made.members['a'].client_url}/v1/kv/kept/{n}", content=b"%d" % n)
+            assert response.status_code == 201
         term = (await made.status("a"))["term"]
         yield made
         for name in "abc":
@@ -65,8 +65,8 @@ async def test_invalid_http_is_rejected_and_counted_on_every_port(running: Proce
     for url in (member.client_url, member.peer_url, member.ops_url):
         before = await counted(running, member.name, "oarlock_http_connections_rejected_total")
         for data in (GARBAGE, TWO_LENGTHS, HEADERS_TOO_LARGE):
-            answer = await exchange(url, data)
-            assert not answer or answer.startswith((b"HTTP/1.1 400", b"HTTP/1.1 431")), answer[:200]
+            response = await exchange(url, data)
+            assert not response or response.startswith((b"HTTP/1.1 400", b"HTTP/1.1 431")), response[:200]
         for part in (1, 20, 60):
             await exchange(url, TWO_LENGTHS[:part], close=True)
         after = await counted(running, member.name, "oarlock_http_connections_rejected_total")
@@ -90,20 +90,20 @@ REQUESTS = {  # of each port: head and body, of which none that is sound changes
 PATIENCE_SECONDS = 0.1  # for the answer: of half a request the member awaits the rest
 
 
-async def answered(url: str, data: bytes) -> bytes:
+async def raw_response(url: str, data: bytes) -> bytes:
     """What the member says until it closes, or has said nothing more for a while."""
     at = urlsplit(url)
     reader, writer = await asyncio.open_connection(at.hostname, at.port)
-    answer = b""
+    response = b""
     try:
         writer.write(data)
         while chunk := await asyncio.wait_for(reader.read(65536), PATIENCE_SECONDS):
-            answer += chunk
+            response += chunk
     except (TimeoutError, ConnectionError):
         pass
     finally:
         writer.close()
-    return answer
+    return response
 
 
 @pytest.mark.parametrize("port", REQUESTS)
@@ -112,24 +112,24 @@ async def test_malformed_requests_are_counted_and_the_member_keeps_serving(runni
     member = running.members[await running.leader()]
     url = {"client": member.client_url, "peer": member.peer_url}[port]
     counter = rf'oarlock_http_connections_rejected_total\{{port="{port}",reason="malformed"\}}'
-    loop, told = asyncio.get_running_loop(), Counter[bytes]()
+    loop, counts = asyncio.get_running_loop(), Counter[bytes]()
     before = await counted(running, member.name, counter)
 
     @settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck))
-    @given(request=st.sampled_from(REQUESTS[port]), whole=st.booleans(), how=bends)
-    def send(request: tuple[bytes, bytes], whole: bool, how: list[tuple[str, int, int]]) -> None:
+    @given(request=st.sampled_from(REQUESTS[port]), complete=st.booleans(), how=bends)
+    def send(request: tuple[bytes, bytes], complete: bool, how: list[tuple[str, int, int]]) -> None:
         head, body = request
-        body = body if whole else bent(body, how)
+        body = body if complete else mutated(body, how)
         data = head.replace(b"SIZE", b"%d" % len(body)).replace(b"TOKEN", running.token.encode()) + body
-        answer = asyncio.run_coroutine_threadsafe(answered(url, bent(data, how) if whole else data), loop)
-        told.update(re.findall(rb'HTTP/1.1 |"malformed_request"', answer.result(10)))
+        response = asyncio.run_coroutine_threadsafe(raw_response(url, mutated(data, how) if complete else data), loop)
+        counts.update(re.findall(rb'HTTP/1.1 |"malformed_request"', response.result(10)))
         kept = asyncio.run_coroutine_threadsafe(running.http.get(f"{member.client_url}/v1/kv/kept/1"), loop)
         assert kept.result(10).content == b"1"
 
     await asyncio.to_thread(send)
-    malformed = told[b'"malformed_request"']
-    assert malformed > 20, told
-    assert told[b"HTTP/1.1 "] > malformed + 20, f"little got past the parser: {told}"
+    malformed = counts[b'"malformed_request"']
+    assert malformed > 20, counts
+    assert counts[b"HTTP/1.1 "] > malformed + 20, f"little got past the parser: {counts}"
     assert await counted(running, member.name, counter) >= before + malformed
 
 
@@ -151,9 +151,9 @@ async def test_client_port_explains_why_it_rejects_a_request(
 ) -> None:
     name = await running.leader()
     before = await counted(running, name, "oarlock_http_requests_total")
-    answer = await running.http.request(method, running.members[name].client_url + path, content=body)
-    assert answer.status_code == status, answer.text
-    problem = answer.json()
+    response = await running.http.request(method, running.members[name].client_url + path, content=body)
+    assert response.status_code == status, response.text
+    problem = response.json()
     assert problem["outcome"] == "not_applied"
     assert problem["code"]
     assert len(problem["detail"]) > 10
@@ -165,24 +165,24 @@ async def test_peer_port_rejects_wrong_tokens_and_malformed_bodies(running: Proc
     url = running.members[name].peer_url
     for path in ("/admin/status", "/raft/stream?kind=control", "/raft/hello", "/raft/snapshot/abc"):
         for token in ("", "Bearer wrong", "Basic abc"):
-            answer = await running.http.get(url + path, headers={"Authorization": token})
-            assert answer.status_code == 401, (path, token)
+            response = await running.http.get(url + path, headers={"Authorization": token})
+            assert response.status_code == 401, (path, token)
     for path in ("/raft/stream?kind=control", "/raft/hello"):
         for hello in ("", "garbage", '{"format_version": 99}', '{"format_version": 1}', "{" * 5000):
-            answer = await running.http.get(url + path, headers={"oarlock-hello": hello})
-            assert answer.status_code in (400, 426, 431), (path, hello[:30], answer.status_code)
+            response = await running.http.get(url + path, headers={"oarlock-hello": hello})
+            assert response.status_code in (400, 426, 431), (path, hello[:30], response.status_code)
     for body in (
         {},
         {"voters": []},
         {"voters": "x", "if_config": "1.1"},
         {"voters": [], "learners": [], "if_config": "", "x": 1},
     ):
-        answer = await running.http.put(f"{url}/admin/configuration", json=body)
-        assert answer.status_code == 400, answer.text
-        assert answer.json()["detail"]
+        response = await running.http.put(f"{url}/admin/configuration", json=body)
+        assert response.status_code == 400, response.text
+        assert response.json()["detail"]
     for size, status in ((10_000, 400), (100_000, 413)):
-        answer = await running.http.post(f"{url}/admin/bootstrap", content=b"[" * size)
-        assert answer.status_code == status, answer.text
+        response = await running.http.post(f"{url}/admin/bootstrap", content=b"[" * size)
+        assert response.status_code == status, response.text
     assert await counted(running, name, "oarlock_peer_rejected_total") >= 5
 
 

@@ -43,12 +43,12 @@ MAX_READS = 40  # that may wait, and ...
 MAX_KEYS = 30  # ... idempotency keys that are remembered, where the real bounds are out of a test's reach
 
 
-async def flood(url: str, answers: dict[str, httpx.Response], refused: asyncio.Event) -> None:
+async def flood(url: str, responses: dict[str, httpx.Response], refused: asyncio.Event) -> None:
     """Sends every value at once, notes each answer under its key, and tells when as many came as must be refused."""
 
     async def put(key: str) -> None:
-        answers[key] = await client.put(f"{url}/v1/kv/{key}", content=VALUE)
-        if len(answers) >= REFUSED:
+        responses[key] = await client.put(f"{url}/v1/kv/{key}", content=VALUE)
+        if len(responses) >= REFUSED:
             refused.set()
 
     limits = httpx.Limits(max_connections=ATTACKERS)
@@ -67,26 +67,26 @@ async def test_write_flood_is_rejected_with_429_and_causes_no_election(tmp_path:
         at = leader if through == "leader" else next(name for name in made.members if name != leader)
         others = [member for name, member in made.members.items() if name != at]
         small = made.members[at].most_resident_bytes()
-        answers: dict[str, httpx.Response] = {}
+        responses: dict[str, httpx.Response] = {}
         refused = asyncio.Event()
         for member in others:
             pause(member)
         try:
-            attack = asyncio.create_task(flood(made.members[at].client_url, answers, refused))
+            attack = asyncio.create_task(flood(made.members[at].client_url, responses, refused))
             async with asyncio.timeout(ELECTION_MS / 1000):
                 await refused.wait()  # before the others go on: each commit makes room for more
         finally:
             for member in others:
                 resume(member)
         await attack
-        codes = Counter(answer.status_code for answer in answers.values())
+        codes = Counter(response.status_code for response in responses.values())
         assert codes[429] > 0, codes
         assert codes[201] > 0, codes
         assert set(codes) <= {201, 429, 503, 504}, codes  # 504: a slow machine had not written it after 5 s
-        for answer in answers.values():
-            if answer.status_code in (429, 503):
-                assert answer.json()["outcome"] == "not_applied"
-                assert int(answer.headers["retry-after"]) >= 1
+        for response in responses.values():
+            if response.status_code in (429, 503):
+                assert response.json()["outcome"] == "not_applied"
+                assert int(response.headers["retry-after"]) >= 1
         assert (codes[201] + codes[504]) * MIB <= IN_FLIGHT_BYTES
         held = made.members[at].most_resident_bytes() - small  # the log, two peers' windows and the state hold them too
         assert held < 10 * IN_FLIGHT_BYTES, f"{held >> 20} MiB"
@@ -95,9 +95,9 @@ async def test_write_flood_is_rejected_with_429_and_causes_no_election(tmp_path:
         assert (now["role"], now["term"]) == ("leader", term)
         url = made.members[leader].client_url
         assert (await made.http.put(f"{url}/v1/kv/after", content=b"1")).status_code == 201
-        for key, answer in answers.items():
+        for key, response in responses.items():
             found = await made.http.get(f"{url}/v1/kv/{key}")
-            assert found.status_code in {201: (200,), 504: (200, 404)}.get(answer.status_code, (404,)), key
+            assert found.status_code in {201: (200,), 504: (200, 404)}.get(response.status_code, (404,)), key
         assert made.complaints() == []
 
 
@@ -174,8 +174,10 @@ async def test_unfinished_request_bodies_share_one_memory_limit(tmp_path: pathli
         try:
             async with asyncio.timeout(20):
                 refused = itertools.islice(asyncio.as_completed(attacks), len(attacks) - READING_BYTES // MIB)
-                answers = [await answer for answer in refused]
-            assert all(b" 429 " in answer and b"retry-after: 1" in answer for answer in answers), Counter(answers)
+                responses = [await response for response in refused]
+            assert all(b" 429 " in response and b"retry-after: 1" in response for response in responses), Counter(
+                responses
+            )
             metrics = (await made.http.get(f"{made.members['a'].ops_url}/metrics")).text
             reading = next(line for line in metrics.splitlines() if line.startswith("oarlock_http_reading_bytes "))
             assert 0.9 * READING_BYTES < float(reading.split()[1]) <= READING_BYTES
@@ -225,10 +227,10 @@ async def gauge(made: ProcessCluster, name: str, metric: str) -> float:
     return next(float(line.split()[1]) for line in text.splitlines() if line.startswith(f"{metric} "))
 
 
-def refused(answer: httpx.Response, code: str) -> bool:
-    told = answer.json()
-    assert (answer.status_code, told["code"], told["outcome"]) == (429, code, "not_applied"), answer.text
-    return told["retryable"] and int(answer.headers["retry-after"]) >= 1
+def refused(response: httpx.Response, code: str) -> bool:
+    body = response.json()
+    assert (response.status_code, body["code"], body["outcome"]) == (429, code, "not_applied"), response.text
+    return body["retryable"] and int(response.headers["retry-after"]) >= 1
 
 
 @pytest.mark.long
@@ -252,14 +254,14 @@ async def test_waiting_reads_beyond_the_limit_are_rejected_with_429(
                 reads = [asyncio.create_task(client.get(url)) for _ in range(3 * MAX_READS)]
                 async with asyncio.timeout(ELECTION_MS / 2000):
                     first = itertools.islice(asyncio.as_completed(reads), 2 * MAX_READS)
-                    assert all([refused(await answer, "overloaded") for answer in first])
+                    assert all([refused(await response, "overloaded") for response in first])
                 assert await gauge(made, "a", "oarlock_reads_waiting") == MAX_READS
                 assert sum(read.done() for read in reads) == 2 * MAX_READS
                 assert (await client.get(f"{url}?consistency=stale")).content == b"1"
             finally:
                 resume(made.members["b"])
-            answers = Counter(answer.status_code for answer in await asyncio.gather(*reads))
-            assert answers == {200: MAX_READS, 429: 2 * MAX_READS}
+            responses = Counter(response.status_code for response in await asyncio.gather(*reads))
+            assert responses == {200: MAX_READS, 429: 2 * MAX_READS}
             assert (await client.get(url)).content == b"1"
             assert await gauge(made, "a", "oarlock_reads_waiting") == 0
             assert (node.leader, node.term) == (node.node_id, term)
@@ -279,16 +281,16 @@ async def test_idempotency_keys_are_bounded(tmp_path: pathlib.Path, monkeypatch:
             async def put(number: int) -> httpx.Response:
                 return await made.http.put(f"{url}/{number}", content=b"1", headers={"idempotency-key": f"k{number}"})
 
-            answers = await asyncio.gather(*map(put, range(3 * MAX_KEYS)))
-            taken = [number for number, answer in enumerate(answers) if answer.status_code == 201]
-            assert len(taken) == MAX_KEYS, Counter(answer.status_code for answer in answers)
-            for number, answer in enumerate(answers):
-                assert number in taken or refused(answer, "idempotency_full")
+            responses = await asyncio.gather(*map(put, range(3 * MAX_KEYS)))
+            taken = [number for number, response in enumerate(responses) if response.status_code == 201]
+            assert len(taken) == MAX_KEYS, Counter(response.status_code for response in responses)
+            for number, response in enumerate(responses):
+                assert number in taken or refused(response, "idempotency_full")
                 found = await made.http.get(f"{url}/{number}")
                 assert found.status_code == (200 if number in taken else 404), number
             assert await gauge(made, "a", "oarlock_idempotency_records") == MAX_KEYS
             again = await put(taken[0])
-            assert (again.status_code, again.json()) == (201, answers[taken[0]].json())
+            assert (again.status_code, again.json()) == (201, responses[taken[0]].json())
             assert refused(await put(3 * MAX_KEYS), "idempotency_full")
             assert (await made.http.put(f"{url}/plain", content=b"1")).status_code == 201
     finally:

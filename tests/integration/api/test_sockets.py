@@ -54,8 +54,10 @@ _until = partial(wait_until, seconds=PATIENCE_SECONDS, ignore=(httpx.HTTPError,)
 
 
 def _status(member: MemberProcess) -> dict[str, object]:
-    answer = httpx.get(f"{member.peer_url}/admin/status", headers={"authorization": f"Bearer {TOKEN}"}, trust_env=False)
-    parsed: dict[str, object] = answer.json()
+    response = httpx.get(
+        f"{member.peer_url}/admin/status", headers={"authorization": f"Bearer {TOKEN}"}, trust_env=False
+    )
+    parsed: dict[str, object] = response.json()
     return parsed
 
 
@@ -86,9 +88,9 @@ PORTS = {"client": 0, "peer": 1, "ops": 2}
 @pytest.mark.parametrize("port", PORTS)
 def test_garbage_is_rejected_with_400_and_counted(member: MemberProcess, port: str) -> None:
     before = _count(member, port, "malformed")
-    answer = _exchange(member.ports[PORTS[port]], b"\x16\x03\x01garbage\r\n\r\n")
-    assert answer.startswith(b"HTTP/1.1 400 ")
-    assert json.loads(answer.partition(b"\r\n\r\n")[2])["code"] == "malformed_request"
+    response = _exchange(member.ports[PORTS[port]], b"\x16\x03\x01garbage\r\n\r\n")
+    assert response.startswith(b"HTTP/1.1 400 ")
+    assert json.loads(response.partition(b"\r\n\r\n")[2])["code"] == "malformed_request"
     assert _count(member, port, "malformed") == before + 1
 
 
@@ -116,15 +118,15 @@ def test_response_to_a_head_request_has_no_body(member: MemberProcess) -> None:
     """Of whatever length the GET's would be: what follows on the connection is the next answer."""
     paths = (b"/v1/kv", b"/v1/kv?count_only", b"/v1/snapshot", b"/v1/status", b"/v1/cluster", b"/v1/kv/large", b"/v1/x")
     heads = b"".join(b"HEAD " + path + b" HTTP/1.1\r\nhost: x\r\n\r\n" for path in paths)
-    answer = _exchange(member.ports[0], heads, half_close=True)
-    answers = answer.removesuffix(b"\r\n\r\n").split(b"\r\n\r\n")
-    assert [each[:13] for each in answers] == [b"HTTP/1.1 200 "] * 6 + [b"HTTP/1.1 404 "]
+    response = _exchange(member.ports[0], heads, half_close=True)
+    responses = response.removesuffix(b"\r\n\r\n").split(b"\r\n\r\n")
+    assert [each[:13] for each in responses] == [b"HTTP/1.1 200 "] * 6 + [b"HTTP/1.1 404 "]
 
 
 def test_http_1_0_client_gets_no_chunked_encoding(member: MemberProcess) -> None:
     """HTTP/1.0: the end of a list of unknown length is the end of the connection."""
-    answer = _exchange(member.ports[0], b"GET /v1/kv?keys_only HTTP/1.0\r\naccept: application/x-ndjson\r\n\r\n")
-    head, _, body = answer.partition(b"\r\n\r\n")
+    response = _exchange(member.ports[0], b"GET /v1/kv?keys_only HTTP/1.0\r\naccept: application/x-ndjson\r\n\r\n")
+    head, _, body = response.partition(b"\r\n\r\n")
     assert b"chunked" not in head.lower()
     assert {"kept", "large"} <= {json.loads(line)["key"] for line in body.splitlines()}
 
@@ -145,31 +147,31 @@ def test_request_with_an_h2c_upgrade_header_keeps_its_body(member: MemberProcess
     body = b'{"then": [{"get": "kept"}]}'
     head = b"POST /v1/txn HTTP/1.1\r\nhost: x\r\nconnection: upgrade, http2-settings, close\r\nupgrade: h2c\r\n"
     head += b"http2-settings: AAMAAABkAAQAAP__\r\ncontent-length: %d\r\n\r\n" % len(body)
-    answer = _exchange(member.ports[0], head + body)
-    assert answer.startswith(b"HTTP/1.1 200 ")
-    assert b'"value":"kept"' in answer
+    response = _exchange(member.ports[0], head + body)
+    assert response.startswith(b"HTTP/1.1 200 ")
+    assert b'"value":"kept"' in response
 
 
 def test_oversized_body_is_rejected_with_413_before_it_is_sent(member: MemberProcess) -> None:
     """With Expect: 100-continue the client never sends it; without, it is cut off."""
     head = b"PUT /v1/kv/big HTTP/1.1\r\nhost: x\r\ncontent-length: %d\r\n" % (BIG + 1)
-    answer = _exchange(member.ports[0], head + b"expect: 100-continue\r\n\r\n")
-    assert answer.startswith(b"HTTP/1.1 413 ")
-    assert b"100 Continue" not in answer
+    response = _exchange(member.ports[0], head + b"expect: 100-continue\r\n\r\n")
+    assert response.startswith(b"HTTP/1.1 413 ")
+    assert b"100 Continue" not in response
 
 
 def test_oversized_chunked_body_is_rejected_with_413(member: MemberProcess) -> None:
     head = b"PUT /v1/kv/big HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n"
     chunk = b"%x\r\n" % 65536 + b"x" * 65536 + b"\r\n"
-    answer = _exchange(member.ports[0], head + chunk * 40)
-    assert answer.startswith(b"HTTP/1.1 413 "), "the answer is not overtaken by a reset"
+    response = _exchange(member.ports[0], head + chunk * 40)
+    assert response.startswith(b"HTTP/1.1 413 "), "the answer is not overtaken by a reset"
     assert httpx.get(f"{member.client_url}/v1/kv/big", trust_env=False).status_code == 404
 
 
 def test_oversized_request_headers_are_rejected_and_counted(member: MemberProcess) -> None:
     before = _count(member, "client", "head_too_large")
-    answer = _exchange(member.ports[0], b"GET / HTTP/1.1\r\nhost: x\r\nx: " + b"v" * 40_000 + b"\r\n\r\n")
-    assert answer == b"" or answer.startswith(b"HTTP/1.1 431 ")
+    response = _exchange(member.ports[0], b"GET / HTTP/1.1\r\nhost: x\r\nx: " + b"v" * 40_000 + b"\r\n\r\n")
+    assert response == b"" or response.startswith(b"HTTP/1.1 431 ")
     assert _count(member, "client", "head_too_large") == before + 1
 
 
@@ -177,9 +179,9 @@ def test_connections_beyond_the_limit_get_503_until_others_close(member: MemberP
     before = _count(member, "client", "too_many_connections")
     held = [socket.create_connection(("127.0.0.1", member.ports[0]), timeout=20) for _ in range(40)]
     try:
-        answer = _exchange(member.ports[0], b"")
-        assert answer.startswith(b"HTTP/1.1 503 ")
-        assert json.loads(answer.partition(b"\r\n\r\n")[2])["outcome"] == "not_applied"
+        response = _exchange(member.ports[0], b"")
+        assert response.startswith(b"HTTP/1.1 503 ")
+        assert json.loads(response.partition(b"\r\n\r\n")[2])["outcome"] == "not_applied"
     finally:
         for connection in held:
             connection.close()
@@ -198,17 +200,17 @@ def test_client_that_does_not_read_does_not_block_other_clients(member: MemberPr
 def test_pipelined_requests_are_answered_in_order(member: MemberProcess) -> None:
     one = b"GET /v1/kv/%s HTTP/1.1\r\nhost: x\r\n\r\n"
     last = b"GET /v1/kv/kept HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n"
-    answer = _exchange(member.ports[0], one % b"kept" + one % b"absent" + one % b"kept" + last)
-    assert [part[:3] for part in answer.split(b"HTTP/1.1 ")[1:]] == [b"200", b"404", b"200", b"200"]
-    assert answer.endswith(b"kept")
+    response = _exchange(member.ports[0], one % b"kept" + one % b"absent" + one % b"kept" + last)
+    assert [part[:3] for part in response.split(b"HTTP/1.1 ")[1:]] == [b"200", b"404", b"200", b"200"]
+    assert response.endswith(b"kept")
 
 
 def test_peer_port_returns_401_and_reveals_nothing_without_the_token(member: MemberProcess) -> None:
     for path in (b"/admin/status", b"/raft/stream?kind=control", b"/raft/snapshot/abc"):
-        answer = _exchange(member.ports[1], b"GET " + path + b" HTTP/1.1\r\nhost: x\r\n\r\n")
-        assert answer.startswith(b"HTTP/1.1 401 ")
-        assert TOKEN.encode() not in answer
-        assert b"m1-" not in answer
+        response = _exchange(member.ports[1], b"GET " + path + b" HTTP/1.1\r\nhost: x\r\n\r\n")
+        assert response.startswith(b"HTTP/1.1 401 ")
+        assert TOKEN.encode() not in response
+        assert b"m1-" not in response
 
 
 def test_data_directory_is_accessible_only_to_its_owner(member: MemberProcess) -> None:

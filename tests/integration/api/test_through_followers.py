@@ -62,11 +62,11 @@ async def test_repeat_through_another_member_gets_the_first_result(running: Proc
     leader, (one, other) = await _split(running)
     headers = {"idempotency-key": "order-7"}
     async with httpx.AsyncClient(trust_env=False, timeout=15) as http:
-        answers = [
+        responses = [
             await http.put(f"{m.client_url}/v1/kv/once", content=b"x", headers=headers) for m in (one, other, leader)
         ]
-    assert [a.status_code for a in answers] == [201, 201, 201]
-    assert len({a.json()["revision"] for a in answers}) == 1
+    assert [a.status_code for a in responses] == [201, 201, 201]
+    assert len({a.json()["revision"] for a in responses}) == 1
 
 
 async def test_client_that_half_closes_its_connection_gets_the_response_to_a_write(running: ProcessCluster) -> None:
@@ -98,9 +98,9 @@ async def test_admin_request_to_a_follower_returns_421_with_the_leader(running: 
     status = await running.status(one.name)
     configuration = status["configuration"]
     body = {"voters": configuration["voters"], "learners": [], "if_config": configuration["id"]}
-    answer = await running.http.put(f"{one.peer_url}/admin/configuration", json=body)
-    assert answer.status_code == 421
-    assert answer.json()["leader"].startswith(f"{leader.name}-")
+    response = await running.http.put(f"{one.peer_url}/admin/configuration", json=body)
+    assert response.status_code == 421
+    assert response.json()["leader"].startswith(f"{leader.name}-")
 
 
 async def test_member_without_a_quorum_serves_only_stale_reads_and_reports_outcomes(running: ProcessCluster) -> None:

@@ -98,12 +98,13 @@ def test_common_mistakes_fail_immediately_with_a_specific_message(tmp_path: path
             ("member", "replace", "m1", two.peer_url): "m1 is not a node ID: that member's node ID is m1-",
         }
         for arguments, sentence in wrong.items():
-            code, said = oarlock.fails(*arguments)
-            assert (code, sentence in said) == (1, True), said
-        code, said = oarlock.fails("member", "reset", "m2", two.peer_url)
-        assert (code, f"m2 is not a node ID: the member at {two.peer_url} has the node ID m2-" in said) == (2, True), (
-            said
-        )
+            code, stderr = oarlock.fails(*arguments)
+            assert (code, sentence in stderr) == (1, True), stderr
+        code, stderr = oarlock.fails("member", "reset", "m2", two.peer_url)
+        assert (code, f"m2 is not a node ID: the member at {two.peer_url} has the node ID m2-" in stderr) == (
+            2,
+            True,
+        ), stderr
 
 
 def test_result_that_cannot_be_printed_is_not_reported_as_a_failed_write(tmp_path: pathlib.Path) -> None:

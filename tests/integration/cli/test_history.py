@@ -58,7 +58,7 @@ def test_a_binary_key_shows_its_writes_its_deletion_and_its_expiry(shell: Shell)
     assert all(started_at <= datetime.fromisoformat(row[1]).timestamp() <= time.time() for row in rows)
 
 
-def test_history_crosses_pages_and_says_why_it_ends(shell: Shell) -> None:
+def test_history_crosses_pages_and_reports_why_it_ends(shell: Shell) -> None:
     count = PAGE_CHANGES + 5
     post(shell, "/v1/batch", operations=[{"put": "busy", "value": "v"}] * count)
     found = json.loads(shell.output("history", "busy", "--limit", "1000", "--json"))

@@ -15,8 +15,8 @@ TOKEN = {"authorization": "Bearer secret"}
 
 
 def status(member: MemberProcess) -> dict[str, object]:
-    answer = httpx.get(f"{member.peer_url}/admin/status", headers=TOKEN, trust_env=False)
-    return dict(answer.raise_for_status().json())
+    response = httpx.get(f"{member.peer_url}/admin/status", headers=TOKEN, trust_env=False)
+    return dict(response.raise_for_status().json())
 
 
 def ids_of(oarlock: Shell) -> dict[str, str]:

@@ -13,7 +13,7 @@ from tests.support.backup_files import intact_backup
 from tests.support.process_cluster import MemberProcess
 
 
-def begin_anew(members: list[MemberProcess]) -> None:
+def restart_empty(members: list[MemberProcess]) -> None:
     """On empty disks."""
     for member in members:
         member.kill()
@@ -47,7 +47,7 @@ def test_new_cluster_is_restored_from_a_backup(tmp_path: pathlib.Path) -> None:
         lost = http.put("/v1/kv/app/000", content=b"lost")
         assert lost.status_code == 200
 
-        begin_anew(members)
+        restart_empty(members)
         bootstrap("--from", backup)
         assert [items(member) for member in members] == [kept] * 3
         assert http.get("/v1/kv/app/000").text == "0"
@@ -62,7 +62,7 @@ def test_new_cluster_is_restored_from_a_backup(tmp_path: pathlib.Path) -> None:
         again = http.post("/v1/locks/nightly", json={"ttl_seconds": 10}).json()
         assert again["token"] > lost.json()["revision"] + 2**31
 
-        begin_anew(members[:1])
+        restart_empty(members[:1])
         shell("cluster", "bootstrap", "--peer", members[0].peer_url, "--from", backup, "--prefix", "app/00")
         assert shell("list", "--count", "-e", members[0].client_url) == "10"
 
@@ -83,7 +83,7 @@ def test_revision_options_are_applied_or_rejected_but_never_ignored(tmp_path: pa
         assert "another request" in shell.fails(*restore, "--bump-revision", "71")[1]
 
         members[0].python = releases.python(releases.V0_3_0, tmp_path / "release")
-        begin_anew(members)
+        restart_empty(members)
         for option in ("--bump-revision", "--min-revision"):
             assert "upgrade that member" in shell.fails(*restore, option, str(8 * 10**15))[1]
         assert revision("--min-revision", "5000") > 10**15

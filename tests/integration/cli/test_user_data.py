@@ -111,7 +111,7 @@ def test_transaction_that_is_not_json_is_a_usage_error(shell: Shell, body: bytes
 
 
 # Each command with valid arguments, except for the one place that the awkward argument takes.
-PLACES = [
+POSITIONS = [
     *("get {}", "get k --revision {}", "get k --token {}", "get k -e {}", "delete {}", "list {}", "list --limit {}"),
     *("put k v --lease {}", "put k v --ttl {}", "put k v --idempotency-key {}", "put k --file {}", "txn {}"),
     *("history {}", "history k --before {}", "history k --limit {}"),
@@ -138,7 +138,7 @@ ARGUMENTS = [b"", b"caf\xe9[/b]\x1b[2J\r", b"nan", b"inf", b"1" + b"0" * 30, b".
 def test_argument_templates_cover_every_command() -> None:
     commands = typer.main.get_command(build_app()).commands  # type: ignore[attr-defined]
     names = {f"{name} {sub}".strip() for name, one in commands.items() for sub in getattr(one, "commands", [""])}
-    missing = {name for name in names if not any(place.startswith(f"{name} ") for place in PLACES)}
+    missing = {name for name in names if not any(position.startswith(f"{name} ") for position in POSITIONS)}
     assert missing == {"serve", "dev", "lock", "elect"}  # They run until they are stopped, and have their own tests.
 
 
@@ -149,11 +149,11 @@ def test_argument_templates_cover_every_command() -> None:
 )
 @pytest.mark.long
 def test_awkward_argument_gives_a_result_or_a_message(shell: Shell, argument: bytes) -> None:
-    for place in PLACES:
-        result = shell.run(*(word.replace(b"{}", argument) for word in place.encode().split()))
-        assert result.returncode in (0, FAILED, USAGE), (place, result.stderr[-500:])
-        assert result.returncode == 0 or result.stderr, place
-        assert not {0x1B, 0x0D} & set(result.stdout + result.stderr), place
+    for position in POSITIONS:
+        result = shell.run(*(word.replace(b"{}", argument) for word in position.encode().split()))
+        assert result.returncode in (0, FAILED, USAGE), (position, result.stderr[-500:])
+        assert result.returncode == 0 or result.stderr, position
+        assert not {0x1B, 0x0D} & set(result.stdout + result.stderr), position
 
 
 @pytest.mark.parametrize("command", [("get", "token"), ("lease", "list"), ("token", "list")])

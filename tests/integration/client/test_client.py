@@ -91,7 +91,7 @@ async def test_client_runs_commands_and_queries_of_a_custom_state_machine(tmp_pa
 
 def test_client_imports_no_server_modules() -> None:
     code = "import sys, oarlock.client; print([m for m in sys.modules if m.startswith('oarlock')])"
-    said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
-    others = [module for module in eval(said) if not module.startswith("oarlock.client")]
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
+    others = [module for module in eval(done) if not module.startswith("oarlock.client")]
     shared = {"version", "delays", "errors", "tls", "tls.client_names", "tls.contexts", "tls.pem", "urls", "wait_time"}
     assert set(others) == {"oarlock", *(f"oarlock.{name}" for name in shared)}

@@ -170,8 +170,8 @@ def test_a_watch_notices_a_different_cluster(tmp_path, new_revisions):
         with pytest.raises(Compacted) as failure:
             next(plain)
         assert failure.value.code == "cluster_changed"
-        told = [(change.type, change.key, change.text) for change in (next(current), next(current))]
-        assert told == [("delete", "app/gone", ""), ("put", "app/same-revision", "new")]
+        events = [(change.type, change.key, change.text) for change in (next(current), next(current))]
+        assert events == [("delete", "app/gone", ""), ("put", "app/same-revision", "new")]
 
 
 def test_waiters_and_watches_outlast_an_outage_and_log_it(tmp_path, pool, caplog):

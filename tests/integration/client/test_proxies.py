@@ -77,10 +77,10 @@ def test_waiters_and_watches_outlast_the_idle_timeout(member, url, caplog):
         revision = store.put("idle", "before")
         change = pool.submit(next, store.watch("idle", since=revision + 1))
         with store.lock("job", ttl=60):
-            began = time.monotonic()
+            started_at = time.monotonic()
             with pytest.raises(Held):
                 store.lock("job", wait=IDLE_SECONDS + 2).__enter__()
-            assert time.monotonic() - began >= IDLE_SECONDS + 2
+            assert time.monotonic() - started_at >= IDLE_SECONDS + 2
             assert len(member.entries("job")) == 1
         store.put("idle", "after")
         assert change.result(30).text == "after"

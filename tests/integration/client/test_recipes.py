@@ -109,7 +109,7 @@ async def test_every_recipe_stays_correct_while_members_and_programs_are_killed(
             for label in [f"{program}-{who}" for program in ("lock", "count", "transfer") for who in ("a", "b")]:
                 code = await asyncio.to_thread(made.running[label].wait, PATIENCE_SECONDS + SECONDS)
                 assert code == 0, made.output(label)[-20:]
-            await asyncio.to_thread(judge, store, made, jobs, file, rounds)
+            await asyncio.to_thread(check_results, store, made, jobs, file, rounds)
         assert running.complaints() == []
 
 
@@ -129,7 +129,7 @@ def feed(store: Client, count: int) -> list[str]:
 until = partial(wait_until, seconds=PATIENCE_SECONDS, interval=0.1)
 
 
-def judge(store: Client, made: Programs, jobs: list[str], file: pathlib.Path, rounds: int) -> None:
+def check_results(store: Client, made: Programs, jobs: list[str], file: pathlib.Path, rounds: int) -> None:
     until(lambda: not store.list("jobs/"), "jobs are left")
     assert {item.key: item.text for item in store.list("done/")} == {
         f"done/{job}": f"JOB {number}" for number, job in enumerate(jobs)
@@ -139,9 +139,9 @@ def judge(store: Client, made: Programs, jobs: list[str], file: pathlib.Path, ro
     assert file.read_text().split()[1] == str(2 * rounds)
     wanted = [str({"config/number": str(number)}) for number in range(len(jobs))]
     until(lambda: (made.output("config-a") or [""])[-1].endswith(wanted[-1]), "the configuration is not told")
-    told = [line.partition(" ")[2] for line in made.output("config-a")]
-    assert told == wanted[-len(told) :], "each change once, from the first one that it knew"
-    assert len(told) > len(wanted) / 2
+    messages = [line.partition(" ")[2] for line in made.output("config-a")]
+    assert messages == wanted[-len(messages) :], "each change once, from the first one that it knew"
+    assert len(messages) > len(wanted) / 2
 
     leader = made.running["leader-a" if store.leader("billing") == "a" else "leader-b"]
     for process in (leader, made.running["service-a"]):

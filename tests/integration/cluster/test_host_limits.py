@@ -33,7 +33,7 @@ def one_connection() -> httpx.AsyncClient:
     return httpx.AsyncClient(trust_env=False, timeout=30, limits=httpx.Limits(max_connections=1))
 
 
-async def founded(made: ProcessCluster, name: str) -> None:
+async def bootstrapped(made: ProcessCluster, name: str) -> None:
     await made.answering(name)
     body = {"request_id": "begin", "cluster_id": "test"}
     assert (await made.http.post(f"{made.members[name].peer_url}/admin/bootstrap", json=body)).status_code == 200
@@ -46,16 +46,16 @@ async def test_idle_clients_leave_files_for_the_log_the_peers_and_the_operator(t
     with contextlib.ExitStack() as clients:
         try:
             member = started(made, "a", "prlimit", f"--nofile={OPEN_FILES}")
-            await founded(made, "a")
-            told = next(line for line in member.log_lines() if "asked_for" in line)
-            assert (told["asked_for"], told["open_files"]) == (4096, OPEN_FILES)
-            assert told["max_connections"] < OPEN_FILES < CLIENTS
+            await bootstrapped(made, "a")
+            event = next(line for line in member.log_lines() if "asked_for" in line)
+            assert (event["asked_for"], event["open_files"]) == (4096, OPEN_FILES)
+            assert event["max_connections"] < OPEN_FILES < CLIENTS
             for port in member.ports:
                 for _ in range(CLIENTS):
                     clients.enter_context(socket.create_connection(("127.0.0.1", port), timeout=10))
             await asyncio.sleep(3)  # A connection counts as idle one second after the member has accepted it.
-            answer = await made.http.put(f"{member.client_url}/v1/kv/key", content=b"1")
-            assert answer.status_code == 201, answer.text
+            response = await made.http.put(f"{member.client_url}/v1/kv/key", content=b"1")
+            assert response.status_code == 201, response.text
             assert (await made.http.post(f"{member.peer_url}/admin/snapshot")).status_code == 200
             metrics = (await made.http.get(f"{member.ops_url}/metrics")).text
             closed = 'oarlock_http_connections_rejected_total{port="client",reason="idle_longest"} '
@@ -101,15 +101,15 @@ async def test_exhausted_address_space_stops_only_puts(tmp_path: pathlib.Path) -
     made = ProcessCluster(tmp_path)
     try:
         member = started(made, "a", "prlimit", f"--as={1800 << 20}")
-        await founded(made, "a")
-        told = next(line for line in member.log_lines() if line["event"] == "address_space_small")
-        assert told["bytes"] == 256 << 20
+        await bootstrapped(made, "a")
+        event = next(line for line in member.log_lines() if line["event"] == "address_space_small")
+        assert event["bytes"] == 256 << 20
         url, value = f"{member.client_url}/v1/kv", os.urandom(1 << 20)
         acknowledged = 0
         async with asyncio.timeout(120):
-            while (answer := await made.http.put(f"{url}/{acknowledged}", content=value)).status_code == 201:
+            while (response := await made.http.put(f"{url}/{acknowledged}", content=value)).status_code == 201:
                 acknowledged += 1
-        assert (answer.status_code, answer.json()["code"]) == (507, "out_of_space"), answer.text
+        assert (response.status_code, response.json()["code"]) == (507, "out_of_space"), response.text
         assert 100 < acknowledged < 250, "within the eighth that is kept: the member looks once a second"
         assert (await made.http.delete(f"{url}/0")).is_success
         assert (await made.http.get(f"{url}/1")).content == value

@@ -11,7 +11,7 @@ import pytest
 import uvicorn
 from tests.support.load.generator import STEADY_RATE, STEADY_WINDOW_SECONDS, Load, NotSteady
 
-Answer = tuple[int, list[tuple[bytes, bytes]], bytes]
+RawResponse = tuple[int, list[tuple[bytes, bytes]], bytes]
 
 
 class Store:
@@ -34,13 +34,13 @@ class Store:
         await send({"type": "http.response.start", "status": status, "headers": headers})
         await send({"type": "http.response.body", "body": data})
 
-    def get(self, key: str) -> Answer:
+    def get(self, key: str) -> RawResponse:
         if key not in self.rows:
             return 404, [], json.dumps({"code": "key_not_found"}).encode()
         value, version, revision = self.rows[key]
         return 200, [(b"etag", f'"{revision}"'.encode()), (b"oarlock-version", str(version).encode())], value
 
-    def put(self, key: str, condition: bytes, value: bytes) -> Answer:
+    def put(self, key: str, condition: bytes, value: bytes) -> RawResponse:
         _, version, revision = self.rows.get(key, (b"", 0, 0))
         if condition != f'"{revision}"'.encode():
             return 412, [], json.dumps({"code": "precondition", "outcome": "not_applied"}).encode()
@@ -75,7 +75,7 @@ async def test_correct_store_passes_the_check_and_its_write_gap_is_measured() ->
             store.held.clear()
             await asyncio.sleep(0.55)  # the last answers before it take their time
             store.held.set()
-        verdict = load.judge(await load.final_reads())
+        verdict = load.check_history(await load.final_reads())
     verdict.check()
     assert verdict.counts["unknown"] > 0
     assert verdict.counts["acknowledged"] >= STEADY_RATE * STEADY_WINDOW_SECONDS
@@ -88,7 +88,7 @@ async def test_store_that_loses_writes_fails_the_check() -> None:
         load = Load([url])
         async with load.running():
             await load.steady()
-        verdict = load.judge(await load.final_reads())
+        verdict = load.check_history(await load.final_reads())
     assert {"foreign", "lost"} & {v.kind for v in verdict.violations}
     with pytest.raises(AssertionError, match="violations"):
         verdict.check()

@@ -33,10 +33,10 @@ CLEAN = 'log.info("leader", leader="a-1", term=3, leads=True); log.warning("low 
 def test_errors_in_member_logs_are_detected(tmp_path: pathlib.Path, statement: str, word: str) -> None:
     """In the words of the members' own logging; what is no complaint is left alone, beside it and in another log."""
     made = ProcessCluster(tmp_path)
-    for name, said in (("a", f"{CLEAN}\n{statement}"), ("b", CLEAN)):
+    for name, text in (("a", f"{CLEAN}\n{statement}"), ("b", CLEAN)):
         member = made.members[name] = MemberProcess(name, tmp_path, made.token_file)
         with member.log.open("wb") as log:
-            subprocess.run([sys.executable, "-c", LOGGING.format(said)], stderr=log)
+            subprocess.run([sys.executable, "-c", LOGGING.format(text)], stderr=log)
         assert member.log.stat().st_size > 100, "nothing was logged"
     (complaint,) = made.complaints()
     asyncio.run(made.close())

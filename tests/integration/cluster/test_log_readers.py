@@ -80,12 +80,12 @@ async def test_member_exits_with_70_and_logs_the_cause_when_its_disk_fails(tmp_p
         resource.prlimit(
             member.process.pid, resource.RLIMIT_FSIZE, (0, resource.RLIM_INFINITY)
         )  # each write gets EFBIG
-        said = asyncio.create_task(asyncio.to_thread(reader.all)) if read else None
+        output = asyncio.create_task(asyncio.to_thread(reader.all)) if read else None
         with contextlib.suppress(httpx.TransportError):
             await running.http.put(f"{member.client_url}/v1/kv/a", content=b"1")
         assert await asyncio.to_thread(member.process.wait, 20) == 70
-        if said is not None:
-            assert json.loads((await said).splitlines()[-1])["event"] == "fatal"
+        if output is not None:
+            assert json.loads((await output).splitlines()[-1])["event"] == "fatal"
 
 
 @pytest.mark.parametrize(
@@ -132,8 +132,8 @@ def test_the_operator_works_while_the_reader_of_its_log_is_stuck(tmp_path: pathl
     (tmp_path / "kubeconfig").write_text(json.dumps(configuration))
     reader = Reader(tmp_path / "log")
     (port,) = free_ports(1)
-    told = {"KUBECONFIG": str(tmp_path / "kubeconfig"), "OARLOCK_OPERATOR_HOST": "127.0.0.1"}
-    process = _operator(reader, **told, OARLOCK_OPERATOR_PORT=str(port))
+    variables = {"KUBECONFIG": str(tmp_path / "kubeconfig"), "OARLOCK_OPERATOR_HOST": "127.0.0.1"}
+    process = _operator(reader, **variables, OARLOCK_OPERATOR_PORT=str(port))
     try:
         assert all(asked.acquire(timeout=30) for _ in range(3))
         reader.leave()

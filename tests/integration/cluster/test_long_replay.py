@@ -83,7 +83,7 @@ async def test_probes_do_not_fail_during_a_long_replay(tmp_path: pathlib.Path) -
                     await asked("/healthz/startup")
                     break
                 await asyncio.sleep(0.005)
-        began, replayed, answers, slowest = time.monotonic(), 0.0, 0, 0.0
+        started_at, replayed, responses, slowest = time.monotonic(), 0.0, 0, 0.0
         async with asyncio.timeout(90), slow(member):
             while True:
                 at = time.monotonic()
@@ -98,8 +98,8 @@ async def test_probes_do_not_fail_during_a_long_replay(tmp_path: pathlib.Path) -
                     break
                 assert ready.status_code == 503
                 if ready.text.startswith("Replaying"):
-                    answers, replayed = answers + 1, time.monotonic() - began
-        print(f"replayed for {replayed:.1f} s; {answers} rounds of probes, the slowest {slowest:.2f} s")
+                    responses, replayed = responses + 1, time.monotonic() - started_at
+        print(f"replayed for {replayed:.1f} s; {responses} rounds of probes, the slowest {slowest:.2f} s")
         assert replayed > LONG_SECONDS, "the log was too short, or the machine too fast, to prove anything"
         status = await running.status("a")
         assert status["revision"] >= ENTRIES

@@ -111,13 +111,13 @@ async def test_leader_contact_age_does_not_mix_clocks(tmp_path: Path) -> None:
     async with cluster(tmp_path, "m1", "m2", python=macos.python(), options=options) as members:
         for member in members.members.values():
             member.kill()
-        began, member = time.monotonic(), members.members["m1"]
+        started_at, member = time.monotonic(), members.members["m1"]
         member.start()
         while (await members.answering("m1"))["leader_contact_age_seconds"] is not None:  # noqa: ASYNC110
             await asyncio.sleep(0.05)
         metrics = (await members.http.get(f"{member.ops_url}/metrics")).text
         (age,) = re.findall(r"^oarlock\w*_leader_contact_age_seconds (.*)", metrics, re.M)
-        assert 0 < float(age) < time.monotonic() - began
+        assert 0 < float(age) < time.monotonic() - started_at
 
 
 def is_listening(port: int) -> bool:

@@ -47,8 +47,8 @@ def restart(running: ProcessCluster, name: str, python: list[str]) -> None:
 async def lead(running: ProcessCluster, name: str) -> None:
     target = (await running.status(name))["node_id"]
     leader = running.members[await running.leader()]
-    answer = await running.http.post(f"{leader.peer_url}/admin/transfer", json={"target": target})
-    assert answer.status_code == 200, answer.text
+    response = await running.http.post(f"{leader.peer_url}/admin/transfer", json={"target": target})
+    assert response.status_code == 200, response.text
 
 
 async def coordinates(running: ProcessCluster, name: str) -> httpx.Response:
@@ -134,8 +134,8 @@ async def test_rolling_upgrade_and_downgrade_under_load_lose_no_writes(
                 again = await write(key, "b")
                 assert (again.status_code, again.json()) == (201, first.json()), key
             for name in names:
-                answer = await running.http.post(f"{running.members[name].peer_url}/admin/snapshot")
-                assert answer.status_code == 200, answer.text
+                response = await running.http.post(f"{running.members[name].peer_url}/admin/snapshot")
+                assert response.status_code == 200, response.text
             for name in ("a", "b"):
                 async with load.disturb(f"{name} goes back"):
                     await change(running, name, released)
@@ -144,12 +144,12 @@ async def test_rolling_upgrade_and_downgrade_under_load_lose_no_writes(
                 async with load.disturb(f"{name} is updated again"):
                     await change(running, name, [sys.executable])
             await each("new")
-        verdict = load.judge(await load.final_reads())
+        verdict = load.check_history(await load.final_reads())
         verdict.check()
         assert (await coordinates(running, "a")).status_code == 201
         for key in written:
-            answer = await running.http.get(f"{running.members['c'].client_url}/v1/kv/{key}")
-            assert answer.text == key
+            response = await running.http.get(f"{running.members['c'].client_url}/v1/kv/{key}")
+            assert response.text == key
         await check_etcd_serves_old_data(running, written)
         assert {(await running.status(name))["cluster_version"] for name in names} == {KvMachine.version}
         hashes = {(s["applied_index"], s["state_hash"]) for s in [await running.status(name) for name in names]}
@@ -174,10 +174,10 @@ async def test_member_downgraded_too_far_reports_outdated_and_keeps_its_data(
             await asyncio.sleep(0.1)
         assert leased.status_code == 201, leased.text
         restart(running, "a", older)
-        told = await running.answering("a")
-        assert (told["state"], "run a newer version" in told["reason"]) == ("Outdated", True), told
+        status = await running.answering("a")
+        assert (status["state"], "run a newer version" in status["reason"]) == ("Outdated", True), status
         await change(running, "a", [sys.executable])
-        assert (await running.status("a"))["node_id"] == told["node_id"]
+        assert (await running.status("a"))["node_id"] == status["node_id"]
 
 
 @pytest.mark.long

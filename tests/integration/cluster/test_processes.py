@@ -19,9 +19,9 @@ async def verdict(running: ProcessCluster, load: Load, most_gap_seconds: float) 
     """The counting rules: prints the table, then fails on anything that should not be."""
     elected = running.elected()
     assert elected, "no log names a leader: nobody looked for two in a term"
-    judged = load.judge(await load.final_reads(), elected)
-    print(judged.table())
-    judged.check()
+    verdict = load.check_history(await load.final_reads(), elected)
+    print(verdict.table())
+    verdict.check()
     assert running.complaints() == []
     for disturbance in load.disturbances:
         # With every process dead the gap is their start-up, which is the machine's speed and not the cluster's.
@@ -99,11 +99,11 @@ async def test_scaling_through_3_5_3_1_3_members_under_load_loses_no_writes(tmp_
                 await running.reconfigure("a")
             for name in ("b", "c"):
                 await _removed(running, name)
-                answer = await running.http.post(
+                response = await running.http.post(
                     f"{running.members[name].peer_url}/admin/reset",
                     json={"request_id": f"back-{name}", "node_id": (await running.status(name))["node_id"]},
                 )
-                assert answer.status_code == 200, answer.text
+                assert response.status_code == 200, response.text
                 assert (await running.answering(name))["state"] == "Idle"
             async with load.disturb("1 to 3"):
                 await running.reconfigure(*three)
@@ -126,9 +126,9 @@ async def test_snapshot_transfer_and_replacement_of_a_wiped_member_lose_no_write
             async with load.disturb("a member away while the log is compacted"):
                 running.members[away].kill()
                 await _fill(running, leader, mebibytes=24)
-                answer = await running.http.post(f"{running.members[leader].peer_url}/admin/snapshot")
-                assert answer.status_code == 200, answer.text
-                snapshot = answer.json()
+                response = await running.http.post(f"{running.members[leader].peer_url}/admin/snapshot")
+                assert response.status_code == 200, response.text
+                snapshot = response.json()
                 running.members[away].start()
                 await running.participating(away)
                 async with asyncio.timeout(30):  # one that is only a little behind counts as participating
@@ -163,5 +163,5 @@ async def _removed(running: ProcessCluster, name: str) -> None:
 async def _fill(running: ProcessCluster, leader: str, mebibytes: int) -> None:
     value = bytes(512 << 10)
     for n in range(mebibytes * 2):
-        answer = await running.http.put(f"{running.members[leader].client_url}/v1/kv/fill/{n % 4}", content=value)
-        assert answer.status_code in (200, 201), answer.text
+        response = await running.http.put(f"{running.members[leader].client_url}/v1/kv/fill/{n % 4}", content=value)
+        assert response.status_code in (200, 201), response.text

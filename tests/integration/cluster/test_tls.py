@@ -70,10 +70,10 @@ async def move(running: ProcessCluster, name: str) -> None:
         for one in configuration["voters"]
     ]
     body = {"voters": voters, "if_config": configuration["id"]}
-    answer = await running.http.put(
+    response = await running.http.put(
         f"{running.members[await running.leader()].peer_url}/admin/configuration", json=body
     )
-    assert answer.status_code == 200, answer.text
+    assert response.status_code == 200, response.text
 
 
 def options(files: TlsFiles, member: MemberProcess, client: str, peer: str) -> list[str]:

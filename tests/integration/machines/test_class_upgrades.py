@@ -20,7 +20,7 @@ async def load(cluster: MachineCluster, placed: dict[str, Any]) -> AsyncIterator
     """Places orders, and records their results. Yields a function that waits for further acknowledgments."""
     numbers, stop = itertools.count(), asyncio.Event()
 
-    async def place() -> None:
+    async def place_orders() -> None:
         while not stop.is_set():
             name = f"order {next(numbers)}"
             placed[name] = await cluster.do("place", name=name)
@@ -35,7 +35,7 @@ async def load(cluster: MachineCluster, placed: dict[str, Any]) -> AsyncIterator
 
     async with asyncio.TaskGroup() as tasks:
         for _ in range(CLIENTS):
-            tasks.create_task(place())
+            tasks.create_task(place_orders())
         yield progress
         stop.set()
 

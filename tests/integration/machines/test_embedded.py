@@ -72,8 +72,8 @@ class Programs:
         return self.home / f"b{number}.log"
 
     def ask(self, number: int, method: str, path: str) -> Any:
-        answer = self.http.request(method, f"http://127.0.0.1:{self.ports[number]}{path}")
-        return answer.json() if answer.status_code == 200 else (answer.status_code, answer.json()["code"])
+        response = self.http.request(method, f"http://127.0.0.1:{self.ports[number]}{path}")
+        return response.json() if response.status_code == 200 else (response.status_code, response.json()["code"])
 
     def until(self, true: Callable[[], object], what: str) -> None:
         wait_until(
@@ -130,10 +130,10 @@ def test_members_embedded_in_three_programs_form_a_cluster(programs: Programs) -
     leader = programs.leader(0)
     other = (leader + 1) % 3
     with programs.http.stream("GET", f"http://127.0.0.1:{programs.ports[other]}/events") as stream:
-        told = stream.iter_lines()
+        lines = stream.iter_lines()
         programs.running[leader].send_signal(signal.SIGTERM)
         assert programs.running.pop(leader).wait(10) in (0, -signal.SIGTERM)
-        leaders = (line for line in told if line.startswith("LeaderChanged") and "None" not in line)
+        leaders = (line for line in lines if line.startswith("LeaderChanged") and "None" not in line)
         assert f"b{leader}-" in next(leaders)
         assert f"b{leader}-" not in next(leaders)
     assert programs.ask(other, "POST", "/open?who=eve&amount=1") == 1
@@ -211,9 +211,9 @@ async def test_stopped_member_releases_its_directory_and_threads(tmp_path: pathl
     for _ in range(2):
         one = member()
         await one.start()
-        began = time.monotonic()
+        started_at = time.monotonic()
         await asyncio.gather(one.stop(), one.stop())
-        assert time.monotonic() - began < 5
+        assert time.monotonic() - started_at < 5
     await asyncio.sleep(1.2)  # a thread looks once a second whether it is needed
     assert not [thread for thread in threading.enumerate() if thread.name == "commands"], threads
     with pytest.raises(ValueError, match="idempotency key"):

@@ -64,8 +64,8 @@ def _environment() -> dict[str, str]:
     return {**os.environ, "PATH": f"{BIN}:{os.environ['PATH']}", "no_proxy": "*"}
 
 
-def _fits(said: str, expected: str) -> bool:
-    return re.fullmatch(".*".join(map(re.escape, expected.split(ELLIPSIS))), said) is not None
+def _fits(actual: str, expected: str) -> bool:
+    return re.fullmatch(".*".join(map(re.escape, expected.split(ELLIPSIS))), actual) is not None
 
 
 @pytest.mark.long

@@ -23,8 +23,8 @@ async def reason(running: ProcessCluster, name: str, state: str) -> str:
     async with asyncio.timeout(PATIENCE_SECONDS):
         while (status := (await running.statuses()).get(name, {})).get("state") != state:  # noqa: ASYNC110
             await asyncio.sleep(0.05)
-    said: str = status["reason"]
-    return said
+    reason: str = status["reason"]
+    return reason
 
 
 @pytest.fixture(scope="module")
@@ -46,8 +46,8 @@ async def test_nondeterministic_state_machine_is_detected(tmp_path: pathlib.Path
         url = f"{running.members[odd].client_url}/v1/commands/add"
         process = running.members[odd].process
         assert process is not None
-        answer = await running.http.post(url, json={"odd": process.pid})
-        assert answer.status_code == 200, answer.text
+        response = await running.http.post(url, json={"odd": process.pid})
+        assert response.status_code == 200, response.text
         assert "a clock, `random`" in await reason(running, odd, "Corrupt")
 
 
@@ -64,10 +64,10 @@ async def test_command_that_never_returns_can_be_skipped(tmp_path: pathlib.Path,
         member.python = [sys.executable]
         member.start()  # This version replays the call that the release has logged.
         end = time.monotonic() + PATIENCE_SECONDS
-        while not (told := [line for line in member.log_lines() if line["event"] == "command_stuck"]):
+        while not (events := [line for line in member.log_lines() if line["event"] == "command_stuck"]):
             assert time.monotonic() < end
             await asyncio.sleep(0.2)
-        assert (told[0]["command"], told[0]["index"]) == ("spin", 2)
+        assert (events[0]["command"], events[0]["index"]) == ("spin", 2)
         member.kill()
         member.start()
         assert "--skip 2" in await reason(running, "a", "Replaying")
@@ -92,17 +92,17 @@ def test_dev_restarts_its_members_when_the_file_changes(tmp_path: pathlib.Path) 
         for word in ("one", "two"):
             file.write_text(text.replace("one", word))
             end = time.monotonic() + PATIENCE_SECONDS
-            said: list[str] = []
-            while said != 3 * [word]:
-                assert time.monotonic() < end, f"{said}\n{log.read_text()}"
-                said = [_said(port + 10 * number) for number in range(3)]
+            results: list[str] = []
+            while results != 3 * [word]:
+                assert time.monotonic() < end, f"{results}\n{log.read_text()}"
+                results = [_query_result(port + 10 * number) for number in range(3)]
                 time.sleep(0.1)
     finally:
         process.terminate()
         assert process.wait(40) == 0
 
 
-def _said(port: int) -> str:
+def _query_result(port: int) -> str:
     try:
         return str(httpx.get(f"http://127.0.0.1:{port}/v1/queries/say", trust_env=False).json().get("result"))
     except (httpx.HTTPError, json.JSONDecodeError):

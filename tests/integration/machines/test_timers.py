@@ -37,13 +37,13 @@ async def oarlock(*arguments: object) -> None:
 @pytest.mark.parametrize("crashed", ["leader", "all"])
 async def test_timers_fire_once_and_never_early_across_a_crash(tmp_path: Path, crashed: str) -> None:
     async with machine_cluster(tmp_path, MACHINE) as cluster:
-        names, began = [str(number) for number in range(30)], time.monotonic()
+        names, started_at = [str(number) for number in range(30)], time.monotonic()
         await cluster.do("remind", names=["last"], seconds=6)
         for number, name in enumerate(names):
             await cluster.do("remind", names=[name], seconds=number / 20)
         await cluster.crash(*(NAMES if crashed == "all" else [await cluster.running.leader()]))
         await fired_once(cluster, [*names, "last"])
-        assert time.monotonic() - began >= 6
+        assert time.monotonic() - started_at >= 6
         await cluster.converge()
 
 
@@ -79,13 +79,13 @@ async def test_idle_cluster_writes_nothing_while_the_time_of_queries_advances(tm
         await cluster.do("remind", names=["tomorrow"], seconds=86400)
         await cluster.converge()
         follower, before = await cluster.follower(), await cluster.reported("last_index")
-        began, start = time.monotonic(), await cluster.query(follower, "now")
+        started_at, start = time.monotonic(), await cluster.query(follower, "now")
 
         async def has_advanced() -> bool:  # Without messages from the leader, the time would advance by 3 s at most.
             return bool(await cluster.query(follower, "now") > start + 4)
 
         await until(has_advanced)
-        assert time.monotonic() - began > 3
+        assert time.monotonic() - started_at > 3
         assert await cluster.reported("last_index") == before
         assert await cluster.metric(follower, "oarlock_machine_timers") == 1
         assert await cluster.metric(follower, "oarlock_machine_timer_lag_seconds") == 0

@@ -43,7 +43,7 @@ class Street(ProcessCluster):
 
 
 @contextlib.contextmanager
-def place(kind: str, root: pathlib.Path) -> Iterator[tuple[BackupStore, pathlib.Path]]:
+def backup_store(kind: str, root: pathlib.Path) -> Iterator[tuple[BackupStore, pathlib.Path]]:
     """The store of one backup, and where its files lie."""
     if kind == "claim":
         yield open_store(CLAIM, DIRECTORY, {}, str(root / "claim")), root / "claim/raft" / DIRECTORY
@@ -84,7 +84,7 @@ async def test_backup_gets_a_manifest_only_if_it_is_complete(
         async def taken(kept: BackupStore, uid: str = "uid") -> BackupManifest:
             return await take_backup(order(uid), endpoints, members, kept, lambda: now, lambda *args: sent.append(args))
 
-        with place(kind, tmp_path) as (kept, files):
+        with backup_store(kind, tmp_path) as (kept, files):
             first = await taken(kept)
             data = (files / first.file).read_bytes()
             assert (len(data), hashlib.sha256(data).hexdigest()) == (first.size_bytes, first.sha256)
@@ -104,8 +104,8 @@ async def test_backup_gets_a_manifest_only_if_it_is_complete(
             assert restored.keys == 12
             assert restored.revision > wanted.known_revision
             assert not first.unchecked
-            answer = await street.http.get(f"{seed.client_url}/v1/kv/11")
-            assert answer.content == b"\x0b" * 1_000_000
+            response = await street.http.get(f"{seed.client_url}/v1/kv/11")
+            assert response.content == b"\x0b" * 1_000_000
             seed.kill()
             del street.members[seed.name]
 
@@ -144,7 +144,7 @@ async def test_an_etcd_snapshot_is_restored_without_a_manifest(
     try:
         seed = street.add("new")
         parameters = await begins(street, seed)
-        with place(kind, tmp_path) as (kept, _):
+        with backup_store(kind, tmp_path) as (kept, _):
             await kept.create(name, snapshot)
             await kept.create("truncated", snapshot[:-1])
 
@@ -175,7 +175,7 @@ async def begins(street: Street, seed: MemberProcess) -> BootstrapParameters:
 
 def broken_off(members: MemberClient) -> object:
     """The answer of a member that dies in the middle of it."""
-    whole = members.snapshot_file
+    complete = members.snapshot_file
 
     class Half:
         def __init__(self, response: httpx.Response):
@@ -191,7 +191,7 @@ def broken_off(members: MemberClient) -> object:
 
     @contextlib.asynccontextmanager
     async def half(endpoint: Endpoint, *arguments: object) -> AsyncIterator[Half]:
-        async with whole(endpoint, *arguments) as response:
+        async with complete(endpoint, *arguments) as response:
             yield Half(response)
 
     return half

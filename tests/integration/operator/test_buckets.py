@@ -52,8 +52,10 @@ def bucket(s3: server.Server, monkeypatch: pytest.MonkeyPatch) -> str:
     return name
 
 
-def opened(s3: server.Server, bucket: str, keys: Any = None, directory: str = DIRECTORY, **place: Any) -> BackupStore:
-    where = {"bucket": bucket, "prefix": "raft", "endpoint": s3.url, **place}
+def opened(
+    s3: server.Server, bucket: str, keys: Any = None, directory: str = DIRECTORY, **destination: Any
+) -> BackupStore:
+    where = {"bucket": bucket, "prefix": "raft", "endpoint": s3.url, **destination}
     return open_store(Destination.model_validate({"s3": where}), directory, keys or s3.environment)
 
 

@@ -33,13 +33,13 @@ async def refusals(sim: Sim, members: MemberClient) -> dict[str, tuple[str, int]
     """Code and status of what members refuse, when the second of three has lost its data."""
     token, refused = token_of(sim), {}
     endpoints = [Endpoint(sim.address(names.pod(NAME, ordinal)), token) for ordinal in range(3)]
-    said = [await members.status(one) for one in endpoints]
-    leader = next(one for one in (0, 2) if said[one].role is Role.LEADER)
-    follower, configuration = 2 - leader, said[leader].configuration
+    statuses = [await members.status(one) for one in endpoints]
+    leader = next(one for one in (0, 2) if statuses[one].role is Role.LEADER)
+    follower, configuration = 2 - leader, statuses[leader].configuration
     assert configuration is not None
     voters, version = configuration.voters, configuration.id
     lost = next(m for m in voters if names.ordinal_of_member(NAME, m.id) == 1)
-    newcomer = lost.model_copy(update={"id": said[1].node_id})
+    newcomer = lost.model_copy(update={"id": statuses[1].node_id})
     beside = [newcomer.model_copy(update={"promote": True})]
     instead = [*(m for m in voters if m != lost), newcomer]
     nobody, bootstrap = f"{NAME}-9-0123456789abcdef", BootstrapRequest(request_id="other", cluster_id="other")
@@ -60,7 +60,7 @@ async def refusals(sim: Sim, members: MemberClient) -> dict[str, tuple[str, int]
         "a drain of a different node ID": members.drain(endpoints[leader], DrainRequest(node_id=nobody)),
         "a reset of another": members.reset(endpoints[leader], ResetRequest(request_id="a", node_id=nobody)),
         "a reset of a member": members.reset(
-            endpoints[leader], ResetRequest(request_id="b", node_id=said[leader].node_id)
+            endpoints[leader], ResetRequest(request_id="b", node_id=statuses[leader].node_id)
         ),
     }
     for what, call in calls.items():

@@ -21,15 +21,15 @@ SLOWEST_SECONDS = 10.0  # for one write to find a member, while one after the ot
 @contextlib.asynccontextmanager
 async def writing(sim: Town) -> AsyncIterator[list[int]]:
     """A client of plain HTTP, which goes on to the next member where one is away. Gives what was acknowledged."""
-    told: list[int] = []
+    acknowledged: list[int] = []
     urls = [f"http://{sim.address(names.pod(NAME, ordinal))}:{names.CLIENT_PORT}" for ordinal in range(3)]
 
     async def write() -> None:
         while True:
             async with asyncio.timeout(SLOWEST_SECONDS):
-                while not await put(len(told)):  # noqa: ASYNC110
+                while not await put(len(acknowledged)):  # noqa: ASYNC110
                     await asyncio.sleep(0.02)
-            told.append(len(told))
+            acknowledged.append(len(acknowledged))
             await asyncio.sleep(0.02)
 
     async def put(number: int) -> bool:
@@ -41,7 +41,7 @@ async def writing(sim: Town) -> AsyncIterator[list[int]]:
 
     writer = asyncio.create_task(write())
     try:
-        yield told
+        yield acknowledged
         assert not writer.done(), writer.exception()
     finally:
         writer.cancel()
@@ -64,7 +64,7 @@ async def test_running_cluster_switches_to_tls_rotates_its_ca_and_switches_back(
 
         await sim.until(sim.settled)
         hosts = [sim.address(names.pod(NAME, ordinal)) for ordinal in range(3)]
-        async with writing(sim) as told:
+        async with writing(sim) as acknowledged:
             sim.edit(tls={"mode": "Permissive", "alternativeNames": hosts})
             await sim.until(lambda: mode() == "Permissive" and sim.settled())
             leader = await sim.leader()
@@ -82,12 +82,12 @@ async def test_running_cluster_switches_to_tls_rotates_its_ca_and_switches_back(
             by = {line.get("certificate") for one in sim.processes.values() for line in one.log_lines()}
             assert names.MANAGER in by, "members write down who changes something"
 
-            before = len(told)
+            before = len(acknowledged)
             sim.edit(tls=None)
             await sim.until(lambda: mode() == "Off" and sim.settled())
-            assert len(told) > before
+            assert len(acknowledged) > before
         listed = await sim.http.get(f"http://{hosts[0]}:{names.CLIENT_PORT}/v1/kv?count_only=true")
-        assert listed.json()["count"] >= len(told) > 100
+        assert listed.json()["count"] >= len(acknowledged) > 100
 
 
 async def shows(sim: Town, hosts: list[str], secret: str) -> bool:

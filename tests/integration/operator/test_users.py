@@ -49,12 +49,12 @@ async def test_raftuser_token_grants_access_to_its_keys_only(
             assert (await sim.http.put(f"{url}/other", content=b"1", headers=web)).status_code == 403
             assert (await sim.http.get(f"{url}/app/a", headers=admin)).content == b"1"
 
-        answers: Counter[tuple[int, str]] = Counter()
+        responses: Counter[tuple[int, str]] = Counter()
 
         async def write(url: str) -> None:
             while True:
-                answer = await sim.http.put(f"{url}/app/b", content=b"", headers=web)
-                answers[answer.status_code, "" if answer.is_success else answer.json()["code"]] += 1
+                response = await sim.http.put(f"{url}/app/b", content=b"", headers=web)
+                responses[response.status_code, "" if response.is_success else response.json()["code"]] += 1
 
         writers = [asyncio.create_task(write(url)) for url in urls for _ in range(4)]
         for generation in range(2, 12):
@@ -65,9 +65,9 @@ async def test_raftuser_token_grants_access_to_its_keys_only(
         for writer in writers:
             writer.cancel()
         await asyncio.gather(*writers, return_exceptions=True)
-        print(f"\n{dict(answers)}")
-        assert answers.keys() <= {(200, ""), (201, ""), (503, "rights_changed")}, answers
-        assert answers[200, ""] > 100
+        print(f"\n{dict(responses)}")
+        assert responses.keys() <= {(200, ""), (201, ""), (503, "rights_changed")}, responses
+        assert responses[200, ""] > 100
 
         del sim.objects[(names.USER_KIND, "web")]
         await sim.turn()

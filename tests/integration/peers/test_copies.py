@@ -20,13 +20,15 @@ ROUTES = {
 }
 
 
-def hears(member: TestMember, other: TestMember) -> bool:
+def receives_from(member: TestMember, other: TestMember) -> bool:
     return any(one.node_id == other.id and len(one.incoming) == 2 for one in member.transport.statuses())
 
 
 async def connect(*members: TestMember) -> None:
     await meet(*members)
-    await until(lambda: all(hears(a, b) for a in members for b in members if a is not b), "all streams are open")
+    await until(
+        lambda: all(receives_from(a, b) for a in members for b in members if a is not b), "all streams are open"
+    )
 
 
 @pytest.mark.parametrize(
@@ -38,7 +40,7 @@ async def test_another_scope_is_rejected_on_every_route_without_side_effects(for
     a, b = TestMember("a", scope="prod/c"), TestMember("b", scope="prod/c")
     async with running(a, b):
         for kind, path in ROUTES.items():
-            response = await ask(a, path, replace(b.hello_to(a, kind), **foreign))
+            response = await ask(a, path, replace(b.handshake_to(a, kind), **foreign))
             assert (response.status_code, response.json()["code"]) == (409, "wrong_scope")
         assert (a.transport.statuses(), a.handshakes, a.events) == ([], {}, [("double", b.id)])
         assert a.transport.duplicates.recent == (b.id,)
@@ -47,7 +49,7 @@ async def test_another_scope_is_rejected_on_every_route_without_side_effects(for
 async def test_an_idle_member_does_not_join_a_cluster_of_another_scope() -> None:
     a, idle = TestMember("a", scope="prod"), TestMember("b", scope="staging", cluster_id="")
     async with running(a, idle):
-        response = await ask(idle, ROUTES[HandshakeKind.DATA], a.hello_to(idle, HandshakeKind.DATA))
+        response = await ask(idle, ROUTES[HandshakeKind.DATA], a.handshake_to(idle, HandshakeKind.DATA))
         assert (response.status_code, idle.cluster_id, idle.transport.duplicates.recent) == (409, "", ())
 
 
@@ -55,7 +57,7 @@ async def test_copy_with_a_removed_id_is_rejected_as_wrong_scope() -> None:
     a, copy = TestMember("a", scope="prod"), TestMember("b", scope="staging")
     a.tombstones.add(copy.id)
     async with running(a, copy):
-        handshake = replace(copy.hello_to(a, HandshakeKind.DATA), target_node_id="c-00")
+        handshake = replace(copy.handshake_to(a, HandshakeKind.DATA), target_node_id="c-00")
         assert (await ask(a, ROUTES[HandshakeKind.DATA], handshake)).json()["code"] == "wrong_scope"
 
 
@@ -80,7 +82,7 @@ async def test_a_second_process_is_rejected_while_the_first_is_connected(same_ur
         await connect(a, b)
         accepted = a.transport.counters.streams_accepted
         for kind, path in ROUTES.items():
-            response = await ask(a, path, replace(b.hello_to(a, kind), **second))
+            response = await ask(a, path, replace(b.handshake_to(a, kind), **second))
             assert (response.status_code, response.json()["code"]) == (409, "duplicate")
         assert a.transport.counters.streams_accepted == accepted
         assert a.handshakes[b.id].process_id == "first"
@@ -96,7 +98,7 @@ async def test_a_second_process_is_reported_once_and_stays_rejected_while_the_fi
             async with running(second):
                 second.transport.set_peers([a.member])
                 await until(lambda: a.transport.duplicates.recent == (b.id,), "the duplicate is reported")
-                handshake = second.hello_to(a, HandshakeKind.DATA)
+                handshake = second.handshake_to(a, HandshakeKind.DATA)
         await until(lambda: not a.transport.statuses()[0].incoming, "the first process has gone")
         assert (await ask(a, ROUTES[HandshakeKind.DATA], handshake)).json()["code"] == "duplicate"
         restarted = TestMember("b", port=b.port, process_id="third")
@@ -110,7 +112,7 @@ async def test_a_half_open_stream_does_not_delay_a_restarted_member() -> None:
     a, b = TestMember("a"), TestMember("b", process_id="before")
     async with running(a):
         async with running(b):
-            before = b.hello_to(a, HandshakeKind.DATA)
+            before = b.handshake_to(a, HandshakeKind.DATA)
         a.transport.set_peers([b.member])
         _, old = await open_raw(a, ROUTES[HandshakeKind.DATA], before)
         _, new = await open_raw(a, ROUTES[HandshakeKind.CONTROL], replace(before, kind="control", process_id="after"))

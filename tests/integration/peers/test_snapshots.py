@@ -169,11 +169,11 @@ async def test_fetch_without_progress_fails_as_stalled(tmp_path: Path) -> None:
     async with running(b):
         for port in (1, hole.sockets[0].getsockname()[1]):
             a.port = port
-            began = time.monotonic()
+            started_at = time.monotonic()
             with pytest.raises(SnapshotFetchFailed) as error:
                 await b.transport.fetch_snapshot(a.member, meta, tmp_path / "fetched")
             assert error.value.code == "stalled"
-            assert time.monotonic() - began < 5
+            assert time.monotonic() - started_at < 5
     hole.close()
 
 
@@ -184,12 +184,12 @@ async def test_snapshot_route_serves_ranges_with_the_digest_as_etag(tmp_path: Pa
     path, etag = f"/raft/snapshot/{meta.digest}", f'"{meta.digest}"'
     content = a.files[meta.digest].read_bytes()
     async with running(a):
-        handshake = b.hello_to(a, HandshakeKind.SNAPSHOT)
+        handshake = b.handshake_to(a, HandshakeKind.SNAPSHOT)
         part = await ask(a, path, handshake, **{"range": "bytes=10-19", "if-match": etag})
         assert (part.status_code, part.content) == (206, content[10:20])
         assert (part.headers["content-range"], part.headers["etag"]) == ("bytes 10-19/1000", etag)
-        whole = await ask(a, path, handshake)
-        assert (whole.status_code, whole.content) == (200, content)
+        complete = await ask(a, path, handshake)
+        assert (complete.status_code, complete.content) == (200, content)
         other = await ask(a, path, handshake, **{"range": "bytes=10-19", "if-match": '"another"'})
         assert (other.status_code, other.content) == (412, b"")
         beyond = await ask(a, path, handshake, **{"range": "bytes=1000-", "if-match": etag})
@@ -205,7 +205,7 @@ async def test_concurrent_snapshot_fetches_are_limited(tmp_path: Path) -> None:
     a, b = TestMember("a", options=replace(FAST, max_snapshot_streams=1)), TestMember("b")
     meta = offer(a, tmp_path, 32 * 1024 * 1024)
     async with running(a, b):
-        path, handshake = f"/raft/snapshot/{meta.digest}", b.hello_to(a, HandshakeKind.SNAPSHOT)
+        path, handshake = f"/raft/snapshot/{meta.digest}", b.handshake_to(a, HandshakeKind.SNAPSHOT)
         _, writer = await open_raw(a, path, handshake)  # and never reads on
         busy = await ask(a, path, handshake)
         assert (busy.status_code, busy.json()["retryable"]) == (503, True)
@@ -267,8 +267,10 @@ async def test_heartbeats_pass_a_data_stream_that_is_stuck() -> None:
     """F1, rule 11: with the data window full, a control message arrives at once."""
     a, b = TestMember("a", options=PeerOptions()), TestMember("b")
     async with running(a):
-        _, data = await open_raw(a, "/raft/stream?kind=data", b.hello_to(a, HandshakeKind.DATA))  # and never reads on
-        stream, control = await open_raw(a, "/raft/stream?kind=control", b.hello_to(a, HandshakeKind.CONTROL))
+        _, data = await open_raw(
+            a, "/raft/stream?kind=data", b.handshake_to(a, HandshakeKind.DATA)
+        )  # and never reads on
+        stream, control = await open_raw(a, "/raft/stream?kind=control", b.handshake_to(a, HandshakeKind.CONTROL))
         await until(lambda: a.transport.connected(b.id), "both are open")
         bulk = Append(a.id, b.id, 1, 1, 1, 1, (Entry(2, 1, 0, 5, bytes(1024 * 1024)),))
         await until(lambda: not a.transport.send(bulk), "the data window is full")

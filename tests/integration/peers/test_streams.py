@@ -66,7 +66,7 @@ async def test_peer_request_without_the_token_is_rejected_with_401() -> None:
     async with running(b):
         for path in ("/raft/stream?kind=control", "/raft/hello", f"/raft/snapshot/{'0' * 64}", "/raft/nothing"):
             for token in (None, "x", "wrong", "correct hors"):
-                response = await ask(b, path, a.hello_to(b, HandshakeKind.CONTROL), token)
+                response = await ask(b, path, a.handshake_to(b, HandshakeKind.CONTROL), token)
                 assert response.status_code == 401
                 assert HEADER_NAME not in response.headers  # not even who we are
                 assert response.json()["outcome"] == "not_applied"
@@ -93,7 +93,7 @@ async def test_token_is_rotated_without_interrupting_peers() -> None:
         assert (await b.transport.dial(a.member)).node_id == a.id
         b.tokens.change("new")
         assert (await a.transport.dial(b.member)).node_id == b.id
-        assert (await ask(b, "/raft/hello", a.hello_to(b, HandshakeKind.HELLO), a.token)).status_code == 401
+        assert (await ask(b, "/raft/hello", a.handshake_to(b, HandshakeKind.HELLO), a.token)).status_code == 401
 
 
 def test_cluster_tokens_require_at_least_one_token() -> None:
@@ -119,7 +119,7 @@ async def test_invalid_handshake_is_rejected_without_side_effects(
     """Rules 15, 16, 31 and 34."""
     a, b = TestMember("a"), TestMember("b")
     async with running(b):
-        handshake = msgspec.structs.replace(a.hello_to(b, HandshakeKind.CONTROL), **fields)
+        handshake = msgspec.structs.replace(a.handshake_to(b, HandshakeKind.CONTROL), **fields)
         response = await ask(b, "/raft/stream?kind=control", handshake)
         assert (response.status_code, response.json()["code"]) == (status, code)
         if status == 409:  # the opener learns whom it has reached
@@ -144,7 +144,7 @@ async def test_bad_peer_request_gets_an_error_with_a_detail_message(
 ) -> None:
     a, b = TestMember("a"), TestMember("b")
     async with running(b):
-        response = await ask(b, path, a.hello_to(b, handshake) if handshake else None)
+        response = await ask(b, path, a.handshake_to(b, handshake) if handshake else None)
         assert response.status_code == status
         assert response.json()["detail"]
         assert b.transport.statuses() == []
@@ -187,8 +187,8 @@ async def test_idle_member_accepts_an_unknown_leader_and_connects_back() -> None
     """Rules 16 and 31: it takes the cluster's id from the hello, opens its own streams back, and is heard."""
     leader, idle = TestMember("a"), TestMember("i", cluster_id="")
     async with running(leader, idle):
-        answer = await leader.transport.dial(idle.member)
-        assert (answer.node_id, answer.cluster_id) == (idle.id, "")
+        response = await leader.transport.dial(idle.member)
+        assert (response.node_id, response.cluster_id) == (idle.id, "")
         assert idle.cluster_id == ""  # a question commits it to nothing
         leader.transport.set_peers([idle.member])
         await until(lambda: leader.transport.connected(idle.id), "the idle member opens its streams back")
@@ -241,7 +241,7 @@ async def test_exited_process_is_distinguished_from_a_broken_stream() -> None:
         await a.start()
         await b.start()
         await meet(a, b, c)
-        response = await ask(c, "/raft/stream?kind=data", a.hello_to(c, HandshakeKind.DATA))  # it takes a's stream
+        response = await ask(c, "/raft/stream?kind=data", a.handshake_to(c, HandshakeKind.DATA))  # it takes a's stream
         assert response.status_code == 200
         await until(lambda: a.unheard, "a stream breaks")
         await b.stop()
@@ -291,7 +291,7 @@ async def test_loss_of_the_return_stream_is_reported() -> None:
     async with running(a, b):
         await meet(a, b)
         a.events.clear()
-        response = await ask(b, "/raft/stream?kind=data", a.hello_to(b, HandshakeKind.DATA))
+        response = await ask(b, "/raft/stream?kind=data", a.handshake_to(b, HandshakeKind.DATA))
         assert response.status_code == 200
         await until(lambda: a.unheard == [b.id], "another has taken a's stream")
         assert ("disconnected", b.id) not in a.events, "b hears a as before"
@@ -303,7 +303,7 @@ async def test_connection_attempt_to_the_former_ip_of_a_peer_is_abandoned() -> N
     async with running(a, b):
         b.peer_url = f"http://b.invalid:{b.port}"
         with socket.create_server(("127.0.0.3", b.port)) as silent:  # takes connections, and never says a word
-            await ask(a, "/raft/stream?kind=control", b.hello_to(a, HandshakeKind.CONTROL))
+            await ask(a, "/raft/stream?kind=control", b.handshake_to(a, HandshakeKind.CONTROL))
             a.transport.set_peers([b.member])
             silent.settimeout(10)
             held = [(await asyncio.to_thread(silent.accept))[0] for _ in StreamKind]
@@ -385,9 +385,9 @@ async def test_address_from_a_third_member_is_ignored_for_a_connected_peer() -> 
         b.transport.set_peers([a.member, c.member])
         c.transport.set_peers([a.member, b.member])
         await until(lambda: all(x.transport.connected(y.id) for x in (a, b, c) for y in (a, b, c) if x is not y), "all")
-        told = msgspec.structs.replace(c.hello_to(a, HandshakeKind.DATA), known={b.id: "127.0.0.9"})
-        assert (await ask(a, "/raft/stream?kind=data", told)).status_code == 200
-        assert a.handshakes[c.id].known == told.known
+        handshake = msgspec.structs.replace(c.handshake_to(a, HandshakeKind.DATA), known={b.id: "127.0.0.9"})
+        assert (await ask(a, "/raft/stream?kind=data", handshake)).status_code == 200
+        assert a.handshakes[c.id].known == handshake.known
         assert a.transport.addresses_of(b.id)[0].connect_to == b.ip
 
 
@@ -412,7 +412,7 @@ async def test_the_newest_stream_replaces_the_one_before() -> None:
     a, b = TestMember("a", options=patient), TestMember("b", options=patient)
     async with running(a, b):
         await meet(a, b)
-        response = await ask(a, "/raft/stream?kind=data", b.hello_to(a, HandshakeKind.DATA))
+        response = await ask(a, "/raft/stream?kind=data", b.handshake_to(a, HandshakeKind.DATA))
         assert response.status_code == 200
         await until(lambda: a.transport.counters.streams_accepted >= 4, "b, whose stream ended, comes back")
         await until(lambda: a.transport.connected(b.id), "and is connected")
@@ -483,7 +483,7 @@ class Impostor:
         writer.close()
 
     def head(self, status: str = "200 OK", more: bytes = b"") -> bytes:
-        handshake = encode_handshake(self.me.hello_to(TestMember("a"), HandshakeKind.HELLO))
+        handshake = encode_handshake(self.me.handshake_to(TestMember("a"), HandshakeKind.HELLO))
         return b"HTTP/1.1 %s\r\n%s: %s\r\n%s\r\n" % (status.encode(), HEADER_NAME.encode(), handshake, more)
 
 
@@ -511,17 +511,17 @@ async def test_connection_recovers_after_a_peer_stops_responding(a: TestMember) 
         a.transport.set_peers([mute.me.member])
         await until(lambda: a.transport.counters.streams_silent >= 3, "silence closes the stream, again and again")
         assert "stopped sending data" in a.transport.statuses()[0].last_failure
-    sound = TestMember("x", port=port)
-    async with running(sound):
-        a.transport.set_peers([sound.member])
-        sound.transport.set_peers([a.member])
-        await until(lambda: a.transport.connected(sound.id) and sound.transport.connected(a.id), "the network heals")
+    valid = TestMember("x", port=port)
+    async with running(valid):
+        a.transport.set_peers([valid.member])
+        valid.transport.set_peers([a.member])
+        await until(lambda: a.transport.connected(valid.id) and valid.transport.connected(a.id), "the network heals")
 
 
 async def test_peer_that_does_not_read_loses_its_stream(a: TestMember) -> None:
     """F4, rule 33: the window fills, sends are dropped, the hanging write ends within the silence allowed."""
     b = TestMember("b")
-    _, writer = await open_raw(a, "/raft/stream?kind=data", b.hello_to(a, HandshakeKind.DATA))
+    _, writer = await open_raw(a, "/raft/stream?kind=data", b.handshake_to(a, HandshakeKind.DATA))
     await until(lambda: a.transport.statuses(), "the stream is open")
     while a.transport.send(append(a, b, bytes(256 * 1024))):
         assert a.transport.statuses()[0].queued_bytes <= FAST.data_window_bytes
@@ -608,7 +608,7 @@ async def test_response_from_anything_but_the_expected_member_opens_no_stream(a:
     """A web server, a wrong member that says 200, a redirect: none of them is believed."""
 
     def other_member(impostor: Impostor, writer: asyncio.StreamWriter) -> None:
-        handshake = encode_handshake(TestMember("y").hello_to(a, HandshakeKind.HELLO))
+        handshake = encode_handshake(TestMember("y").handshake_to(a, HandshakeKind.HELLO))
         writer.write(b"HTTP/1.1 200 OK\r\n%s: %s\r\n\r\n" % (HEADER_NAME.encode(), handshake))
 
     def web_server(_: Impostor, writer: asyncio.StreamWriter) -> None:

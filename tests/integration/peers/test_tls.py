@@ -53,7 +53,7 @@ async def test_the_name_is_verified_and_the_ip_is_dialled(certificate: Path) -> 
         a.transport.set_peers([b.member])
         with pytest.raises(PeerUnreachable):
             await a.transport.dial(b.member)
-        _, writer = await open_raw(a, "/raft/stream?kind=data", b.hello_to(a, HandshakeKind.DATA))
+        _, writer = await open_raw(a, "/raft/stream?kind=data", b.handshake_to(a, HandshakeKind.DATA))
         await until(lambda: a.transport.connected(b.id) and b.transport.connected(a.id), "both are open")
         assert (await a.transport.dial(b.member)).node_id == b.id
         assert a.transport.send(Heartbeat(a.id, b.id, 1, 0, 1))

@@ -45,8 +45,10 @@ def never(why: str) -> None:
 
 
 @contextlib.asynccontextmanager
-async def running(path: Path, told: NodeSettings | None = None, host: Host | None = None) -> AsyncIterator[Node]:
-    node = await Node.start(told or settings(path), CounterMachine(), never, host)
+async def running(
+    path: Path, node_settings: NodeSettings | None = None, host: Host | None = None
+) -> AsyncIterator[Node]:
+    node = await Node.start(node_settings or settings(path), CounterMachine(), never, host)
     try:
         yield node
     finally:
@@ -61,7 +63,7 @@ async def until(node: Node, *states: str) -> None:
                     await node.changed.wait()
 
 
-async def founded(node: Node, request_id: str = "r1") -> None:
+async def bootstrapped(node: Node, request_id: str = "r1") -> None:
     """A cluster of this member alone, at work."""
     await until(node, "Idle")
     await node.bootstrap(request_id, "main", 1)
@@ -150,12 +152,14 @@ class Store:
 
 
 @contextlib.asynccontextmanager
-async def store(path: Path, told: NodeSettings | None = None, files: FileSystem | None = None) -> AsyncIterator[Store]:
+async def store(
+    path: Path, node_settings: NodeSettings | None = None, files: FileSystem | None = None
+) -> AsyncIterator[Store]:
     clock = Clock()
     host = Host(monotonic=clock, files=files or RealFiles())
-    node = await Node.start(told or settings(path), KvMachine(), never, host)
+    node = await Node.start(node_settings or settings(path), KvMachine(), never, host)
     try:
-        await founded(node)
+        await bootstrapped(node)
         stop_housekeeping(node)
         yield Store(node, clock)
     finally:

@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from tests.integration.runtime.support import PATIENCE, founded, settings
+from tests.integration.runtime.support import PATIENCE, bootstrapped, settings
 from tests.support.waiting import async_wait_until
 
 from oarlock.kv import KvMachine, encode_put, get
@@ -41,7 +41,7 @@ async def test_member_repairs_itself_and_keeps_the_write(
     failures: list[str] = []
     node = await Node.start(settings(tmp_path), KvMachine(), failures.append)
     try:
-        await founded(node)
+        await bootstrapped(node)
         driver = node.driver
         assert driver is not None
         await async_wait_until(lambda: node.environment.cluster_version == KvMachine.version, node.status)

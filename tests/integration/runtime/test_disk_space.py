@@ -14,7 +14,7 @@ import pytest
 from tests.integration.runtime.support import (
     MB,
     PATIENCE,
-    founded,
+    bootstrapped,
     running,
     settings,
     store,
@@ -172,8 +172,8 @@ async def test_older_snapshot_is_deleted_for_a_sweep_if_the_ballast_is_too_small
 async def test_puts_are_accepted_again_once_the_history_that_filled_the_disk_expires(tmp_path: Path, live: int) -> None:
     """Rules 5 and 20. What is live fits more than once: cleaning up may need the room of the older snapshot, and a
     second time it finds a store whose file is large and empty."""
-    told = override(settings(tmp_path), snapshot_wal_bytes=12 * MB, low_space_bytes=12 * MB, ballast_bytes=MB)
-    async with store(tmp_path, told, SmallDisk(tmp_path, 100 * MB)) as m:
+    small_disk = override(settings(tmp_path), snapshot_wal_bytes=12 * MB, low_space_bytes=12 * MB, ballast_bytes=MB)
+    async with store(tmp_path, small_disk, SmallDisk(tmp_path, 100 * MB)) as m:
         driver = m.node.driver
         assert driver is not None
         await m.keep_house()
@@ -203,9 +203,9 @@ async def test_puts_are_accepted_again_once_the_history_that_filled_the_disk_exp
 async def test_quarantines_of_removed_members_are_deleted_before_puts_are_rejected(tmp_path: Path) -> None:
     """A volume that has been through four lives: the oldest goes first, no more than is needed, and what may be the
     only correct copy stays, however full the disk."""
-    told = override(settings(tmp_path), low_space_bytes=10 * MB, ballast_bytes=0)
+    no_ballast = override(settings(tmp_path), low_space_bytes=10 * MB, ballast_bytes=0)
     files = SmallDisk(tmp_path, 1000 * MB)
-    async with store(tmp_path, told, files) as m:
+    async with store(tmp_path, no_ballast, files) as m:
         node = m.node
         for life, removed in enumerate((True, False, True, True)):
             (node.directory.wal / "kept").write_bytes(bytes(20 * MB))
@@ -219,7 +219,7 @@ async def test_quarantines_of_removed_members_are_deleted_before_puts_are_reject
             else:
                 node.participation.stale = "it is of another cluster"
             await node.reset(f"reset {life}", node.node_id)
-            await founded(node, f"life {life}")
+            await bootstrapped(node, f"life {life}")
             stop_housekeeping(node)
 
         async def left() -> list[str]:

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from tests.integration.runtime.support import add, count, founded, handshake, never, running, settings, until
+from tests.integration.runtime.support import add, bootstrapped, count, handshake, never, running, settings, until
 
 from oarlock.kv import query
 from oarlock.kv.commands import encode_put
@@ -39,7 +39,7 @@ def written_format(path: Path) -> int:
 
 async def test_member_stays_frozen_until_the_same_request_unfreezes_it(tmp_path: Path) -> None:
     async with running(tmp_path) as node:
-        await founded(node)
+        await bootstrapped(node)
         for _ in range(3):
             await add(node, b"x")
         acknowledged = node.status().applied_index
@@ -102,7 +102,7 @@ async def value_of(node: Node, key: bytes) -> bytes | None:
 
 async def test_a_cluster_is_recovered_from_its_frozen_member_once(tmp_path: Path) -> None:
     async with storing(tmp_path) as node:
-        await founded(node)
+        await bootstrapped(node)
         before = await put(node, b"a", b"1")
         await node.take_snapshot()
         before = await put(node, b"b", b"2")
@@ -141,7 +141,7 @@ async def test_frozen_member_reports_whether_its_log_needs_a_newer_version(
         raise error
 
     async with running(tmp_path) as node:
-        await founded(node)
+        await bootstrapped(node)
         monkeypatch.setattr(freezing, "read_log_summary", unreadable)
         held = (await freeze(node, "f1")).log_summary
         assert held.failure is not None
@@ -152,7 +152,7 @@ async def test_recovery_from_a_log_that_cannot_be_applied_leaves_the_member_froz
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with storing(tmp_path) as node:
-        await founded(node)
+        await bootstrapped(node)
         await put(node, b"a", b"1")
         while node.status().cluster_version < KvMachine.version:
             await node.changed.wait()
@@ -181,7 +181,7 @@ async def test_disk_error_during_recovery_is_fatal_unless_the_disk_is_only_full(
 
     node = await Node.start(settings(tmp_path), KvMachine(), ended.append)
     try:
-        await founded(node)
+        await bootstrapped(node)
         await freeze(node, "f1")
         await freeze(node, "f1", node.node_id)
         monkeypatch.setattr(DataDirectory, "switch_to_successor", broken)
@@ -199,7 +199,7 @@ async def test_disk_error_during_recovery_is_fatal_unless_the_disk_is_only_full(
 async def test_recovery_keeps_entries_beyond_the_known_commit_index(tmp_path: Path) -> None:
     """A leader that is lost may have told its client, and not yet the others."""
     async with storing(tmp_path) as node:
-        await founded(node)
+        await bootstrapped(node)
         last = (await freeze(node, "f1")).log_summary
         await freeze(node, "f1", node.node_id)
     wal, found = Wal.open(tmp_path / "m" / "wal", RealFiles(), segment_bytes=1 << 20)

@@ -16,8 +16,8 @@ import pytest
 from tests.integration.runtime.support import (
     PATIENCE,
     add,
+    bootstrapped,
     count,
-    founded,
     handshake,
     never,
     running,
@@ -95,16 +95,16 @@ async def test_bootstrap_is_idempotent_and_done_once(tmp_path: Path) -> None:
     """Rule 16: the same request gets the same answer, at once, later and after a restart; another one 409."""
     async with running(tmp_path) as node:
         await until(node, "Idle")
-        answers = await asyncio.gather(*(node.bootstrap("r1", "main", 1) for _ in range(5)))
-        assert len(set(answers)) == 1
+        responses = await asyncio.gather(*(node.bootstrap("r1", "main", 1) for _ in range(5)))
+        assert len(set(responses)) == 1
         other = await rejection(node.bootstrap("r2", "main", 1))
         assert (other.code, to_problem(other).status) == ("already_bootstrapped", 409)
         await until(node, "Participating")
         assert await add(node, b"x") == 1
-        assert await node.bootstrap("r1", "main", 1) == answers[0]
+        assert await node.bootstrap("r1", "main", 1) == responses[0]
     async with running(tmp_path) as node:
         await until(node, "Participating")
-        assert await node.bootstrap("r1", "main", 1) == answers[0]
+        assert await node.bootstrap("r1", "main", 1) == responses[0]
         assert await count(node, b"x") == 1
 
 
@@ -114,9 +114,9 @@ async def test_two_concurrent_bootstraps_create_one_cluster(tmp_path: Path) -> N
         one, two = await asyncio.gather(
             node.bootstrap("r1", "main", 1), node.bootstrap("r2", "main", 1), return_exceptions=True
         )
-        answered = [a for a in (one, two) if isinstance(a, str)]
+        succeeded = [a for a in (one, two) if isinstance(a, str)]
         refused = [a for a in (one, two) if isinstance(a, RequestError)]
-        assert answered == [node.cluster_id]
+        assert succeeded == [node.cluster_id]
         assert [to_problem(r).status for r in refused] == [409]
 
 
@@ -124,13 +124,13 @@ async def test_a_member_that_is_being_added_is_not_bootstrapped(tmp_path: Path) 
     """Rule 16: the first cluster to come wins, however close the second is."""
     async with running(tmp_path) as node:
         await until(node, "Idle")
-        verdict, answer = await asyncio.gather(
+        verdict, response = await asyncio.gather(
             node.admit_peer(handshake(node, "theirs+1")),
             node.bootstrap("r1", "main", 1),
             return_exceptions=True,
         )
         assert verdict is HandshakeResult.OK
-        assert isinstance(answer, RequestError)
+        assert isinstance(response, RequestError)
         assert node.cluster_id == "theirs+1"
         assert node.driver is not None
         assert node.driver.core.last_index == 0
@@ -183,23 +183,25 @@ async def test_interrupted_bootstrap_is_finished_by_the_next_start(tmp_path: Pat
 
 async def test_reset_is_rejected_for_a_current_member_and_is_idempotent(tmp_path: Path) -> None:
     async with running(tmp_path) as node:
-        await founded(node)
+        await bootstrapped(node)
         await add(node, b"x")
         old = node.node_id
         assert (await rejection(node.reset("q", "m-0000000000000000"))).code == "wrong_node"
         assert (await rejection(node.reset("q", old))).code == "still_a_member"
         node._mark_removed("somebody")
-        answers = await asyncio.gather(node.reset("q1", old), node.reset("q1", old), node.record_uids("pod", "volume"))
-        assert answers[0] == answers[1] == (node.node_id, "quarantine-1")
+        responses = await asyncio.gather(
+            node.reset("q1", old), node.reset("q1", old), node.record_uids("pod", "volume")
+        )
+        assert responses[0] == responses[1] == (node.node_id, "quarantine-1")
         assert node.node_id != old
         await until(node, "Idle")
-        assert await node.reset("q1", old) == answers[0]
+        assert await node.reset("q1", old) == responses[0]
         await node.bootstrap("r2", "main", 1)
         await until(node, "Participating")
         assert await add(node, b"x") == 1
     assert (tmp_path / "m" / "quarantine-1" / "wal").is_dir()
     async with running(tmp_path) as node:
-        assert node.node_id == answers[0][0]
+        assert node.node_id == responses[0][0]
 
 
 async def test_reset_on_a_full_disk_changes_nothing_and_can_be_repeated(
@@ -209,10 +211,10 @@ async def test_reset_on_a_full_disk_changes_nothing_and_can_be_repeated(
     quarantine = DataDirectory.quarantine
     full = True
 
-    def set_aside(directory: DataDirectory, *told: str) -> Path:
+    def set_aside(directory: DataDirectory, *arguments: str) -> Path:
         if full:
             raise OSError(errno.ENOSPC, "no space")
-        return quarantine(directory, *told)
+        return quarantine(directory, *arguments)
 
     monkeypatch.setattr(DataDirectory, "quarantine", set_aside)
     async with running(tmp_path) as node:
@@ -250,7 +252,7 @@ async def test_housekeeping_that_fails_is_tried_again(
 ) -> None:
     """Without a file to spare, say. The rest of the round is done all the same, and the process goes on."""
     async with running(tmp_path, override(settings(tmp_path), ballast_bytes=4096)) as node:
-        await founded(node)
+        await bootstrapped(node)
         stop_housekeeping(node)  # the rounds below are the only ones
         refusing = failing(OSError(errno.EMFILE, "too many open files"))
         with monkeypatch.context() as out_of_files:
@@ -269,7 +271,7 @@ async def test_housekeeping_that_fails_is_tried_again(
 async def test_reset_during_log_replay_is_rejected(tmp_path: Path) -> None:
     """Nobody knows yet what configuration this member is in."""
     async with running(tmp_path) as node:
-        await founded(node)
+        await bootstrapped(node)
     async with running(tmp_path) as node:
         assert node.driver is None
         assert (await rejection(node.reset("q", node.node_id))).code == "replaying"
@@ -287,7 +289,7 @@ async def test_member_stopped_during_log_replay_can_start_again(tmp_path: Path) 
 async def test_member_with_a_corrupt_log_reports_corrupt_until_it_is_reset(tmp_path: Path) -> None:
     """Rule 2: neither votes nor counts; status is served, and a reset makes a new member of it."""
     async with running(tmp_path) as node:
-        await founded(node)
+        await bootstrapped(node)
         for _ in range(5):
             await add(node, b"x")
     log = tmp_path / "m" / "wal"
@@ -316,7 +318,7 @@ async def test_divergence_found_on_a_full_disk_is_recorded_once_there_is_space(
         raise OSError(errno.ENOSPC, "no space")
 
     async with running(tmp_path) as node:
-        await founded(node)
+        await bootstrapped(node)
         await add(node, b"x")
         assert node.driver is not None
         with monkeypatch.context() as full:
@@ -339,7 +341,7 @@ async def test_divergence_found_on_a_full_disk_is_recorded_once_there_is_space(
 async def test_divergence_is_remembered_until_a_reset(tmp_path: Path) -> None:
     """Rule 26: the next start finds nothing wrong with such a directory by itself."""
     async with running(tmp_path) as node:
-        await founded(node)
+        await bootstrapped(node)
         await add(node, b"x")
         assert node.driver is not None
         index, mine = node.driver.environment.applied.index, node.driver.environment.state_hash
@@ -371,7 +373,7 @@ async def test_divergence_is_remembered_until_a_reset(tmp_path: Path) -> None:
 async def test_member_whose_log_is_missing_reports_corrupt_until_it_is_reset(tmp_path: Path) -> None:
     """D15: it has voted and acknowledged, and no longer knows what. An empty log under its id would vote again."""
     async with running(tmp_path) as node:
-        await founded(node)
+        await bootstrapped(node)
         await add(node, b"x")
     shutil.rmtree(tmp_path / "m" / "wal")
     for _ in range(2):  # the first start leaves an empty directory behind
@@ -423,7 +425,7 @@ async def test_startup_on_a_full_disk_releases_the_ballast(
     monkeypatch.setattr("oarlock.runtime.node.NO_SPACE_SECONDS", 0.01)
     ballast = override(settings(tmp_path), ballast_bytes=1 << 20, pod_uid="pod-1")
     async with running(tmp_path, ballast) as node:
-        await founded(node)
+        await bootstrapped(node)
         await add(node, b"x")
         assert node.directory.ballast.reserve(1 << 20)
     if what == "mkdir":
@@ -449,7 +451,7 @@ async def test_startup_retries_when_a_thread_cannot_be_started(tmp_path: Path, m
 
     monkeypatch.setattr(threading.Thread, "start", scarce)
     async with running(tmp_path) as node:
-        await founded(node)
+        await bootstrapped(node)
         assert len(refused) == 3
         assert await add(node, b"x") == 1
 
@@ -458,7 +460,7 @@ async def test_identity_file_is_not_rewritten_if_its_notes_are_unchanged(tmp_pat
     """The same pod starts its container again and again, on a full disk perhaps."""
     same_pod = override(settings(tmp_path), pod_uid="pod-1", ballast_bytes=0)
     async with running(tmp_path, same_pod) as node:
-        await founded(node)
+        await bootstrapped(node)
     files = FullUntilReleased(tmp_path, "create", "identity.tmp")
     async with running(tmp_path, same_pod, Host(files=files)) as node:
         await until(node, "Participating")
@@ -509,7 +511,7 @@ async def test_stop_with_a_failed_state_sync_is_not_marked_as_clean(tmp_path: Pa
     files = StateThatWillNotSync(what)
     only_at_stop = override(settings(tmp_path), checkpoint_seconds=3600)
     async with running(tmp_path, only_at_stop, host=Host(files=files)) as node:
-        await founded(node)
+        await bootstrapped(node)
         await add(node, b"x")
         files.broken = True
     assert files.failures == 1
@@ -522,7 +524,7 @@ async def test_stop_with_a_failed_state_sync_is_not_marked_as_clean(tmp_path: Pa
 async def test_entry_of_a_newer_version_makes_the_member_outdated(tmp_path: Path) -> None:
     """Rule 34: the member stops before it, and there is nothing wrong with its data."""
     async with running(tmp_path) as node:
-        await founded(node)
+        await bootstrapped(node)
         await add(node, b"x")
         assert node.driver is not None
         node.driver.core.propose(msgspec.msgpack.encode(99), monotonic(), EntryKind.VERSION)
@@ -623,7 +625,7 @@ async def test_a_full_disk_delays_the_start(tmp_path: Path, monkeypatch: pytest.
 async def test_deleted_state_file_is_rebuilt_from_the_snapshot_and_the_log(tmp_path: Path) -> None:
     """Rule 21: the working file is a cache; snapshot and log are the truth."""
     async with running(tmp_path) as node:
-        await founded(node)
+        await bootstrapped(node)
         for _ in range(4):
             await add(node, b"x")
         async with asyncio.timeout(PATIENCE):  # the last entry that comes by itself raises the cluster's version
@@ -650,7 +652,7 @@ async def test_log_and_snapshots_stay_bounded_however_much_is_written(tmp_path: 
         settings(tmp_path), segment_bytes=segment, snapshot_entries=50, trailing_bytes=segment, log_tail_bytes=0
     )
     async with running(tmp_path, small) as node:
-        await founded(node)
+        await bootstrapped(node)
         name = b"n" * 64
 
         async def write(times: int) -> None:

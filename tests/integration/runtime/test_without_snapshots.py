@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from tests.integration.runtime.support import founded, never, settings, until
+from tests.integration.runtime.support import bootstrapped, never, settings, until
 from tests.support.node_control import crash
 from tests.support.settings import override
 
@@ -30,7 +30,7 @@ async def start(path: Path) -> Node:
 async def crashed(tmp_path: Path) -> Path:
     """The start of the log is deleted, the last key is only in the log, and the meta pages are destroyed."""
     node = await start(tmp_path / "original")
-    await founded(node)
+    await bootstrapped(node)
     assert node.driver is not None
     for key in KEYS[:-1]:
         await node.propose(encode_put(key, VALUE))

@@ -41,9 +41,9 @@ def define(number: int, *, migration_fails: bool = False) -> type[Machine]:
             elif how == "regex":
                 re.match(r"(a+)+$", "a" * 64 + "b")
             elif how == "c_call":
-                began = time.thread_time()
+                started_at = time.thread_time()
                 sum(range(1_000_000))
-                sum(range(int(1_000_000 * seconds / (time.thread_time() - began))))  # This call holds the GIL.
+                sum(range(int(1_000_000 * seconds / (time.thread_time() - started_at))))  # This call holds the GIL.
             while how == "compute" and time.monotonic() < end:
                 pass
             return self.total.get()

@@ -57,7 +57,7 @@ class Town(Sim):
         self.members = MemberClient(http)
         self.processes: dict[str, MemberProcess] = {}  # by uid of the pod
         self.ready: set[str] = set()  # uids of pods
-        self.began = time.monotonic()
+        self.started_at = time.monotonic()
         super().__init__(replicas, spec={"image": "a:1"})
         self.operator: Reconciler = self.reconciler(members=self.members)
 
@@ -82,7 +82,7 @@ class Town(Sim):
 
     async def turn(self) -> None:
         """What Kubernetes does by itself, and one pass of the operator."""
-        self.now = 1000.0 + time.monotonic() - self.began
+        self.now = 1000.0 + time.monotonic() - self.started_at
         self.settle()
         there = {pod["metadata"]["uid"]: pod["metadata"]["name"] for pod in self.pods()}
         for uid in self.processes.keys() - there.keys():
@@ -144,9 +144,9 @@ class Town(Sim):
     def settled(self) -> bool:
         """The operator says that all is as the spec asks."""
         cluster = self.objects[(names.KIND, NAME)]
-        said = {c["type"]: (c["status"], c["reason"]) for c in cluster["status"].get("conditions", [])}
+        conditions = {c["type"]: (c["status"], c["reason"]) for c in cluster["status"].get("conditions", [])}
         seen = cluster["status"].get("observedGeneration") == cluster["metadata"]["generation"]
-        good = said.get("Available", ("",))[0] == "True" and said.get("Progressing") == ("False", "Idle")
+        good = conditions.get("Available", ("",))[0] == "True" and conditions.get("Progressing") == ("False", "Idle")
         return (
             seen and good and len(self.ready) == cluster["spec"]["replicas"] and not cluster["status"].get("operation")
         )

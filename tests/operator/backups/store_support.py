@@ -20,7 +20,7 @@ from oarlock_operator.backups.job_protocol import BackupManifest, BackupOwner, J
 from oarlock_operator.backups.worker.run_backup import take_backup
 from oarlock_operator.state.observed import Endpoint
 
-PLACE = Destination.model_validate({"persistentVolumeClaim": {"claimName": "backups"}})
+DESTINATION = Destination.model_validate({"persistentVolumeClaim": {"claimName": "backups"}})
 
 
 class Members:
@@ -63,7 +63,9 @@ class Members:
 
 
 async def taken(members: Members, kept: BackupStore) -> BackupManifest:
-    order = JobOrder(action="take", backup="default/one", uid="uid", cluster="demo", destination=PLACE, directory="d")
+    order = JobOrder(
+        action="take", backup="default/one", uid="uid", cluster="demo", destination=DESTINATION, directory="d"
+    )
     endpoints = [Endpoint(ip, "token") for ip in "abc"]
     now = datetime(2026, 1, 1, tzinfo=UTC)
     return await take_backup(order, endpoints, members, kept, lambda: now, lambda sent, size: None)  # type: ignore[arg-type]
@@ -75,5 +77,5 @@ PROD = BackupOwner(namespace="prod", cluster="demo", backup="nightly")
 def order(action: Any, owner: BackupOwner, directory: str = "demo/1", uid: str = "uid") -> JobOrder:
     name = f"{owner.namespace}/{owner.backup}"
     return JobOrder(
-        action=action, backup=name, uid=uid, cluster="demo", destination=PLACE, directory=directory, owner=owner
+        action=action, backup=name, uid=uid, cluster="demo", destination=DESTINATION, directory=directory, owner=owner
     )

@@ -14,8 +14,8 @@ from oarlock_operator.api.backup import ScheduleSpec
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.backups.job_protocol import ROOT_CA
 
-PLACE = {"persistentVolumeClaim": {"claimName": "backups"}}
-BACKUP: dict[str, Any] = {"cluster": {"name": "demo"}, "destination": PLACE}
+DESTINATION = {"persistentVolumeClaim": {"claimName": "backups"}}
+BACKUP: dict[str, Any] = {"cluster": {"name": "demo"}, "destination": DESTINATION}
 
 
 def schedule(cron: str = "0 * * * *", **fields: Any) -> ScheduleSpec:
@@ -38,11 +38,11 @@ async def live(sim: BackupSim, minutes: int, *, step: int = 1, until: Callable[[
 
 
 CLUSTER, CLAIM = (names.KIND, "demo"), ("PersistentVolumeClaim", "data-demo-0")
-FOUNDED = {"bootstrap": {"seed": "demo-0", "nodeID": "demo-0-a", "clusterID": "c"}}
-ASKED = {"finalBackup": "Required", "finalBackupDestination": {**PLACE, "serviceAccountName": "writer"}}
+BOOTSTRAPPED = {"bootstrap": {"seed": "demo-0", "nodeID": "demo-0-a", "clusterID": "c"}}
+ASKED = {"finalBackup": "Required", "finalBackupDestination": {**DESTINATION, "serviceAccountName": "writer"}}
 
 
-def settled(sim: BackupSim, *, when_deleted: str = "Delete", status: Any = FOUNDED, **spec: Any) -> None:
+def settled(sim: BackupSim, *, when_deleted: str = "Delete", status: Any = BOOTSTRAPPED, **spec: Any) -> None:
     """A cluster with a pod, its StatefulSet and a claim."""
     sim.add_cluster()
     cluster = sim.objects[CLUSTER]
@@ -59,11 +59,11 @@ def last(sim: BackupSim) -> list[dict[str, Any]]:
     return [one for one in sim.of(names.BACKUP_KIND) if names.FINAL_LABEL in one["metadata"].get("labels", {})]
 
 
-def said(sim: BackupSim) -> dict[str, str]:
+def final_backup_status(sim: BackupSim) -> dict[str, str]:
     return dict(sim.objects[CLUSTER]["status"]["finalBackup"])
 
 
-def whole(sim: BackupSim) -> bool:
+def has_complete_backup(sim: BackupSim) -> bool:
     return any("manifest" in files for files in sim.stored.values())
 
 
@@ -85,7 +85,7 @@ def kubernetes(namespace: str = "default", ca: str = "first", cluster_id: str = 
     sim.put("ConfigMap", ROOT_CA, {}, "v1")["data"] = {"ca.crt": ca}
     sim.add_cluster()
     sim.cluster_id = cluster_id
-    sim.objects[CLUSTER]["status"] = {"bootstrap": {**FOUNDED["bootstrap"], "clusterID": cluster_id}}
+    sim.objects[CLUSTER]["status"] = {"bootstrap": {**BOOTSTRAPPED["bootstrap"], "clusterID": cluster_id}}
     return sim
 
 

@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.operator.backups.support import BACKUP, PLACE, live, schedule
+from tests.operator.backups.support import BACKUP, DESTINATION, live, schedule
 from tests.operator.fake.backups import BackupSim
 
 from oarlock_operator import names
@@ -120,8 +120,8 @@ async def test_a_backup_is_taken_and_stays_as_a_record() -> None:
     assert sim.condition("one")["reason"] == "ClusterNotFound"
     sim.add_cluster()
     await live(sim, 20)
-    said = sim.condition("one")
-    assert (said["status"], said["reason"]) == ("True", "Verified"), said
+    condition = sim.condition("one")
+    assert (condition["status"], condition["reason"]) == ("True", "Verified"), condition
     status = sim.objects[names.BACKUP_KIND, "one"]["status"]
     assert (status["sizeBytes"], status["index"], status["clusterID"]) == (10, 7, "c")
     sim.now += timedelta(days=1)
@@ -175,9 +175,9 @@ async def test_replacement_job_pod_waits_until_the_first_has_terminated() -> Non
     pod["status"] = {"phase": "Running"}
     pod["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
     await sim.passes().reconcile(woken=True)
-    said = sim.condition("one")
-    assert said["reason"] == "PodWaiting"
-    assert "kubectl delete node node-7." in said["message"]
+    condition = sim.condition("one")
+    assert condition["reason"] == "PodWaiting"
+    assert "kubectl delete node node-7." in condition["message"]
 
 
 async def test_backup_does_not_block_the_deletion_of_its_namespace() -> None:
@@ -207,16 +207,16 @@ async def test_schedule_creates_no_backups_while_its_cluster_is_paused() -> None
     sim.put(names.SCHEDULE_KIND, "hourly", {**BACKUP, "schedule": "0 * * * *"})
     sim.objects[names.KIND, "demo"]["metadata"]["annotations"] = {names.PAUSED_ANNOTATION: "true"}
     await live(sim, 300, step=5)
-    said = sim.objects[names.SCHEDULE_KIND, "hourly"]["status"]
+    status = sim.objects[names.SCHEDULE_KIND, "hourly"]["status"]
     assert not sim.of(names.BACKUP_KIND)
-    assert "nextScheduleTime" not in said
-    assert said["conditions"][0]["reason"] == "ClusterPaused"
+    assert "nextScheduleTime" not in status
+    assert status["conditions"][0]["reason"] == "ClusterPaused"
     due = "oarlock_operator_backup_due_timestamp_seconds"
     labels = {"namespace": "default", "cluster": "demo", "schedule": "hourly"}
     assert sim.metrics.registry.get_sample_value(due, labels) is None
     sim.objects[names.KIND, "demo"]["metadata"]["annotations"] = {}
     await live(sim, 30)
-    assert len(sim.begun) == 1, "of five that were missed the last is made up for"
+    assert len(sim.created) == 1, "of five that were missed the last is made up for"
     assert sim.metrics.registry.get_sample_value(due, labels) is not None
 
 
@@ -244,7 +244,7 @@ async def test_new_cluster_is_restored_from_a_backup_once_its_seed_is_chosen() -
     sim = BackupSim()
     sim.add_cluster()
     cluster = sim.objects[names.KIND, "demo"]
-    cluster["spec"]["bootstrap"] = {"restore": {**PLACE, "keyPrefix": "app/"}}
+    cluster["spec"]["bootstrap"] = {"restore": {**DESTINATION, "keyPrefix": "app/"}}
     await live(sim, 5)
     assert not sim.of("Job"), "nobody knows yet who begins"
     bootstrap_status = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
@@ -255,32 +255,32 @@ async def test_new_cluster_is_restored_from_a_backup_once_its_seed_is_chosen() -
     await sim.passes().reconcile(woken=True)
     assert "deletionTimestamp" in sim.of("Job")[0]["metadata"]
     await live(sim, 20, until=lambda: cluster["status"].get("restore", {}).get("reason") == "Restored")
-    assert sim.began == ["r"]
+    assert sim.restore_requests == ["r"]
     assert first["metadata"]["uid"] not in {job["metadata"]["uid"] for job in sim.of("Job")}
     assert (cluster["status"]["restore"]["keys"], cluster["status"]["bootstrap"]) == (3, bootstrap_status)
     bootstrap_status["clusterID"] = "c+1"
     await live(sim, 30)
-    assert sim.began == ["r"]
+    assert sim.restore_requests == ["r"]
 
 
-@pytest.mark.parametrize(("lost", "told"), [(False, ("Restored", 3)), (True, ("ResultLost", 0))])
+@pytest.mark.parametrize(("lost", "expected"), [(False, ("Restored", 3)), (True, ("ResultLost", 0))])
 async def test_restore_result_is_reported_if_the_cluster_starts_before_the_job_ends(
-    lost: bool, told: tuple[str, int]
+    lost: bool, expected: tuple[str, int]
 ) -> None:
     sim = BackupSim()
     sim.add_cluster()
     cluster = sim.objects[names.KIND, "demo"]
-    cluster["spec"]["bootstrap"] = {"restore": PLACE}
+    cluster["spec"]["bootstrap"] = {"restore": DESTINATION}
     bootstrap_status = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
     cluster["status"] = {"bootstrap": bootstrap_status}
     await live(sim, 20, until=lambda: cluster["status"].get("restore", {}).get("reason") == "Restoring")
-    while not sim.began:
+    while not sim.restore_requests:
         sim.work()
     bootstrap_status["clusterID"] = "c+1"
     if lost:
         sim.remove(("Job", "demo-restore"))
     await sim.passes().reconcile(woken=True)
-    assert (cluster["status"]["restore"]["reason"], cluster["status"]["restore"]["keys"]) == told
+    assert (cluster["status"]["restore"]["reason"], cluster["status"]["restore"]["keys"]) == expected
 
 
 async def test_retention_keeps_a_backup_until_the_restore_from_it_has_finished() -> None:
@@ -324,8 +324,8 @@ async def test_schedule_invariants_hold_under_random_faults(seed: int) -> None:
     last = sim.metrics.registry.get_sample_value("oarlock_operator_backup_last_success_timestamp_seconds", labels)
     assert last is not None
     assert sim.now.timestamp() - last < 2 * 3600, "it has come to rest without a backup"
-    whole = [files for files in sim.stored.values() if "manifest" in files]
-    assert all(files == {"manifest", "data"} for files in whole)
+    complete = [files for files in sim.stored.values() if "manifest" in files]
+    assert all(files == {"manifest", "data"} for files in complete)
     if "keepLast" in spec["retention"]:
         assert (
             len(

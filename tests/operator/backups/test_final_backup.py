@@ -10,17 +10,17 @@ from tests.operator.backups.support import (
     ASKED,
     CLAIM,
     CLUSTER,
-    PLACE,
+    DESTINATION,
     ending,
+    final_backup_status,
+    has_complete_backup,
     last,
     live,
-    said,
     settled,
-    whole,
 )
 from tests.operator.fake.backups import BackupSim
 from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
-from tests.operator.planner.support import healthy, ids, told
+from tests.operator.planner.support import condition_of, healthy, ids
 
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
@@ -43,7 +43,7 @@ async def test_cluster_is_deleted_once_its_final_backup_exists(policy: str) -> N
     assert not sim.objects[CLAIM]["metadata"].get("ownerReferences"), "it could go before its backup"
     await live(sim, 30)
     assert CLUSTER not in sim.objects
-    assert whole(sim)
+    assert has_complete_backup(sim)
     assert (CLAIM in sim.objects) == (policy == "Retain")
     assert sim.condition(last(sim)[0]["metadata"]["name"])["status"] == "True", "the record stays"
 
@@ -69,8 +69,8 @@ async def test_failing_final_backup_is_retried_until_it_is_turned_off() -> None:
     assert CLUSTER in sim.objects
     assert 5 < len(last(sim)) < 20, "they pile up"
     sim.trouble = 0.0
-    await live(sim, 60, until=lambda: said(sim)["reason"] == "Failed")
-    assert "set spec.finalBackup to None" in said(sim)["message"]
+    await live(sim, 60, until=lambda: final_backup_status(sim)["reason"] == "Failed")
+    assert "set spec.finalBackup to None" in final_backup_status(sim)["message"]
     sim.objects[CLUSTER]["spec"]["finalBackup"] = "None"
     await live(sim, 20)
     assert CLUSTER not in sim.objects
@@ -102,18 +102,18 @@ async def test_hibernated_cluster_reports_that_its_final_backup_waits_for_a_resu
     await live(sim, 3)
     sim.remove(CLUSTER)
     await live(sim, 60)
-    assert "once spec.hibernated is false" in said(sim)["message"]
+    assert "once spec.hibernated is false" in final_backup_status(sim)["message"]
     sim.objects[CLUSTER]["spec"]["hibernated"] = False
     sim.put("Pod", "demo-0", {}, "v1", labels={names.CLUSTER_LABEL: "demo"})["status"] = {"phase": "Running"}
     await live(sim, 30)
     assert CLUSTER not in sim.objects
-    assert whole(sim)
+    assert has_complete_backup(sim)
 
 
 @pytest.mark.parametrize("status", [{}, {"bootstrap": {"seed": "demo-0", "nodeID": "a"}}])
 async def test_cluster_that_never_held_data_is_deleted_without_a_final_backup(status: Any) -> None:
     sim = BackupSim()
-    settled(sim, status=status, bootstrap={"restore": PLACE})
+    settled(sim, status=status, bootstrap={"restore": DESTINATION})
     sim.objects[CLUSTER]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
     sim.remove(CLUSTER)
     await live(sim, 5)
@@ -166,15 +166,15 @@ def test_cluster_with_a_final_backup_wakes_the_loop_once_per_relevant_change() -
         def cluster_seen(self, namespace: str, *_: Any) -> None:
             woken.append(namespace)
 
-    news = BackupEvents(Heard())  # type: ignore[arg-type]  # all that it calls
+    events = BackupEvents(Heard())  # type: ignore[arg-type]  # all that it calls
     meta = {"namespace": "a", "uid": "u", "generation": 1}
     asked: dict[str, Any] = {"metadata": meta, "spec": ASKED}
-    news.cluster({"metadata": meta, "spec": {"finalBackup": "None"}})
+    events.cluster({"metadata": meta, "spec": {"finalBackup": "None"}})
     assert woken == []
     for _ in range(2):
-        news.cluster(asked)
+        events.cluster(asked)
     assert woken == ["a"]
-    news.cluster({**asked, "metadata": {**meta, "deletionTimestamp": "2026-01-01T00:00:00Z"}})
+    events.cluster({**asked, "metadata": {**meta, "deletionTimestamp": "2026-01-01T00:00:00Z"}})
     assert woken == ["a", "a"]
 
 
@@ -192,11 +192,11 @@ async def test_pvcs_are_never_deleted_before_the_final_backup_under_random_fault
             for key in (("StatefulSet", "demo"), ("Pod", "demo-0")):
                 sim.objects.pop(key, None)
         await live(sim, 5)
-        assert whole(sim) or CLAIM in sim.objects, "the data is gone"
+        assert has_complete_backup(sim) or CLAIM in sim.objects, "the data is gone"
     sim.trouble, sim.crash_in = 0.0, None
     await live(sim, 60)
     assert CLUSTER not in sim.objects
-    assert whole(sim) or CLAIM in sim.objects
+    assert has_complete_backup(sim) or CLAIM in sim.objects
 
 
 # ---- the loop of the cluster itself
@@ -212,8 +212,8 @@ async def test_terminating_cluster_is_still_repaired_until_its_final_backup_exis
     last = {"reason": "Failed", "message": "The storage is full.", "name": "demo-last-1"}
     sim.objects[(names.KIND, NAME)]["status"]["finalBackup"] = last
     await sim.run(2)
-    said = told(sim, "Progressing")
-    assert (said.status, said.reason, said.message) == ("False", "FinalBackup", "The storage is full.")
+    condition = condition_of(sim, "Progressing")
+    assert (condition.status, condition.reason, condition.message) == ("False", "FinalBackup", "The storage is full.")
 
 
 async def test_terminating_cluster_keeps_its_statefulset_when_its_volumes_grow() -> None:

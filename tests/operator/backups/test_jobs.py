@@ -14,23 +14,23 @@ from tests.operator.backups.support import (
     BACKUP,
     CLUSTER,
     DELETE,
+    DESTINATION,
     HOURLY,
-    PLACE,
     delete,
     ending,
+    final_backup_status,
     finish,
     hours,
     kubernetes,
     last,
     live,
-    said,
     settled,
     stored,
     with_backup,
 )
 from tests.operator.fake.backups import BackupSim
 from tests.operator.fake.cluster import NAME, Sim
-from tests.operator.planner.support import told
+from tests.operator.planner.support import condition_of
 
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
@@ -48,7 +48,7 @@ from oarlock_operator.manager.watches import BackupEvents
 from oarlock_operator.state.observed import Endpoint
 
 QUOTA = "failed quota: small: must specify limits.cpu for: backup"
-LATCH = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
+BOOTSTRAP_RECORD = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
 
 
 async def passes(sim: BackupSim, count: int = 3) -> None:
@@ -88,7 +88,10 @@ async def taking(sim: BackupSim) -> None:
 async def restoring(**more: Any) -> tuple[BackupSim, Manifest]:
     sim = kubernetes()
     cluster = sim.objects[CLUSTER]
-    cluster |= {"spec": {"bootstrap": {"restore": {**PLACE, **more}}}, "status": {"bootstrap": dict(LATCH)}}
+    cluster |= {
+        "spec": {"bootstrap": {"restore": {**DESTINATION, **more}}},
+        "status": {"bootstrap": dict(BOOTSTRAP_RECORD)},
+    }
     await passes(sim)
     return sim, cluster
 
@@ -141,9 +144,9 @@ async def test_rejected_final_backup_pod_is_reported_by_its_cluster() -> None:
     await passes(sim)
     refuse(sim, sim.of("Job")[0]["metadata"]["name"])
     await passes(sim)
-    assert said(sim)["reason"] == "JobStalled"
-    assert QUOTA in said(sim)["message"]
-    sim.objects[CLUSTER]["spec"]["finalBackupDestination"] = {**PLACE, "serviceAccountName": "corrected"}
+    assert final_backup_status(sim)["reason"] == "JobStalled"
+    assert QUOTA in final_backup_status(sim)["message"]
+    sim.objects[CLUSTER]["spec"]["finalBackupDestination"] = {**DESTINATION, "serviceAccountName": "corrected"}
     await passes(sim)
     assert [one["spec"]["serviceAccountName"] for one in last(sim)] == ["corrected"]
 
@@ -163,11 +166,11 @@ async def test_rejected_restore_pod_is_reported_until_it_runs() -> None:
 
 @pytest.mark.parametrize("field", ["restore", "finalBackup"])
 async def test_a_stalled_job_shows_in_the_conditions_of_the_cluster(field: str) -> None:
-    sim = await ending() if field == "finalBackup" else Sim(1, spec={"bootstrap": {"restore": PLACE}})
+    sim = await ending() if field == "finalBackup" else Sim(1, spec={"bootstrap": {"restore": DESTINATION}})
     await sim.run(15)
     sim.objects[names.KIND, NAME]["status"][field] = {"reason": "JobStalled", "message": QUOTA}
     await sim.run(2)
-    found = told(sim, "Progressing")
+    found = condition_of(sim, "Progressing")
     assert (found.status, found.reason, found.message) == ("False", "JobStalled", QUOTA)
 
 
@@ -400,7 +403,7 @@ async def test_the_restore_job_receives_the_file_name_and_keep_revision() -> Non
 async def test_the_restore_job_receives_the_revision_options_and_the_known_revision() -> None:
     sim, _ = await restoring(bumpRevision=5, minRevision=7)
     for name, revision in (("demo", 2 * 10**15), ("other", 3 * 10**15)):
-        sim.put(names.BACKUP_KIND, name, {"cluster": {"name": name}, "destination": PLACE})
+        sim.put(names.BACKUP_KIND, name, {"cluster": {"name": name}, "destination": DESTINATION})
         sim.objects[names.BACKUP_KIND, name]["status"] = {"revision": revision}
     sim.remove(("Job", "demo-restore"))
     await passes(sim)
@@ -435,8 +438,8 @@ async def test_a_key_prefix_is_not_expanded_by_the_kubelet() -> None:
 
 def order(action: Any, namespace: str = "prod", **more: Any) -> JobOrder:
     owner = BackupOwner(namespace=namespace, cluster="demo", backup="one")
-    place = Destination.model_validate(PLACE)
-    return JobOrder(action=action, cluster="demo", destination=place, owner=owner, namespace=namespace, **more)
+    destination = Destination.model_validate(DESTINATION)
+    return JobOrder(action=action, cluster="demo", destination=destination, owner=owner, namespace=namespace, **more)
 
 
 @pytest.mark.parametrize("action", ["take", "delete", "restore"])
@@ -450,14 +453,14 @@ async def test_a_job_that_was_copied_to_another_namespace_does_nothing(action: s
 
 async def test_a_restored_job_does_not_back_up_a_new_cluster_and_a_copy_finds_the_backup(tmp_path: Path) -> None:
     members: Any = Members()
-    place, endpoints = Destination.model_validate(PLACE), [Endpoint("a", "token")]
-    kept, sim = open_store(place, "demo/20260101T000000Z-a", {}, str(tmp_path)), BackupSim()
+    destination, endpoints = Destination.model_validate(DESTINATION), [Endpoint("a", "token")]
+    kept, sim = open_store(destination, "demo/20260101T000000Z-a", {}, str(tmp_path)), BackupSim()
     with pytest.raises(AttemptFailed) as failed:
         await take_backup(order("take", cluster_id="lost"), endpoints, members, kept, lambda: sim.now, lambda *_: None)
     assert (failed.value.reason, await kept.names()) == ("ClusterChanged", [])
     wanted = order("take", cluster_id="c", kubernetes="k")
     taken = await take_backup(wanted, endpoints, members, kept, lambda: sim.now, lambda *_: None)
-    root = open_store(place, "", {}, str(tmp_path))
+    root = open_store(destination, "", {}, str(tmp_path))
     assert (await find_backup(order("find", "staging"), root)).not_found
     assert (await find_backup(order("find", "staging", any_namespace=True), root)).taken == taken
     assert taken.kubernetes == "k"
@@ -474,7 +477,7 @@ async def test_an_unexpected_exception_shows_on_a_cluster_that_waits_for_its_las
     with monkeypatch.context() as patch:
         patch.setattr(final_backup, "plan_step", lambda *_: 1 / 0)
         await live(sim, 3)
-    assert said(sim)["reason"] == "JobStalled"
-    assert "ZeroDivisionError" in said(sim)["message"]
+    assert final_backup_status(sim)["reason"] == "JobStalled"
+    assert "ZeroDivisionError" in final_backup_status(sim)["message"]
     await live(sim, 30)
     assert CLUSTER not in sim.objects

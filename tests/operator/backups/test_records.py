@@ -296,15 +296,15 @@ async def test_a_recreated_cluster_restores_again_only_without_its_volumes(adopt
         "status": {"bootstrap": bootstrap_status},
     }
     await live(sim, 8)
-    assert len(sim.began) == (not adopted)
+    assert len(sim.restore_requests) == (not adopted)
 
 
 async def test_the_cluster_names_its_last_backup() -> None:
     sim = await with_backup(BACKUP)
     sim.put(names.BACKUP_KIND, "two", DELETE)
     await finish(sim, "two")
-    said = sim.objects[CLUSTER]["status"]["lastBackup"]
-    assert said == {
+    last_backup = sim.objects[CLUSTER]["status"]["lastBackup"]
+    assert last_backup == {
         "name": "two",
         "time": status(sim, "two")["startTime"],
         "location": status(sim, "two")["location"],

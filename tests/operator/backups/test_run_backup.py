@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
-from tests.operator.backups.store_support import PLACE, Members, taken
+from tests.operator.backups.store_support import DESTINATION, Members, taken
 from tests.support.backup_files import damaged_backup, intact_backup, newer_backup
 
 from oarlock.stores.folder import Folder
@@ -35,7 +35,7 @@ from oarlock_operator.state.observed import Endpoint
 
 
 async def test_backup_is_taken_from_a_follower(tmp_path: pathlib.Path) -> None:
-    kept = open_store(PLACE, "d", {}, str(tmp_path))
+    kept = open_store(DESTINATION, "d", {}, str(tmp_path))
     one = await taken(Members(), kept)
     assert one.source == "b"
     assert await kept.names() == sorted([one.file, MANIFEST])
@@ -50,7 +50,7 @@ async def test_backup_is_taken_from_a_follower(tmp_path: pathlib.Path) -> None:
 async def test_backup_stores_nothing_if_its_preconditions_fail(
     tmp_path: pathlib.Path, wrong: dict[str, Any], reason: str
 ) -> None:
-    members, kept = Members(), open_store(PLACE, "d", {}, str(tmp_path))
+    members, kept = Members(), open_store(DESTINATION, "d", {}, str(tmp_path))
     for name, value in wrong.items():
         setattr(members, name, value)
     with pytest.raises(AttemptFailed) as failed:
@@ -79,14 +79,16 @@ async def test_failed_job_writes_its_reason_to_the_termination_message(
     monkeypatch.setattr(program, "TERMINATION_LOG", str(tmp_path / "last-words"))
     monkeypatch.setattr(program, "SECRETS", str(tmp_path))
     monkeypatch.setattr(names, "PROGRESS_PORT", 0)
-    wanted = JobOrder(action="take", backup="default/one", uid="u", cluster="demo", destination=PLACE, directory="d")
+    wanted = JobOrder(
+        action="take", backup="default/one", uid="u", cluster="demo", destination=DESTINATION, directory="d"
+    )
     wanted = wanted.model_copy(update={"members": (MemberAddress(host="127.0.0.1"),)})
     monkeypatch.setenv(ORDER_VARIABLE, wanted.model_dump_json(exclude_defaults=True))
     monkeypatch.setattr(program, "MemberClient", lambda http: Silent())
     assert await program.main() == 1
-    said = JobOutcome.model_validate_json((tmp_path / "last-words").read_text())
-    assert (said.location, said.reason) == ("pvc://backups/d", "NoMember")
-    assert "127.0.0.1: nobody is there" in said.message
+    outcome = JobOutcome.model_validate_json((tmp_path / "last-words").read_text())
+    assert (outcome.location, outcome.reason) == ("pvc://backups/d", "NoMember")
+    assert "127.0.0.1: nobody is there" in outcome.message
 
 
 class Silent:
@@ -99,11 +101,11 @@ class Silent:
 
 async def test_restore_rejects_an_invalid_backup_file_with_a_message(tmp_path: pathlib.Path) -> None:
     """By the command that a person would type; no member hears of it."""
-    kept = open_store(PLACE, "d", {}, str(tmp_path))
+    kept = open_store(DESTINATION, "d", {}, str(tmp_path))
     await kept.create("text", b"state" * 1000)
     (tmp_path / "token").write_text("token")
     beginning = BootstrapParameters(node_id="a", request_id="r", cluster_id="c", min_voters=1, file="text")
-    wanted = JobOrder(action="restore", cluster="demo", destination=PLACE, beginning=beginning)
+    wanted = JobOrder(action="restore", cluster="demo", destination=DESTINATION, beginning=beginning)
     with pytest.raises(AttemptFailed, match=r"^[^{]*the file is not an Oarlock snapshot"):
         await restore(wanted, Endpoint("a", "token"), Members(), kept, str(tmp_path))  # type: ignore[arg-type]
     with pytest.raises(AttemptFailed, match="a different data directory"):
@@ -111,17 +113,17 @@ async def test_restore_rejects_an_invalid_backup_file_with_a_message(tmp_path: p
 
 
 async def test_restore_accepts_only_the_file_that_the_manifest_describes(tmp_path: pathlib.Path) -> None:
-    folder = open_store(PLACE, "d", {}, str(tmp_path))
+    folder = open_store(DESTINATION, "d", {}, str(tmp_path))
     manifest = await taken(Members(), folder)
     (tmp_path / "d" / manifest.file).write_bytes(bytes(manifest.size_bytes))
     beginning = BootstrapParameters(node_id="127.0.0.1", request_id="r", cluster_id="c", min_voters=1)
-    order = JobOrder(action="restore", cluster="demo", destination=PLACE, beginning=beginning)
+    order = JobOrder(action="restore", cluster="demo", destination=DESTINATION, beginning=beginning)
     with pytest.raises(AttemptFailed, match="does not match its manifest"):
         await restore(order, Endpoint("127.0.0.1", "token"), Members(), folder, str(tmp_path))  # type: ignore[arg-type]
 
 
 async def test_member_with_a_damaged_snapshot_is_skipped(tmp_path: pathlib.Path) -> None:
-    members, kept = Members(), open_store(PLACE, "d", {}, str(tmp_path))
+    members, kept = Members(), open_store(DESTINATION, "d", {}, str(tmp_path))
     members.snapshots["b"] = damaged_backup()
     one = await taken(members, kept)
     assert (one.source, one.damaged_sources, one.unchecked) == ("c", ("b",), "")
@@ -129,7 +131,7 @@ async def test_member_with_a_damaged_snapshot_is_skipped(tmp_path: pathlib.Path)
 
 
 async def test_backup_fails_if_no_snapshot_can_be_restored(tmp_path: pathlib.Path) -> None:
-    members, kept = Members(), open_store(PLACE, "d", {}, str(tmp_path))
+    members, kept = Members(), open_store(DESTINATION, "d", {}, str(tmp_path))
     members.snapshots = dict.fromkeys("abc", damaged_backup())
     with pytest.raises(AttemptFailed, match="does not match its digest") as failed:
         await taken(members, Remote(kept))
@@ -152,7 +154,7 @@ class Remote:
 async def test_backup_that_cannot_be_checked_is_kept(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, obstacle: str
 ) -> None:
-    members, kept = Members(), open_store(PLACE, "d", {}, str(tmp_path))
+    members, kept = Members(), open_store(DESTINATION, "d", {}, str(tmp_path))
     if obstacle == "format 9":
         members.snapshots["b"] = newer_backup()
     elif obstacle == "exit code 3":
@@ -173,5 +175,5 @@ async def test_backup_that_cannot_be_checked_is_kept(
 async def test_member_that_cannot_take_a_snapshot_is_skipped(tmp_path: pathlib.Path) -> None:
     members = Members()
     del members.snapshots["b"]
-    one = await taken(members, open_store(PLACE, "d", {}, str(tmp_path)))
+    one = await taken(members, open_store(DESTINATION, "d", {}, str(tmp_path)))
     assert (one.source, one.damaged_sources) == ("c", ())

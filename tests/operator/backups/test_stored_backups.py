@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.operator.backups.store_support import PLACE, PROD, Members, order
+from tests.operator.backups.store_support import DESTINATION, PROD, Members, order
 from tests.support import releases
 
 from oarlock_operator.backups.job_protocol import MANIFEST, NOT_OWNER, BackupManifest, BackupOwner, JobOrder, JobOutcome
@@ -23,7 +23,7 @@ STAGING = BackupOwner(namespace="staging", cluster="demo", backup="nightly")
 
 
 async def run(root: Path, wanted: JobOrder) -> Any:
-    kept = open_store(PLACE, wanted.directory, {}, str(root))
+    kept = open_store(DESTINATION, wanted.directory, {}, str(root))
     if wanted.action == "take":
         endpoints = [Endpoint(ip, "token") for ip in "abc"]
         return await take_backup(wanted, endpoints, Members(), kept, lambda: datetime.now(UTC), lambda *_: None)  # type: ignore[arg-type]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 from itertools import product
 
-from tests.operator.backups.support import CLAIM, CLUSTER, PLACE, last, live, settled, whole
+from tests.operator.backups.support import CLAIM, CLUSTER, DESTINATION, has_complete_backup, last, live, settled
 from tests.operator.fake.backups import BackupSim
 
 from oarlock_operator import names
@@ -32,7 +32,12 @@ def test_unchecked_backups_never_change_which_verified_backups_expire() -> None:
 async def test_schedule_keeps_its_verified_backup_while_new_backups_are_unchecked() -> None:
     sim = BackupSim()
     sim.add_cluster()
-    spec = {"cluster": {"name": "demo"}, "destination": PLACE, "schedule": "@hourly", "retention": {"keepLast": 1}}
+    spec = {
+        "cluster": {"name": "demo"},
+        "destination": DESTINATION,
+        "schedule": "@hourly",
+        "retention": {"keepLast": 1},
+    }
     sim.put(names.SCHEDULE_KIND, "hourly", spec)
     await live(sim, 90)
     sim.unchecked = "there is no space"
@@ -50,4 +55,9 @@ async def test_volumes_outlive_an_unchecked_final_backup() -> None:
     await live(sim, 3)
     sim.remove(CLUSTER)
     await live(sim, 30)
-    assert (CLUSTER in sim.objects, CLAIM in sim.objects, whole(sim), len(last(sim))) == (False, True, True, 1)
+    assert (CLUSTER in sim.objects, CLAIM in sim.objects, has_complete_backup(sim), len(last(sim))) == (
+        False,
+        True,
+        True,
+        1,
+    )

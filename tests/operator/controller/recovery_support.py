@@ -18,7 +18,7 @@ def ask(sim: Sim) -> None:
     sim.annotate(names.RECOVER_ANNOTATION, uid(sim))
 
 
-def founded(sim: Sim) -> dict[str, Any]:
+def bootstrap_record(sim: Sim) -> dict[str, Any]:
     return dict(sim.objects[(names.KIND, NAME)]["status"]["bootstrap"])
 
 

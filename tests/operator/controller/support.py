@@ -20,7 +20,7 @@ DAY = 24 * 3600.0
 HOSTS = [f"*.{NAME}-peers.default.svc", f"{NAME}.default.svc"]
 
 
-def said(sim: Sim, kind: str) -> str:
+def condition_text(sim: Sim, kind: str) -> str:
     status = Status.model_validate(sim.objects[(names.KIND, NAME)]["status"])
     one = next(one for one in status.conditions if one.type == kind)
     return f"{one.status} {one.reason}: {one.message}"
@@ -32,7 +32,7 @@ def pods(sim: Sim) -> set[str]:
 
 def shown(sim: Sim) -> set[str]:
     """Ids of the certificates that the members show."""
-    return {simtls.said(sim.certificates[uid]).id for uid in pods(sim)}  # type: ignore[union-attr]  # they have some
+    return {simtls.certificate_model(sim.certificates[uid]).id for uid in pods(sim)}  # type: ignore[union-attr]  # they have some
 
 
 def give(

@@ -49,11 +49,11 @@ async def test_loss_of_both_secrets_is_reported_until_a_user_restores_the_token(
     prune(sim, ADMIN, COPY)
     await sim.run(10, reconciler)
     assert ADMIN not in sim.objects, "a new token would lock the operator out"
-    said = progressing(sim)
-    assert (said.status, said.reason) == ("False", "AdminTokenMissing")
+    message = progressing(sim)
+    assert (message.status, message.reason) == ("False", "AdminTokenMissing")
     available = sim.objects[(names.KIND, NAME)]["status"]["conditions"][0]
     assert (available["type"], available["status"]) == ("Available", "Unknown"), "clients may be served"
-    assert f"kubectl create secret generic {ADMIN[1]}" in said.message
+    assert f"kubectl create secret generic {ADMIN[1]}" in message.message
     data = {"token": base64.b64encode(token.encode()).decode()}
     sim.put({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": ADMIN[1]}, "data": data})
     await sim.run(10, reconciler)

@@ -25,7 +25,7 @@ def _quiet() -> None:
     quiet_logs()
 
 
-def said(sim: Sim, kind: str = "Progressing") -> str:
+def condition_text(sim: Sim, kind: str = "Progressing") -> str:
     status = Status.model_validate(sim.objects[(names.KIND, NAME)]["status"])
     one = next(one for one in status.conditions if one.type == kind)
     return f"{one.status} {one.reason}: {one.message}"
@@ -45,7 +45,7 @@ async def test_rejected_secret_copy_does_not_block_bootstrap() -> None:
     sim = Sim(3)
     refuse_the_copy(sim)
     await sim.run(60)
-    assert sim.group() is not None, said(sim)
+    assert sim.group() is not None, condition_text(sim)
 
 
 async def test_rejected_secret_copy_does_not_block_the_replacement_of_a_lost_disk() -> None:
@@ -58,7 +58,7 @@ async def test_rejected_secret_copy_does_not_block_the_replacement_of_a_lost_dis
     sim.empty_disk(1)
     sim.calls.clear()
     await sim.run(60)
-    assert any(call.startswith("configure") for call in sim.calls), said(sim)
+    assert any(call.startswith("configure") for call in sim.calls), condition_text(sim)
 
 
 async def test_foreign_secret_with_the_name_of_the_copy_is_left_unchanged() -> None:
@@ -74,7 +74,7 @@ async def test_foreign_secret_with_the_name_of_the_copy_is_left_unchanged() -> N
     except Oracle as oracle:
         raise AssertionError(str(oracle)) from None
     assert sim.objects[COPY]["data"] == theirs
-    assert said(sim, "Available").startswith("True"), said(sim, "Available")
+    assert condition_text(sim, "Available").startswith("True"), condition_text(sim, "Available")
 
 
 async def test_a_restored_secret_does_not_replace_the_token_again() -> None:
@@ -103,7 +103,7 @@ async def test_previous_token_is_removed_from_a_secret_that_another_tool_restore
     await sim.run(20, reconciler)
     sim.writes.clear()
     await sim.run(10, reconciler)
-    assert "previous" not in tokens_in(sim.objects[ADMIN]), (said(sim), sim.writes)
+    assert "previous" not in tokens_in(sim.objects[ADMIN]), (condition_text(sim), sim.writes)
 
 
 async def test_secret_without_a_usable_token_is_restored_or_reported() -> None:
@@ -113,8 +113,8 @@ async def test_secret_without_a_usable_token_is_restored_or_reported() -> None:
     sim.objects[ADMIN]["data"]["token"] = base64.b64encode(b"two words").decode()
     sim.touch(sim.objects[ADMIN])
     await sim.run(10, reconciler)
-    told = said(sim)
-    assert "token" in tokens_in(sim.objects[ADMIN]) or "oken" in told, told
+    message = condition_text(sim)
+    assert "token" in tokens_in(sim.objects[ADMIN]) or "oken" in message, message
 
 
 async def test_foreign_secret_keeps_its_data_and_gets_no_owner(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -164,7 +164,7 @@ async def test_copy_keeps_the_working_token_when_the_admin_secret_is_overwritten
         sim.delete_pod(2)
         await sim.run(10, reconciler)
         assert tokens_in(sim.objects[COPY]) == {"token": right}, "two of three members know no other"
-    assert said(sim, "Available").startswith("True"), (said(sim, "Available"), said(sim))
+    assert condition_text(sim, "Available").startswith("True"), (condition_text(sim, "Available"), condition_text(sim))
 
 
 async def test_snapshots_continue_while_a_token_rotation_waits_for_a_down_member() -> None:
@@ -180,7 +180,7 @@ async def test_snapshots_continue_while_a_token_rotation_waits_for_a_down_member
         raft.write(group, sim.logs(group), sim.up(group))
         sim.now += 60
         await sim.run(1, reconciler)
-    assert any(call.startswith("snapshot") for call in sim.calls), said(sim)
+    assert any(call.startswith("snapshot") for call in sim.calls), condition_text(sim)
 
 
 @pytest.mark.long
@@ -202,4 +202,4 @@ async def test_token_rotation_that_another_tool_reverts_still_replaces_the_token
     sim.watch.append(undo)
     sim.annotate(names.ROTATE_ANNOTATION, "it has leaked")
     await sim.run(40, reconciler)
-    assert sim.objects[ADMIN]["data"]["token"] != leaked, said(sim)
+    assert sim.objects[ADMIN]["data"]["token"] != leaked, condition_text(sim)

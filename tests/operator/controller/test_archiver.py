@@ -8,7 +8,7 @@ import sys
 from typing import Any
 
 import pytest
-from tests.operator.controller.support import AuthSim, pods, said, status
+from tests.operator.controller.support import AuthSim, condition_text, pods, status
 from tests.support.network_policies import open_ports
 
 from oarlock.times import format_time
@@ -88,14 +88,14 @@ async def test_condition_reports_lasting_problems_and_keeps_the_last_times() -> 
     ]
     for fields, expected in cases:
         await sim.respond(**fields)
-        assert said(sim, "Archiving").startswith(expected)
+        assert condition_text(sim, "Archiving").startswith(expected)
     before, sim.archiver_status = status(sim).archive, None
     await sim.run(5, sim.operator)
-    assert said(sim, "Archiving").startswith("Unknown Unreachable")
+    assert condition_text(sim, "Archiving").startswith("Unknown Unreachable")
     waiting = {"reason": "CreateContainerConfigError", "message": 'secret "s3" not found'}
     sim.archiver_pod = {"containerStatuses": [{"state": {"waiting": waiting}}]}
     await sim.run(1, sim.operator)
-    assert waiting["message"] in said(sim, "Archiving")
+    assert waiting["message"] in condition_text(sim, "Archiving")
     assert status(sim).archive == before
     sim.edit(archive={"destination": {"s3": {"bucket": "other"}}})
     await sim.run(1, sim.operator)
@@ -137,7 +137,7 @@ async def test_archiver_does_not_run_before_a_restore_has_finished() -> None:
     sim.edit(bootstrap={"restore": {**ARCHIVE["destination"], "target": {"latest": True}}})
     await sim.start()
     assert sim.objects[KEY]["spec"]["replicas"] == 0
-    assert said(sim, "Archiving").startswith("False WaitingForCluster")
+    assert condition_text(sim, "Archiving").startswith("False WaitingForCluster")
 
 
 @pytest.mark.parametrize(("verb", "reason"), [("get", "NotObserved"), ("apply", "Starting"), ("", "NameTaken")])
@@ -147,8 +147,8 @@ async def test_cluster_is_managed_although_its_archiver_cannot_be_created(verb: 
     if not verb:
         sim.put({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": KEY[1]}})
     await sim.start()
-    assert said(sim, "Available").startswith("True")
-    assert reason in said(sim, "Archiving")
+    assert condition_text(sim, "Available").startswith("True")
+    assert reason in condition_text(sim, "Archiving")
     assert "spec" not in sim.objects.get(KEY, {})
 
 

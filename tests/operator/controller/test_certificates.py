@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from tests.operator import oracles
-from tests.operator.controller.support import DAY, HOSTS, authority, give, pods, said, shown
+from tests.operator.controller.support import DAY, HOSTS, authority, condition_text, give, pods, shown
 from tests.operator.fake import tls as simtls
 from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, FakeKube, Oracle, Sim
 from tests.operator.fuzzer import quiet_logs
@@ -90,7 +90,7 @@ async def test_an_operator_that_dies_after_each_effect_finishes_the_change() -> 
             await sim.run(60)
         except Crash:
             deaths += 1
-        assert deaths < 200, said(sim, "Progressing")
+        assert deaths < 200, condition_text(sim, "Progressing")
     assert (stages(sim), urls(sim)) == ({"Required"}, {"https"})
     assert deaths > 20
 
@@ -109,8 +109,8 @@ async def test_a_certificate_is_renewed_without_a_restart() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("told", [True, False], ids=["by word", "after a day"])
-async def test_new_ca_is_trusted_before_it_signs(told: bool) -> None:
+@pytest.mark.parametrize("is_notified", [True, False], ids=["by word", "after a day"])
+async def test_new_ca_is_trusted_before_it_signs(is_notified: bool) -> None:
     sim = Sim(3, spec={"tls": {}})
     reconciler = await sim.run(40)
     there, certificate, old = pods(sim), shown(sim), tls(sim).authority
@@ -120,8 +120,10 @@ async def test_new_ca_is_trusted_before_it_signs(told: bool) -> None:
     new = tls(sim).next_authority
     assert set(believed(sim)) == {old, new}
     assert shown(sim) == certificate
-    assert "All 3 voters participate" in said(sim, "Degraded"), "who does not believe the new one answers still"
-    if told:
+    assert "All 3 voters participate" in condition_text(sim, "Degraded"), (
+        "who does not believe the new one answers still"
+    )
+    if is_notified:
         sim.annotate(names.TRUSTED_ANNOTATION, new)
     else:
         sim.now += DAY
@@ -170,10 +172,10 @@ async def test_cert_manager_certificate_is_validated_and_follows_a_ca_change() -
     sim = Sim(3, spec={"tls": {"secretName": "mine"}})
     reconciler = await sim.run(20)
     assert sim.group() is None
-    assert "CertificateMissing: Secret mine (spec.tls.secretName) does not exist yet" in said(sim, "Degraded")
+    assert "CertificateMissing: Secret mine (spec.tls.secretName) does not exist yet" in condition_text(sim, "Degraded")
     give(sim, authority(sim), ["somebody.example"])
     await sim.run(5, reconciler)
-    assert f"members need *.{NAME}-peers.default.svc among its names" in said(sim, "Degraded")
+    assert f"members need *.{NAME}-peers.default.svc among its names" in condition_text(sim, "Degraded")
     first = give(sim, authority(sim), HOSTS)
     await sim.run(40, reconciler)
     assert (urls(sim), shown(sim)) == ({"https"}, {first})
@@ -187,8 +189,8 @@ async def test_cert_manager_certificate_is_validated_and_follows_a_ca_change() -
     assert (shown(sim), pods(sim)) == ({second}, there)
     sim.now += 80 * DAY
     await sim.run(5, reconciler)
-    assert "CertificateExpires: The members' certificate is valid until" in said(sim, "Degraded")
-    assert "Renew Secret mine" in said(sim, "Degraded")
+    assert "CertificateExpires: The members' certificate is valid until" in condition_text(sim, "Degraded")
+    assert "Renew Secret mine" in condition_text(sim, "Degraded")
 
 
 async def test_running_cluster_reports_a_missing_certificate_secret() -> None:
@@ -196,7 +198,9 @@ async def test_running_cluster_reports_a_missing_certificate_secret() -> None:
     reconciler = await sim.run(40)
     sim.edit(tls={"secretName": "nope"})
     await sim.run(10, reconciler)
-    assert said(sim, "Progressing").startswith("False CertificateMissing: Secret nope (spec.tls.secretName) does not")
+    assert condition_text(sim, "Progressing").startswith(
+        "False CertificateMissing: Secret nope (spec.tls.secretName) does not"
+    )
     assert (stages(sim), urls(sim)) == ({""}, {"http"})
 
 
@@ -212,7 +216,7 @@ async def test_deleted_tls_objects_are_recreated() -> None:
         sim.managed.pop((kind, name, names.MANAGER), None)
         await sim.run(10, reconciler)
         assert (kind, name) in sim.objects
-        assert said(sim, "Available").startswith("True")
+        assert condition_text(sim, "Available").startswith("True")
 
 
 @pytest.mark.long
@@ -227,7 +231,7 @@ async def test_corrupted_tls_secrets_are_regenerated(naming: Callable[[str], str
         live["metadata"]["annotations"] = dict.fromkeys(live["metadata"]["annotations"], "x")
     sim.touch(live)
     await sim.run(10, reconciler)
-    assert "All 3 voters participate" in said(sim, "Degraded")
+    assert "All 3 voters participate" in condition_text(sim, "Degraded")
     assert pods(sim) == there
     assert simtls.files_of(sim, NAME) is not None
     for secret in (names.certificate_secret, names.ca_secret):
@@ -255,7 +259,7 @@ async def test_foreign_objects_with_the_names_of_tls_objects_are_left_unchanged(
     sim.edit(tls={})
     await sim.run(60, reconciler)
     assert sim.objects[(kind, naming(NAME))]["data"] == data
-    assert f"NameTaken: {kind}/{naming(NAME)} already exists" in said(sim, "Available")
+    assert f"NameTaken: {kind}/{naming(NAME)} already exists" in condition_text(sim, "Available")
     assert stages(sim) == ({""} if kind == "Secret" else {"Required"})
 
 
@@ -300,10 +304,10 @@ async def test_provided_certificate_that_would_disconnect_members_is_rejected() 
     reconciler = await sim.run(40)
     give(sim, mine, HOSTS, tls_key=mine.key)
     await sim.run(5, reconciler)
-    assert "does not contain a matching tls.crt and tls.key in PEM format" in said(sim, "Degraded")
+    assert "does not contain a matching tls.crt and tls.key in PEM format" in condition_text(sim, "Degraded")
     give(sim, mine, HOSTS, ca_crt=authority(sim).certificate)
     await sim.run(5, reconciler)
-    assert "has a tls.crt that was not signed by its ca.crt" in said(sim, "Degraded")
+    assert "has a tls.crt that was not signed by its ca.crt" in condition_text(sim, "Degraded")
     assert shown(sim) == {first}
 
 
@@ -329,7 +333,7 @@ async def test_ca_that_was_dropped_from_the_bundle_does_not_sign_again() -> None
     sim.now += 100 * DAY
     await sim.run(10, reconciler)
     assert shown(sim) == {given}
-    assert "All 3 voters participate" in said(sim, "Degraded"), "the operator shows nothing of the old one"
+    assert "All 3 voters participate" in condition_text(sim, "Degraded"), "the operator shows nothing of the old one"
     assert old not in believed(sim)
     sim.edit(tls={})
     await sim.run(10, reconciler)
@@ -357,8 +361,8 @@ async def test_rollback_keeps_tls_once_the_peer_urls_are_https() -> None:
     await sim.run(150, reconciler)
     sim.cut_off.clear()
     await sim.run(30, reconciler)
-    assert "RolledBack" in said(sim, "Progressing")
-    assert "All 3 voters participate" in said(sim, "Degraded")
+    assert "RolledBack" in condition_text(sim, "Progressing")
+    assert "All 3 voters participate" in condition_text(sim, "Degraded")
     assert (stages(sim), urls(sim)) == ({"Required"}, {"https"})
 
 
@@ -401,7 +405,7 @@ async def test_tls_works_without_permission_for_config_maps(monkeypatch: pytest.
     monkeypatch.setattr(sim, "before", before)
     await sim.run(60)
     assert (stages(sim), urls(sim)) == ({"Required"}, {"https"})
-    assert "cannot apply configmaps" in said(sim, "Progressing")
+    assert "cannot apply configmaps" in condition_text(sim, "Progressing")
 
 
 async def test_cluster_without_tls_gets_no_tls_objects_or_settings() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 
 import pytest
-from tests.operator.controller.support import pods, said
+from tests.operator.controller.support import condition_text, pods
 from tests.operator.fake.cluster import NAME, Sim
 from tests.operator.fake.tls import has_client_ca
 from tests.operator.fuzzer import quiet_logs
@@ -38,10 +38,12 @@ async def test_client_ca_is_rolled_out_and_then_replaced_without_a_restart() -> 
     publish(sim, kind="Secret", key="bundle.pem")
     sim.edit(tls={"clientCA": {"secretName": "clients", "key": "bundle.pem"}})
     await sim.run(1, reconciler)
-    assert said(sim, "Degraded").startswith("True ClientCANotEnforced: Client certificates are not verified by demo-0")
+    assert condition_text(sim, "Degraded").startswith(
+        "True ClientCANotEnforced: Client certificates are not verified by demo-0"
+    )
     await sim.run(90, reconciler)
     assert enforcing(sim) == [True] * 3
-    assert said(sim, "Degraded").startswith("False AllHealthy")
+    assert condition_text(sim, "Degraded").startswith("False AllHealthy")
     mounted = {"secretName": "clients", "items": [{"key": "bundle.pem", "path": "ca.crt"}]}
     assert mounted in [one.get("secret") for one in sim.objects[("Pod", f"{NAME}-0")]["spec"]["volumes"]]
     before = pods(sim)
@@ -65,10 +67,10 @@ async def test_unusable_client_ca_is_reported_and_restarts_no_member() -> None:
     ]:
         change()
         await sim.run(8, reconciler)
-        assert said(sim, "Degraded").startswith("True ClientCAUnusable")
-        assert said(sim, "Progressing").startswith("False TemplateRefused")
-        assert expected in said(sim, "Degraded")
-        assert expected in said(sim, "Progressing")
+        assert condition_text(sim, "Degraded").startswith("True ClientCAUnusable")
+        assert condition_text(sim, "Progressing").startswith("False TemplateRefused")
+        assert expected in condition_text(sim, "Degraded")
+        assert expected in condition_text(sim, "Progressing")
         assert pods(sim) == before
     publish(sim)
     await sim.run(90, reconciler)
@@ -84,12 +86,12 @@ async def test_members_with_an_old_image_are_not_restarted_for_a_client_ca() -> 
     publish(sim)
     sim.edit(tls=TLS)
     await sim.run(20, reconciler)
-    assert said(sim, "Degraded").startswith("True ClientCANotEnforced: The image node:old does not support")
+    assert condition_text(sim, "Degraded").startswith("True ClientCANotEnforced: The image node:old does not support")
     assert pods(sim) == before
     sim.edit(image="node:new")
     await sim.run(90, reconciler)
     assert enforcing(sim) == [True] * 3
-    assert said(sim, "Degraded").startswith("False AllHealthy")
+    assert condition_text(sim, "Degraded").startswith("False AllHealthy")
 
 
 async def test_downgrade_to_an_old_image_is_rolled_back_without_opening_the_port() -> None:
@@ -102,8 +104,8 @@ async def test_downgrade_to_an_old_image_is_rolled_back_without_opening_the_port
         await sim.run(1, reconciler)
         assert all(enforcing(sim))
     assert enforcing(sim) == [True] * 3
-    assert said(sim, "Progressing").startswith("False RolledBack")
-    assert "The image node:old does not support spec.tls.clientCA" in said(sim, "Degraded")
+    assert condition_text(sim, "Progressing").startswith("False RolledBack")
+    assert "The image node:old does not support spec.tls.clientCA" in condition_text(sim, "Degraded")
 
 
 async def test_new_cluster_with_an_old_image_does_not_start() -> None:
@@ -112,4 +114,4 @@ async def test_new_cluster_with_an_old_image_does_not_start() -> None:
     publish(sim)
     await sim.run(20)
     assert enforcing(sim) == []
-    assert said(sim, "Degraded").startswith("True ClientCANotEnforced: The image node:old does not support")
+    assert condition_text(sim, "Degraded").startswith("True ClientCANotEnforced: The image node:old does not support")

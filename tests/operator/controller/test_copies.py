@@ -6,12 +6,12 @@ import base64
 from dataclasses import replace
 
 import pytest
-from tests.operator.controller.recovery_support import ask, founded, frozen, recovery_status, running, voters
+from tests.operator.controller.recovery_support import ask, bootstrap_record, frozen, recovery_status, running, voters
 from tests.operator.fake import tls, velero
 from tests.operator.fake.api_server import token_of
 from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, Sim
 from tests.operator.fake.velero import DATA, EVERYTHING, as_written_by_the_last_release, original, restore
-from tests.operator.planner.support import told
+from tests.operator.planner.support import condition_of
 
 from oarlock.cluster_scope import scope_of
 from oarlock_operator import names
@@ -33,9 +33,9 @@ async def recovered(sim: Sim, before: str, replicas: int = 3) -> None:
     ask(sim)
     operator = await sim.run(50)
     assert recovery_status(sim)["outcome"] == "Recovered"
-    assert founded(sim)["recoveredFrom"] == before != founded(sim)["clusterID"]
-    assert told(sim, "Available").reason == "QuorumHealthy"
-    assert told(sim, "Progressing").reason == "Idle"
+    assert bootstrap_record(sim)["recoveredFrom"] == before != bootstrap_record(sim)["clusterID"]
+    assert condition_of(sim, "Available").reason == "QuorumHealthy"
+    assert condition_of(sim, "Progressing").reason == "Idle"
     assert voters(sim) == list(range(replicas))
     group = sim.group()
     assert group is not None
@@ -67,14 +67,14 @@ async def test_a_copy_is_isolated_until_it_is_detached(
     await sim.run(15)
     assert len(list(sim.running())) == 3
     for kind in ("Available", "Progressing", "Degraded"):
-        assert told(sim, kind).reason == "Copied"
-        assert f"a copy of prod/{NAME}" in told(sim, kind).message
-        assert f"kubectl raft detach {NAME} -n {NAMESPACE}" in told(sim, kind).message
+        assert condition_of(sim, kind).reason == "Copied"
+        assert f"a copy of prod/{NAME}" in condition_of(sim, kind).message
+        assert f"kubectl raft detach {NAME} -n {NAMESPACE}" in condition_of(sim, kind).message
     states = {one["state"] for one in sim.objects[(names.KIND, NAME)]["status"]["members"]}
     assert states == {"Isolated" if old else "Copied"}
     assert not sim.calls, "no member is changed before a person asks"
 
-    await recovered(sim, founded(prod)["clusterID"])
+    await recovered(sim, bootstrap_record(prod)["clusterID"])
     assert token_of(prod) not in tokens_in(sim.objects[("Secret", names.admin_copy(NAME))]).values()
     assert data(sim, names.client_admin(NAME), "token") != data(prod, names.client_admin(NAME), "token")
 
@@ -91,9 +91,9 @@ async def test_unusual_copies_can_be_detached(how: str, monkeypatch: pytest.Monk
             await prod.run(30)
     sim = restore(prod, volumes=[1] if how == "one-volume" else None, status=how == "with-status")
     await sim.run(15)
-    assert told(sim, "Available").reason == "Copied"
-    await recovered(sim, founded(prod)["clusterID"], replicas)
-    assert founded(sim)["adopted"], "the copied claims grow and are deleted like the cluster's own"
+    assert condition_of(sim, "Available").reason == "Copied"
+    await recovered(sim, bootstrap_record(prod)["clusterID"], replicas)
+    assert bootstrap_record(sim)["adopted"], "the copied claims grow and are deleted like the cluster's own"
 
 
 async def test_a_copied_pod_that_is_still_restoring_its_volume_is_not_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -102,7 +102,7 @@ async def test_a_copied_pod_that_is_still_restoring_its_volume_is_not_deleted(mo
     pod["spec"]["initContainers"] = [{"name": "restore-wait"}]
     operator = await sim.run(15)
     assert sim.objects[("Pod", f"{NAME}-1")] is pod
-    assert f"init containers have finished: {NAME}-1" in told(sim, "Available").message
+    assert f"init containers have finished: {NAME}-1" in condition_of(sim, "Available").message
     del pod["spec"]["initContainers"]
     await sim.run(10, operator)
     assert len(list(sim.running())) == 3
@@ -114,7 +114,7 @@ async def test_a_copy_without_volumes_is_a_new_cluster_with_its_own_credentials(
     prod = await original(monkeypatch, tls={})
     sim = restore(prod, (names.KIND, "Secret", "ConfigMap"))
     await sim.run(40)
-    assert told(sim, "Available").reason == "QuorumHealthy"
+    assert condition_of(sim, "Available").reason == "QuorumHealthy"
     assert token_of(sim) != token_of(prod)
     assert ca(prod) not in ca(sim)
 
@@ -131,7 +131,7 @@ async def test_operator_crash_does_not_leave_a_copy_with_the_original_credential
     with pytest.raises(Crash):
         await sim.run(10)
     await sim.run(10)
-    assert told(sim, "Available").reason == "Copied"
+    assert condition_of(sim, "Available").reason == "Copied"
     assert token_of(sim) != token_of(prod)
     assert ca(prod) not in ca(sim)
 
@@ -143,8 +143,8 @@ async def test_restored_volumes_are_recovered_from_the_newest_one(kinds: tuple[s
     sim = restore(before, kinds)
     operator = await sim.run(15)
     for kind in ("Progressing", "Degraded"):
-        assert told(sim, kind).reason == "VolumesRestored"
-        assert f"kubectl raft recover {NAME} -n {NAMESPACE}" in told(sim, kind).message
+        assert condition_of(sim, kind).reason == "VolumesRestored"
+        assert f"kubectl raft recover {NAME} -n {NAMESPACE}" in condition_of(sim, kind).message
     assert (token_of(sim), ca(sim)) == (token_of(before), ca(before)), "it is the same cluster for its clients"
     sim.scale(5)
     await sim.run(10, operator)
@@ -153,8 +153,8 @@ async def test_restored_volumes_are_recovered_from_the_newest_one(kinds: tuple[s
     newest = sim.disk_of(f"{NAME}-1")
     assert newest is not None
     newest.log += 50
-    await recovered(sim, founded(before)["clusterID"])
-    assert founded(sim)["seed"] == f"{NAME}-1"
+    await recovered(sim, bootstrap_record(before)["clusterID"])
+    assert bootstrap_record(sim)["seed"] == f"{NAME}-1"
 
 
 async def test_a_recovery_of_restored_volumes_waits_for_a_member_that_does_not_respond() -> None:
@@ -164,7 +164,7 @@ async def test_a_recovery_of_restored_volumes_waits_for_a_member_that_does_not_r
     await sim.run(10)
     ask(sim)
     await sim.run(10)
-    assert told(sim, "Progressing").reason == "RecoveryBlocked"
+    assert condition_of(sim, "Progressing").reason == "RecoveryBlocked"
     assert not frozen(sim)
     sim.down.clear()
     await sim.run(40)
@@ -175,8 +175,8 @@ async def test_a_single_restored_volume_of_three_can_be_recovered() -> None:
     before, _ = await running()
     sim = restore(before, volumes=[2])
     await sim.run(15)
-    assert told(sim, "Degraded").reason == "VolumesRestored"
-    await recovered(sim, founded(before)["clusterID"])
+    assert condition_of(sim, "Degraded").reason == "VolumesRestored"
+    await recovered(sim, bootstrap_record(before)["clusterID"])
 
 
 async def test_a_recovered_cluster_is_adopted_although_a_retained_volume_has_the_old_id() -> None:
@@ -190,20 +190,20 @@ async def test_a_recovered_cluster_is_adopted_although_a_retained_volume_has_the
     assert recovery_status(sim)["outcome"] == "Recovered"
     for ordinal in (3, 4):
         sim.bind(sim.objects[("PersistentVolumeClaim", names.claim(NAME, ordinal))], "node-0")
-    cluster_id = founded(sim)["clusterID"]
+    cluster_id = bootstrap_record(sim)["clusterID"]
     sim.delete_cluster()
     sim.make_cluster(3)
     await sim.run(30)
-    assert founded(sim)["clusterID"] == cluster_id
-    assert told(sim, "Degraded").reason == "AllHealthy"
+    assert bootstrap_record(sim)["clusterID"] == cluster_id
+    assert condition_of(sim, "Degraded").reason == "AllHealthy"
 
 
 async def test_a_duplicate_member_degrades_the_cluster() -> None:
     sim, operator = await running()
     sim.duplicates = [f"{NAME}-1-0123456789abcdef"]
     await sim.run(2, operator)
-    assert (told(sim, "Degraded").status, told(sim, "Degraded").reason) == ("True", "DuplicateMember")
-    assert sim.duplicates[0] in told(sim, "Degraded").message
+    assert (condition_of(sim, "Degraded").status, condition_of(sim, "Degraded").reason) == ("True", "DuplicateMember")
+    assert sim.duplicates[0] in condition_of(sim, "Degraded").message
 
 
 async def test_the_ca_lives_as_long_as_the_volumes() -> None:
@@ -215,7 +215,7 @@ async def test_the_ca_lives_as_long_as_the_volumes() -> None:
     sim.delete_cluster()
     sim.make_cluster(3, {"tls": {}, "storage": DELETE})
     await sim.run(40)
-    assert told(sim, "Available").reason == "QuorumHealthy"
+    assert condition_of(sim, "Available").reason == "QuorumHealthy"
     assert ca(sim) == first
     sim.delete_cluster()
     assert not [key for key in sim.objects if key[0] in ("Secret", "PersistentVolumeClaim")]
@@ -242,5 +242,5 @@ async def test_a_copied_volume_in_a_healthy_cluster_is_replaced(monkeypatch: pyt
     sim.disks[claim] = replace(next(iter(prod.disks.values())), copied_from=f"prod/{NAME}")
     sim.groups |= {id_: replace(group, leader="") for id_, group in prod.groups.items()}
     await sim.run(20, operator)
-    assert told(sim, "Degraded").reason == "AllHealthy"
+    assert condition_of(sim, "Degraded").reason == "AllHealthy"
     assert sim.disks[claim].quarantined == 1

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 from tests.operator.fake.cluster import NAME, Sim
-from tests.operator.planner.support import told
+from tests.operator.planner.support import condition_of
 
 from oarlock.wire.admin_models import Drain
 from oarlock_operator import names
@@ -29,7 +29,7 @@ async def run_until(sim: Sim, operator: Reconciler, condition: Callable[[], obje
     """Returns the elapsed seconds."""
     started = sim.now
     while not condition():
-        assert sim.now - started < 120, told(sim, "Progressing")
+        assert sim.now - started < 120, condition_of(sim, "Progressing")
         await sim.run(1, operator)
     return sim.now - started
 
@@ -37,7 +37,7 @@ async def run_until(sim: Sim, operator: Reconciler, condition: Callable[[], obje
 async def healthy(replicas: int) -> tuple[Sim, Reconciler]:
     sim = Sim(replicas, nodes=6)
     operator = await sim.run(25)
-    assert told(sim, "Progressing").reason == "Idle"
+    assert condition_of(sim, "Progressing").reason == "Idle"
     sim.calls.clear()
     sim.max_drain_delay = drain.DELAY_SECONDS
     return sim, operator
@@ -47,7 +47,7 @@ async def draining(replicas: int) -> tuple[Sim, Reconciler]:
     """Returns a cluster of five that has started to scale down."""
     sim, operator = await healthy(5)
     sim.scale(replicas)
-    await run_until(sim, operator, lambda: told(sim, "Progressing").reason == "DrainingMembers")
+    await run_until(sim, operator, lambda: condition_of(sim, "Progressing").reason == "DrainingMembers")
     assert ready(sim) == list(range(replicas))
     return sim, operator
 
@@ -56,8 +56,8 @@ async def test_a_scale_down_drains_first_and_reports_no_fault() -> None:
     sim, operator = await draining(3)
 
     def removed() -> bool:
-        assert (told(sim, "Available").status, told(sim, "Degraded").status) == ("True", "False")
-        assert told(sim, "Progressing").status == "True"
+        assert (condition_of(sim, "Available").status, condition_of(sim, "Degraded").status) == ("True", "False")
+        assert condition_of(sim, "Progressing").status == "True"
         return len(voters(sim)) == 3
 
     assert drain.DELAY_SECONDS <= await run_until(sim, operator, removed) < drain.MAX_WAIT_SECONDS / 2
@@ -106,7 +106,7 @@ async def test_an_abandoned_scale_down_ends_the_drain() -> None:
     sim, operator = await draining(3)
     sim.scale(5)
     await sim.run(3, operator)
-    assert (len(ready(sim)), told(sim, "Progressing").reason) == (5, "Idle")
+    assert (len(ready(sim)), condition_of(sim, "Progressing").reason) == (5, "Idle")
 
 
 async def test_drained_members_serve_again_if_the_only_remaining_member_fails() -> None:
@@ -130,5 +130,5 @@ async def test_the_last_ready_pods_are_not_drained(monkeypatch: pytest.MonkeyPat
         patch.setattr(sim, "is_ready", lambda name: name != "demo-0" and Sim.is_ready(sim, name))
         sim.scale(1)
         await sim.run(4, operator)
-        assert (sim.calls, told(sim, "Progressing").reason) == ([], "WaitingForMembers")
+        assert (sim.calls, condition_of(sim, "Progressing").reason) == ([], "WaitingForMembers")
     await run_until(sim, operator, lambda: len(voters(sim)) == 1)

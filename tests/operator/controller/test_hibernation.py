@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from tests.operator.builders import configuration, node_id, volume, world
 from tests.operator.fake.cluster import NAME, Crash, Sim
-from tests.operator.planner.support import healthy, ids, told
+from tests.operator.planner.support import condition_of, healthy, ids
 
 from oarlock_operator import names
 from oarlock_operator.controller import observe
@@ -46,7 +46,7 @@ async def test_hibernated_cluster_causes_no_writes_and_resumes_with_the_same_mem
     before, disks, writes = ids(sim), claims(sim), len(sim.writes)
     await sim.run(10)
     assert len(sim.writes) == writes, sim.writes[writes:]
-    assert {told(sim, kind).reason for kind in ("Available", "Progressing", "Degraded")} == {"Hibernated"}
+    assert {condition_of(sim, kind).reason for kind in ("Available", "Progressing", "Degraded")} == {"Hibernated"}
     status = sim.objects[(names.KIND, NAME)]["status"]
     assert {member["state"] for member in status["members"]} == {"Hibernated"}
     cluster = observe.parse_cluster(sim.objects[(names.KIND, NAME)])
@@ -66,7 +66,7 @@ async def test_one_and_two_members_resume(replicas: int) -> None:
     sim.edit(hibernated=None)
     await sim.run(40)
     assert ids(sim) == before
-    assert told(sim, "Available").status == "True"
+    assert condition_of(sim, "Available").status == "True"
 
 
 async def test_a_smaller_spec_waits_until_all_members_are_back() -> None:
@@ -81,7 +81,7 @@ async def test_a_smaller_spec_waits_until_all_members_are_back() -> None:
     assert len(pods(sim)) == 5
     await sim.run(60)
     assert pods(sim) == ["demo-0"]
-    assert told(sim, "Available").status == "True"
+    assert condition_of(sim, "Available").status == "True"
 
 
 async def test_cluster_resumes_and_scales_in_after_its_statefulset_was_deleted() -> None:
@@ -168,7 +168,7 @@ async def test_member_whose_node_is_lost_during_hibernation_is_replaced_on_resum
     await sim.run(10)
     sim.delete_node(node)
     await sim.run(10)
-    assert told(sim, "Degraded").reason == "Hibernated"
+    assert condition_of(sim, "Degraded").reason == "Hibernated"
     assert ids(sim) == before
     sim.edit(hibernated=None)
     await sim.run(80)
@@ -194,7 +194,7 @@ async def test_cluster_created_in_hibernation_is_bootstrapped_when_it_resumes() 
     sim = Sim(3, spec={"hibernated": True})
     await sim.run(10)
     assert pods(sim) == []
-    assert told(sim, "Progressing").reason == "Hibernated"
+    assert condition_of(sim, "Progressing").reason == "Hibernated"
     sim.edit(hibernated=None)
     await sim.run(40)
     healthy(sim)
@@ -218,7 +218,7 @@ async def test_certificates_that_expire_during_hibernation_are_renewed(operated:
 
 def test_no_member_is_diagnosed_as_lost_during_hibernation() -> None:
     """Its last pods end, and one disk is gone."""
-    found = world(live=0, answers={1: None, 2: None}, volumes=[volume(0)])
+    found = world(live=0, statuses={1: None, 2: None}, volumes=[volume(0)])
     found = replace(found, cluster=found.cluster.with_spec(hibernated=True))
     diagnosis = diagnose(found)
     assert (diagnosis.verdict, diagnosis.lost, diagnosis.replicas) == (ClusterHealth.HIBERNATED, frozenset(), 0)

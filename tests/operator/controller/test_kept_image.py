@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.operator.controller.support import pods, said
+from tests.operator.controller.support import condition_text, pods
 from tests.operator.fake.cluster import NAME, Sim
 
 from oarlock import __version__
@@ -26,7 +26,7 @@ async def test_cluster_keeps_its_image_with_a_warning_until_the_spec_names_one()
     sim = Sim(3)
     operator = await upgrade(sim)
     assert images(sim) == {FORMER}
-    assert said(sim, "Degraded").startswith("False ImageKept")
+    assert condition_text(sim, "Degraded").startswith("False ImageKept")
     (event,) = [item for item in sim.objects.values() if item.get("reason") == "ImageKept"]
     assert (event["type"], "set spec.image" in event["message"]) == ("Warning", True)
 
@@ -36,7 +36,7 @@ async def test_cluster_keeps_its_image_with_a_warning_until_the_spec_names_one()
     sim.edit(image=None)
     await sim.run(10, operator)
     assert (images(sim), pods(sim)) == ({DEFAULT}, moved)
-    assert said(sim, "Degraded").startswith("False AllHealthy")
+    assert condition_text(sim, "Degraded").startswith("False AllHealthy")
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,7 @@ async def test_rendered_chart_with_only_a_tag_changes_only_the_tag() -> None:
     sim.edit(image=DEFAULT)
     await sim.run(60, operator)
     assert images(sim) == {f"oarlock/node:{__version__}"}
-    assert "set image.repository" in said(sim, "Degraded")
+    assert "set image.repository" in condition_text(sim, "Degraded")
     sim.annotate(names.KEEP_REPOSITORY_ANNOTATION, None)
     await sim.run(60, operator)
     assert images(sim) == {DEFAULT}

@@ -8,7 +8,7 @@ from typing import Any
 import httpx
 import pytest
 import typer
-from tests.operator.builders import answer, configuration, member, pod, world
+from tests.operator.builders import configuration, member, member_status, pod, world
 from tests.operator.fake.cluster import NAME, Sim
 from tests.operator.member_settings import extreme_settings
 
@@ -93,15 +93,17 @@ def test_long_request_timeout_extends_the_shutdown() -> None:
 
 @pytest.mark.parametrize(("seconds", "expected"), [(69, StartDrain), (70, Configure)])
 def test_long_request_timeout_extends_the_wait_for_a_drain(seconds: int, expected: type) -> None:
-    state = world(answers={2: answer(2, configuration(range(3)), 0, drain=Drain.NONE)}, pods={2: {"timing": SLOWEST}})
+    state = world(
+        statuses={2: member_status(2, configuration(range(3)), 0, drain=Drain.NONE)}, pods={2: {"timing": SLOWEST}}
+    )
     removal = Configure(pod(0), (member(0), member(1)), (), "1.10", "scaling in")
     assert isinstance(with_drain(replace(state, draining_seconds=seconds), diagnose(state), removal), expected)
 
 
 @pytest.mark.parametrize(("age", "is_repaired"), [(5.0, False), (21.0, True)])
 def test_isolated_member_is_not_restarted_before_slower_members_can_vote(age: float, is_repaired: bool) -> None:
-    isolated = answer(1, configuration(range(3)), None, state=State.ISOLATED, leader_contact_age_seconds=age)
-    state = world(leader=None, answers={1: isolated}, pods={1: {"revision": "old"}, 2: {"timing": SLOWEST}})
+    isolated = member_status(1, configuration(range(3)), None, state=State.ISOLATED, leader_contact_age_seconds=age)
+    state = world(leader=None, statuses={1: isolated}, pods={1: {"revision": "old"}, 2: {"timing": SLOWEST}})
     assert (repair_pods(state, diagnose(state)) is not None) is is_repaired
 
 

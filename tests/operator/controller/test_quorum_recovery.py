@@ -14,9 +14,9 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from tests.operator import oracles
-from tests.operator.controller.recovery_support import ask, founded, frozen, recovery_status, running, voters
+from tests.operator.controller.recovery_support import ask, bootstrap_record, frozen, recovery_status, running, voters
 from tests.operator.fake.cluster import NAME, Crash, Oracle, Sim
-from tests.operator.planner.support import told
+from tests.operator.planner.support import condition_of
 
 from oarlock_operator import names
 from oarlock_operator.controller.reconcile import Reconciler
@@ -33,13 +33,13 @@ async def lost(replicas: int = 3, *ordinals: int) -> tuple[Sim, Reconciler]:
 
 async def test_cluster_is_recovered_from_its_last_disk_once_per_request() -> None:
     sim, operator = await lost(3)
-    before = founded(sim)["clusterID"]
-    assert f"kubectl raft recover {NAME}" in told(sim, "Available").message
+    before = bootstrap_record(sim)["clusterID"]
+    assert f"kubectl raft recover {NAME}" in condition_of(sim, "Available").message
     ask(sim)
     await sim.run(40, operator)
     assert voters(sim) == [0, 1, 2]
-    assert told(sim, "Available").reason == "QuorumHealthy"
-    assert founded(sim)["recoveredFrom"] == before != founded(sim)["clusterID"]
+    assert condition_of(sim, "Available").reason == "QuorumHealthy"
+    assert bootstrap_record(sim)["recoveredFrom"] == before != bootstrap_record(sim)["clusterID"]
     assert recovery_status(sim)["outcome"] == "Recovered"
     events = {event["reason"] for (kind, _), event in sim.objects.items() if kind == "Event"}
     assert {"RecoveryStarted", "ClusterRecovered", "RecoveryFinished"} <= events
@@ -47,14 +47,16 @@ async def test_cluster_is_recovered_from_its_last_disk_once_per_request() -> Non
     sim.empty_disk(0)
     sim.empty_disk(1)
     await sim.run(10, operator)
-    assert told(sim, "Available").reason == "QuorumLost", "the annotation stands there still, and was carried out"
+    assert condition_of(sim, "Available").reason == "QuorumLost", (
+        "the annotation stands there still, and was carried out"
+    )
     sim.annotate(names.RECOVER_ANNOTATION, None)
     await sim.run(3, operator)
     assert not recovery_status(sim)
     ask(sim)
     await sim.run(40, operator)
     assert voters(sim) == [0, 1, 2]
-    assert told(sim, "Available").reason == "QuorumHealthy"
+    assert condition_of(sim, "Available").reason == "QuorumHealthy"
 
 
 async def test_an_annotation_that_was_copied_from_another_cluster_does_nothing() -> None:
@@ -73,7 +75,7 @@ async def test_recovery_request_is_not_needed_while_a_quorum_exists() -> None:
     for ordinal in (1, 2):
         sim.empty_disk(ordinal)
     await sim.run(10, operator)
-    assert told(sim, "Available").reason == "QuorumLost"
+    assert condition_of(sim, "Available").reason == "QuorumLost"
     assert not frozen(sim)
 
 
@@ -87,14 +89,14 @@ async def test_unresponsive_member_blocks_recovery_until_it_is_declared_lost() -
         sim.empty_disk(ordinal)
     ask(sim)
     await sim.run(10, operator)
-    said = told(sim, "Progressing")
-    assert said.reason == "RecoveryBlocked"
-    assert f"oarlock.dev/replace={silent}" in said.message
+    condition = condition_of(sim, "Progressing")
+    assert condition.reason == "RecoveryBlocked"
+    assert f"oarlock.dev/replace={silent}" in condition.message
     assert not frozen(sim), "nobody is frozen before it can come to an end"
 
     sim.annotate(names.REPLACE_ANNOTATION, silent)
     await sim.run(20, operator)
-    assert told(sim, "Available").reason == "QuorumHealthy"
+    assert condition_of(sim, "Available").reason == "QuorumHealthy"
     sim.down.clear()  # it runs again all the same, with the data of the lost cluster
     await sim.run(40, operator)
     assert voters(sim) == [0, 1, 2, 3, 4]
@@ -105,12 +107,12 @@ async def test_recovery_is_not_needed_once_the_missing_members_return() -> None:
     sim.down |= {names.pod(NAME, 1), names.pod(NAME, 2)}
     ask(sim)
     await sim.run(5, operator)
-    assert told(sim, "Progressing").reason == "RecoveryBlocked"
-    before = founded(sim)
+    assert condition_of(sim, "Progressing").reason == "RecoveryBlocked"
+    before = bootstrap_record(sim)
     sim.down.clear()
     await sim.run(10, operator)
     assert recovery_status(sim)["outcome"] == "NotNeeded"
-    assert founded(sim) == before
+    assert bootstrap_record(sim) == before
 
 
 async def test_withdrawn_request_unfreezes_the_frozen_members() -> None:
@@ -126,7 +128,7 @@ async def test_withdrawn_request_unfreezes_the_frozen_members() -> None:
     await sim.run(40, sim.reconciler("operator-2"))
     assert not frozen(sim)
     assert not recovery_status(sim)
-    assert told(sim, "Available").reason == "QuorumLost"
+    assert condition_of(sim, "Available").reason == "QuorumLost"
 
 
 @pytest.mark.parametrize("annotation", ["paused", "hibernated"])
@@ -233,7 +235,7 @@ async def run_scenario(replicas: int, deeds: list[Any], seed: int) -> None:
     ask(sim)
     await passes(60)
     if any(disk.cluster_id and not disk.corrupt for _, disk in sim.running()):
-        assert told(sim, "Available").reason == "QuorumHealthy", told(sim, "Progressing")
+        assert condition_of(sim, "Available").reason == "QuorumHealthy", condition_of(sim, "Progressing")
         assert voters(sim) == list(range(replicas))
 
 

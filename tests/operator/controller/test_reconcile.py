@@ -69,11 +69,11 @@ async def test_bootstrap_intent_is_not_written_if_the_resource_version_changed()
 
     async def status_then_edit(endpoint: Endpoint) -> StatusResponse:
         nonlocal notes
-        said = await real(endpoint)
+        status = await real(endpoint)
         if notes < 20:
             notes += 1
             sim.touch(sim.objects[(names.KIND, NAME)])
-        return said
+        return status
 
     members.status = status_then_edit  # type: ignore[method-assign]  # a person who edits while we look
     await sim.run(4, reconciler)
@@ -290,18 +290,20 @@ async def test_old_volume_that_may_have_held_data_blocks_bootstrap(doubt: str, m
         real = admin_api.status
 
         def older(*arguments: Any) -> StatusResponse:
-            said = real(*arguments)
-            if said.name != "demo-1":
-                return said
-            return said.model_copy(update={"storage": said.storage.model_copy(update={"quarantines_known": False})})
+            reported = real(*arguments)
+            if reported.name != "demo-1":
+                return reported
+            return reported.model_copy(
+                update={"storage": reported.storage.model_copy(update={"quarantines_known": False})}
+            )
 
         monkeypatch.setattr(admin_api, "status", older)
     sim.make_cluster(3)
     reconciler = await sim.run(20)
     assert sim.groups == {}
     assert condition(sim, "Available") == condition(sim, "Progressing") == ("False", "ForeignVolumes")
-    said = next(one.message for one in status(sim).conditions if one.type == "Available")
-    assert "kubectl delete -n default pvc/data-demo-1 pod/demo-1" in said
+    reported = next(one.message for one in status(sim).conditions if one.type == "Available")
+    assert "kubectl delete -n default pvc/data-demo-1 pod/demo-1" in reported
     monkeypatch.undo()
     sim.delete_claim(1)
     sim.delete_pod(1)
@@ -391,9 +393,9 @@ async def scenario(sim: Sim) -> None:
 @pytest.mark.long
 async def test_a_crash_after_any_side_effect_ends_in_the_same_state() -> None:
     """Invariant 11: the operator dies right after each single write or call, once each, and another one goes on."""
-    whole = Sim(3)
-    await scenario(whole)
-    effects = len(whole.writes) + len(whole.calls)
+    uninterrupted = Sim(3)
+    await scenario(uninterrupted)
+    effects = len(uninterrupted.writes) + len(uninterrupted.calls)
     assert effects > 30
     for cut in range(1, effects + 1):
         sim = Sim(3)
@@ -422,7 +424,7 @@ async def test_lost_response_does_not_cause_a_repeated_action(nth: int) -> None:
     done = 0
     for _ in range(60):
         if len(sim.calls) >= nth - 1 and done < 1:
-            sim.lose_answer, done = True, 1
+            sim.lose_response, done = True, 1
         await sim.run(1, reconciler)
         if len(sim.calls) == nth + 1:
             sim.scale(5)

@@ -21,7 +21,7 @@ def _quiet() -> None:
     quiet_logs()
 
 
-def said(sim: Sim, kind: str = "Progressing") -> str:
+def condition_text(sim: Sim, kind: str = "Progressing") -> str:
     status = Status.model_validate(sim.objects[(names.KIND, NAME)]["status"])
     one = next(one for one in status.conditions if one.type == kind)
     return f"{one.status} {one.reason}: {one.message}"
@@ -62,7 +62,7 @@ async def test_a_cluster_that_is_being_collected_is_not_adopted(passes: int) -> 
         await reconciler.reconcile(woken=True)
     collect(sim, old["metadata"]["uid"])
     await sim.run(80, reconciler)
-    assert said(sim, "Available").startswith("True"), said(sim, "Available")
+    assert condition_text(sim, "Available").startswith("True"), condition_text(sim, "Available")
 
 
 async def test_volumes_of_an_orphaned_statefulset_are_eventually_adopted() -> None:
@@ -90,7 +90,7 @@ async def test_volumes_of_an_orphaned_statefulset_are_eventually_adopted() -> No
         for name, one in claims.items()
         if one["metadata"]["labels"][names.CLUSTER_UID_LABEL] != uid
     }
-    assert not wrong, (wrong, said(sim), said(sim, "Degraded"))
+    assert not wrong, (wrong, condition_text(sim), condition_text(sim, "Degraded"))
 
 
 async def test_cluster_can_be_scaled_in_before_bootstrap(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -102,7 +102,7 @@ async def test_cluster_can_be_scaled_in_before_bootstrap(monkeypatch: pytest.Mon
     reconciler = await sim.run(10)
     sim.scale(3)
     await sim.run(60, reconciler)
-    assert sim.group() is not None, said(sim)
+    assert sim.group() is not None, condition_text(sim)
 
 
 async def test_volumes_of_an_orphaned_statefulset_do_not_block_the_next_cluster() -> None:
@@ -120,12 +120,12 @@ async def test_volumes_of_an_orphaned_statefulset_do_not_block_the_next_cluster(
             break
     sim.scale(5)
     await sim.run(60, reconciler)
-    assert said(sim) == "False Idle: The cluster matches its spec."
+    assert condition_text(sim) == "False Idle: The cluster matches its spec."
     sim.delete_cluster()
     forget_disks(sim)
     sim.make_cluster(3, {"storage": {"size": "1Gi", "retention": retention}})
     await sim.run(60)
-    assert said(sim, "Available").startswith("True"), said(sim, "Available")
+    assert condition_text(sim, "Available").startswith("True"), condition_text(sim, "Available")
 
 
 def refuse_growth(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -156,10 +156,10 @@ async def test_retain_policy_takes_effect_even_if_the_volumes_cannot_be_expanded
     await sim.run(10, reconciler)
     sim.edit(storage={"size": "2Gi", "retention": {"whenDeleted": "Retain", "whenScaled": "Retain"}})
     await sim.run(30, reconciler)
-    told = said(sim)
+    message = condition_text(sim)
     sim.delete_cluster()
     left = [name for kind, name in sim.objects if kind == CLAIM]
-    assert len(left) == 3, (left, told)
+    assert len(left) == 3, (left, message)
 
 
 @pytest.mark.parametrize("why", ["the operator died after the bootstrap", "the volume cannot grow"])
@@ -175,7 +175,7 @@ async def test_volume_that_held_acknowledged_data_is_never_bootstrapped_again(
     reconciler = sim.reconciler()
     for _ in range(30):
         await sim.run(1, reconciler)
-        if sim.group() is not None and ("died" in why or said(sim, "Available").startswith("True")):
+        if sim.group() is not None and ("died" in why or condition_text(sim, "Available").startswith("True")):
             break
     if "grow" in why:
         await sim.run(30, reconciler)
@@ -189,4 +189,7 @@ async def test_volume_that_held_acknowledged_data_is_never_bootstrapped_again(
     sim.empty_disk(0)
     sim.groups.clear()
     await sim.run(40)
-    assert said(sim, "Available").startswith("False ForeignVolumes"), (said(sim, "Available"), sim.calls)
+    assert condition_text(sim, "Available").startswith("False ForeignVolumes"), (
+        condition_text(sim, "Available"),
+        sim.calls,
+    )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.operator.controller.support import AuthSim, said
+from tests.operator.controller.support import AuthSim, condition_text
 from tests.operator.fake.cluster import NAME, FakeKube
 
 from oarlock_operator import names
@@ -97,9 +97,9 @@ async def test_status_and_one_event_report_that_authentication_is_still_enabled(
     for paused in ("true", None):
         sim.annotate(names.PAUSED_ANNOTATION, paused)
         await sim.run(2, operator)
-        assert said(sim, "Degraded").startswith("True AuthLeftEnabled")
+        assert condition_text(sim, "Degraded").startswith("True AuthLeftEnabled")
     assert sim.progressing().reason == "Idle"
-    assert [said(sim, type_).split()[0] for type_ in ("Reconciling", "Stalled")] == ["False", "False"]
+    assert [condition_text(sim, type_).split()[0] for type_ in ("Reconciling", "Stalled")] == ["False", "False"]
     (event,) = [item for item in sim.objects.values() if item.get("reason") == "AuthLeftEnabled"]
     assert "set spec.auth.enabled to false" in event["message"]
     for auth in ({"enabled": False}, None):
@@ -114,5 +114,5 @@ async def test_authentication_that_was_enabled_by_hand_is_not_reported() -> None
     sim.edit(auth=None)
     sim.book.on = True
     await sim.run(14)
-    assert said(sim, "Degraded").startswith("False AllHealthy")
+    assert condition_text(sim, "Degraded").startswith("False AllHealthy")
     assert ("list", names.USER_KIND, "") not in sim.asked

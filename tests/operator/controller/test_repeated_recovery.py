@@ -6,11 +6,11 @@ from datetime import datetime, timedelta
 from pathlib import Path
 
 import pytest
-from tests.operator.backups.store_support import PLACE, Members, taken
-from tests.operator.backups.support import BACKUP, CLUSTER, last, live, settled, whole
-from tests.operator.controller.recovery_support import ask, founded, frozen, recovery_status, running, voters
+from tests.operator.backups.store_support import DESTINATION, Members, taken
+from tests.operator.backups.support import BACKUP, CLUSTER, has_complete_backup, last, live, settled
+from tests.operator.controller.recovery_support import ask, bootstrap_record, frozen, recovery_status, running, voters
 from tests.operator.fake.backups import BackupSim
-from tests.operator.planner.support import told
+from tests.operator.planner.support import condition_of
 from tests.support.backup_files import intact_backup
 
 from oarlock_operator import names
@@ -29,18 +29,21 @@ def stored(sim: BackupSim) -> list[str]:
 @pytest.mark.parametrize("survivors", [(0, 0, 0, 0), (2, 1, 0, 2)])
 async def test_a_cluster_is_recovered_four_times(survivors: tuple[int, ...]) -> None:
     sim, operator = await running(3)
-    clusters, requests = [founded(sim)["clusterID"]], set()
+    clusters, requests = [bootstrap_record(sim)["clusterID"]], set()
     for survivor in survivors:
         for ordinal in {0, 1, 2} - {survivor}:
             sim.empty_disk(ordinal)
         await sim.run(10, operator)
-        assert told(sim, "Available").reason == "QuorumLost"
+        assert condition_of(sim, "Available").reason == "QuorumLost"
         ask(sim)
         await sim.run(40, operator)
-        assert (voters(sim), frozen(sim), told(sim, "Available").reason) == ([0, 1, 2], [], "QuorumHealthy")
+        assert (voters(sim), frozen(sim), condition_of(sim, "Available").reason) == ([0, 1, 2], [], "QuorumHealthy")
         assert (recovery_status(sim)["outcome"], recovery_status(sim)["clusterID"]) == ("Recovered", clusters[-1])
-        assert (founded(sim)["recoveredFrom"], founded(sim)["seed"]) == (clusters[-1], f"demo-{survivor}")
-        clusters.append(founded(sim)["clusterID"])
+        assert (bootstrap_record(sim)["recoveredFrom"], bootstrap_record(sim)["seed"]) == (
+            clusters[-1],
+            f"demo-{survivor}",
+        )
+        clusters.append(bootstrap_record(sim)["clusterID"])
         requests.add(recovery_status(sim)["requestID"])
         sim.annotate(names.RECOVER_ANNOTATION, None)
         await sim.run(3, operator)
@@ -111,10 +114,10 @@ async def test_a_final_backup_succeeds_after_several_failures() -> None:
     await live(sim, 3)
     sim.remove(CLUSTER)
     await live(sim, 200, until=lambda: len(last(sim)) == 3)
-    assert (len(last(sim)), whole(sim), CLUSTER in sim.objects) == (3, False, True)
+    assert (len(last(sim)), has_complete_backup(sim), CLUSTER in sim.objects) == (3, False, True)
     sim.trouble = 0.0
     await live(sim, 200, step=2, until=lambda: CLUSTER not in sim.objects)
-    assert (whole(sim), CLUSTER in sim.objects) == (True, False)
+    assert (has_complete_backup(sim), CLUSTER in sim.objects) == (True, False)
 
 
 @pytest.mark.parametrize(("divisor", "less"), [(1, 1), (1, 0), (2, 0), (7, 3)])
@@ -122,7 +125,7 @@ async def test_a_backup_of_several_parts_is_read_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, divisor: int, less: int
 ) -> None:
     monkeypatch.setattr("oarlock.stores.folder.PART_BYTES", len(intact_backup()) // divisor - less)
-    folder = stores.open_store(PLACE, "d", {}, str(tmp_path))
+    folder = stores.open_store(DESTINATION, "d", {}, str(tmp_path))
     first = await taken(Members(), folder)
     assert b"".join([chunk async for chunk in folder.read(first.file, first.size_bytes)]) == intact_backup()
     assert await taken(Members(), folder) == first, "a second attempt must find the complete backup"

@@ -19,7 +19,7 @@ def _quiet() -> None:
     quiet_logs()
 
 
-def said(sim: Sim) -> str:
+def condition_text(sim: Sim) -> str:
     status = Status.model_validate(sim.objects[(names.KIND, NAME)]["status"])
     one = next(one for one in status.conditions if one.type == "Progressing")
     return f"{one.status} {one.reason}: {one.message}"
@@ -54,10 +54,10 @@ async def test_draining_the_first_member_after_a_later_one_crashed_causes_no_rol
         if crashed:
             break
     await sim.run(10, reconciler)
-    assert images(sim) == ["a:1", "a:2", "a:2"], said(sim)
+    assert images(sim) == ["a:1", "a:2", "a:2"], condition_text(sim)
     sim.evict("demo-2")  # by `kubectl drain`, or an autoscaler
     await sim.run(150, reconciler)
-    assert images(sim) == ["a:2"] * 3, said(sim)
+    assert images(sim) == ["a:2"] * 3, condition_text(sim)
 
 
 @pytest.mark.long
@@ -83,7 +83,7 @@ async def test_kubelet_eviction_does_not_count_as_a_crash(reason: str) -> None:
     await reconciler.reconcile(woken=True)  # the change of the pod wakes us, and the StatefulSet controller as well
     sim.delete_pod(2)  # which it does to a pod that has failed
     await sim.run(150, reconciler)
-    assert images(sim) == ["a:2"] * 3, said(sim)
+    assert images(sim) == ["a:2"] * 3, condition_text(sim)
 
 
 async def test_restart_event_is_emitted_once_with_an_older_crd(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -109,13 +109,13 @@ async def test_restart_event_is_emitted_once_with_an_older_crd(monkeypatch: pyte
     monkeypatch.setattr(controllers, "_running", running)
     monkeypatch.setattr(FakeKube, "apply", apply_with_older_crd)
     sim.settle()
-    end, told = sim.now + 600, 0
+    end, events = sim.now + 600, 0
     while sim.now < end:
         sim.settle()
         delay = await reconciler.reconcile(woken=False)
         sim.now += delay or 0.0
-    told = sum(one.get("reason") == "MemberRestarted" for one in sim.objects.values())
-    assert told == 1, (told, len(sim.writes))
+    events = sum(one.get("reason") == "MemberRestarted" for one in sim.objects.values())
+    assert events == 1, (events, len(sim.writes))
 
 
 @pytest.mark.long
@@ -137,5 +137,5 @@ async def test_bad_template_is_rolled_back_even_if_its_first_member_lost_its_dis
     group = sim.group()
     operation = sim.objects[(names.KIND, NAME)]["status"].get("operation")
     assert group is not None
-    assert len(group.voters) == 3, (images(sim), operation, said(sim))
-    assert images(sim) == ["a:1"] * 3, (images(sim), operation, said(sim))
+    assert len(group.voters) == 3, (images(sim), operation, condition_text(sim))
+    assert images(sim) == ["a:1"] * 3, (images(sim), operation, condition_text(sim))

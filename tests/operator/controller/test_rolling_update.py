@@ -163,9 +163,9 @@ async def test_pod_with_two_disruption_budgets_is_kept_and_both_budgets_are_repo
     await sim.run(20, reconciler)
     assert disruptions(sim) == []
     assert progressing(sim) == ("True", "EvictionRefused")
-    said = next(one.message for one in status(sim).conditions if one.type == "Progressing")
-    assert "demo, everything" in said
-    assert "kubectl delete pdb -n default everything" in said
+    message = next(one.message for one in status(sim).conditions if one.type == "Progressing")
+    assert "demo, everything" in message
+    assert "kubectl delete pdb -n default everything" in message
     del sim.objects[("PodDisruptionBudget", "everything")]
     await sim.run(40, reconciler)
     assert images(sim) == ["a:2"] * 3
@@ -208,10 +208,10 @@ async def test_a_paused_cluster_is_only_watched() -> None:
 
 async def test_a_crash_after_any_side_effect_of_an_update_ends_in_the_same_state() -> None:
     """Invariant 11, and 19: whoever goes on finds in status what was begun."""
-    whole, reconciler = await running(3)
-    whole.edit(image="a:2")
-    await whole.run(50, reconciler)
-    effects = len(whole.writes) + len(whole.calls)
+    uninterrupted, reconciler = await running(3)
+    uninterrupted.edit(image="a:2")
+    await uninterrupted.run(50, reconciler)
+    effects = len(uninterrupted.writes) + len(uninterrupted.calls)
     assert effects > 8
     for cut in range(1, effects + 1):
         sim, reconciler = await running(3)
@@ -230,10 +230,10 @@ async def test_a_crash_after_any_side_effect_of_an_update_ends_in_the_same_state
 
 @pytest.mark.long
 async def test_crash_during_a_rollback_ends_in_the_same_state() -> None:
-    whole, reconciler = await running(3)
-    whole.edit(image="bad:1")
-    await whole.run(160, reconciler)
-    effects = len(whole.writes) + len(whole.calls)
+    uninterrupted, reconciler = await running(3)
+    uninterrupted.edit(image="bad:1")
+    await uninterrupted.run(160, reconciler)
+    effects = len(uninterrupted.writes) + len(uninterrupted.calls)
     for cut in range(1, effects + 1):
         sim, reconciler = await running(3)
         sim.fail_after = cut

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
-from tests.operator.controller.support import disruptions, progressing, said, status
+from tests.operator.controller.support import condition_text, disruptions, progressing, status
 from tests.operator.fake import controllers
 from tests.operator.fake.cluster import Sim
 
@@ -77,8 +77,8 @@ async def test_broken_sidecar_is_rolled_back_after_one_pod(image: str, seconds: 
     sim.now += seconds
     await sim.run(20, reconciler)
     assert progressing(sim) == ("False", "RolledBack")
-    assert cause in said(sim, "Progressing")
-    assert "(image a:1)" in said(sim, "Progressing")
+    assert cause in condition_text(sim, "Progressing")
+    assert "(image a:1)" in condition_text(sim, "Progressing")
     assert (sidecar_images(sim), len(disruptions(sim))) == (["agent:1"] * 3, 2)
 
 
@@ -88,7 +88,7 @@ async def test_broken_sidecar_is_reported_and_can_be_replaced(broken: set[str], 
     sim, reconciler = await start(dnsCacheSeconds=30)
     broken.update(sim.objects["Pod", f"demo-{ordinal}"]["metadata"]["uid"] for ordinal in ordinals)
     await sim.run(3, reconciler)
-    assert said(sim, "Degraded").startswith(f"True SidecarNotReady: demo-{ordinals[0]}: its container agent")
+    assert condition_text(sim, "Degraded").startswith(f"True SidecarNotReady: demo-{ordinals[0]}: its container agent")
     assert not any(map(explain_pod_absence, sim.seen_all("Pod"))), "the plugin must still query every member"
     sim.edit(pod=with_sidecar("agent:2"))
     for _ in range(6):

@@ -9,7 +9,7 @@ from typing import Any
 
 import httpx
 import pytest
-from tests.operator.builders import answer, configuration, node_id, world
+from tests.operator.builders import configuration, member_status, node_id, world
 from tests.operator.fake.cluster import NAME, Crash, Sim
 
 from oarlock.wire.admin_models import SnapshotModel
@@ -44,8 +44,8 @@ def asked(
 ) -> ObservedState:
     """A healthy three, led by 0, whose members applied 100 entries and have snapshots at `taken` (by ordinal)."""
     config = configuration(range(3))
-    answers = {
-        o: answer(
+    statuses = {
+        o: member_status(
             o,
             config,
             0,
@@ -55,7 +55,7 @@ def asked(
         ).model_copy(update=reported)
         for o in range(3)
     }
-    found = world(config=config, answers=answers, **parts)
+    found = world(config=config, statuses=statuses, **parts)
     cluster = replace(
         found.cluster,
         annotations={names.SNAPSHOT_ANNOTATION: request} if request else {},
@@ -79,7 +79,7 @@ def victim(found: ObservedState) -> int | None:
     return int(decision.pod.name[-1]) if isinstance(decision, TakeSnapshot) else None
 
 
-def told(found: ObservedState) -> Status:
+def status_of(found: ObservedState) -> Status:
     diagnosis = diagnose(found)
     return status.build_status(found, diagnosis, plan(found, diagnosis), "", datetime.fromtimestamp(found.now, UTC))
 
@@ -101,16 +101,16 @@ def test_a_request_is_carried_out_once() -> None:
     known = tuple(member(o, 1000, 50, request="a") for o in range(3))
     found = asked(request="a", taken={0: 50, 1: 50, 2: 50}, known=known)
     assert victim(found) is None
-    assert told(found).snapshot_now == "a"
+    assert status_of(found).snapshot_now == "a"
     assert victim(asked(request="a", done="a")) is None  # a member that came later is not asked for an old one
     assert victim(asked(request="b", done="a", known=known)) == 1
 
 
 def test_request_is_not_complete_until_all_participating_members_succeed() -> None:
     two = (member(0, 9, 50, "a"), member(1, 9, 50, "a"), member(2, 9, 50, "old"))
-    assert told(asked(request="a", taken={0: 50, 1: 50, 2: 50}, known=two, done="old")).snapshot_now == "old"
+    assert status_of(asked(request="a", taken={0: 50, 1: 50, 2: 50}, known=two, done="old")).snapshot_now == "old"
     failed = (member(0, 9, 50, "a"), member(1, 9, 50, "a"), member(2, 9, 50, "a", failure="disk full"))
-    assert told(asked(request="a", taken={0: 50, 1: 50, 2: 50}, known=failed)).snapshot_now == ""
+    assert status_of(asked(request="a", taken={0: 50, 1: 50, 2: 50}, known=failed)).snapshot_now == ""
 
 
 def test_a_member_that_is_away_is_not_waited_for() -> None:
@@ -119,7 +119,7 @@ def test_a_member_that_is_away_is_not_waited_for() -> None:
     silent = replace(
         found, observations=tuple(replace(s, status=None) if s.pod.ordinal == 2 else s for s in found.observations)
     )
-    assert told(silent).snapshot_now == "a"
+    assert status_of(silent).snapshot_now == "a"
 
 
 @pytest.mark.parametrize(
@@ -145,7 +145,7 @@ def test_snapshot_that_a_member_took_automatically_restarts_the_interval() -> No
     known = tuple(member(o, 600, 50) for o in range(3))
     found = asked(wanted={"interval_seconds": 60}, taken={0: 90, 1: 90, 2: 90}, known=known)
     assert victim(found) is None
-    assert {m.last_snapshot.index for m in told(found).members if m.last_snapshot} == {90}
+    assert {m.last_snapshot.index for m in status_of(found).members if m.last_snapshot} == {90}
 
 
 def test_no_snapshot_is_requested_during_an_operation_or_without_a_leader() -> None:
@@ -165,7 +165,7 @@ def test_no_snapshot_is_requested_during_an_operation_or_without_a_leader() -> N
 def test_replacing_a_lost_member_takes_precedence_over_snapshots() -> None:
     """A disk that came back empty: another identity answers in the place of a voter."""
     found = asked(request="a")
-    empty = answer(2, None, None, node_id=node_id(2, 7))
+    empty = member_status(2, None, None, node_id=node_id(2, 7))
     lost = replace(
         found, observations=tuple(replace(s, status=empty) if s.pod.ordinal == 2 else s for s in found.observations)
     )
@@ -185,24 +185,24 @@ def test_failed_snapshot_is_retried_after_a_minute_without_blocking_others() -> 
 def test_failed_snapshot_sets_a_condition_message_and_emits_one_event() -> None:
     before = asked(request="a", taken={0: 50, 1: 50, 2: 50}, known=tuple(member(o, 9) for o in range(3)))
     after = replace(before, snapshot_attempt=SnapshotAttempt(node_id(1), "a", failure="No space left on device."))
-    wanted = told(after)
+    wanted = status_of(after)
     (record,) = [m.last_snapshot for m in wanted.members if m.pod == "demo-1"]
     assert record is not None
     assert (record.failure, record.index, record.request) == ("No space left on device", 50, "a")
     (degraded,) = [c for c in wanted.conditions if c.type == "Degraded"]
     assert (degraded.status, degraded.reason) == ("True", "SnapshotFailed")
     assert f"{node_id(1)} could not take a snapshot: No space left on device." in degraded.message
-    found = status.list_status_changes(told(before), wanted)
+    found = status.list_status_changes(status_of(before), wanted)
     assert [(h.reason, h.type) for h in found] == [("SnapshotFailed", "Warning")]
     assert not status.list_status_changes(wanted, wanted)
 
 
 def test_status_changes_only_when_a_snapshot_was_taken() -> None:
     """Neither with the clock, nor with what was applied, nor with a failure told in other words."""
-    first = told(asked(taken={0: 50, 1: 50, 2: 50}, failing={2: "disk full"}))
+    first = status_of(asked(taken={0: 50, 1: 50, 2: 50}, failing={2: "disk full"}))
     again = asked(taken={0: 50, 1: 50, 2: 50}, failing={2: "errno 28"}, known=first.members, now=NOW + 3600)
-    assert told(again).members == first.members
-    fresh = told(asked(taken={0: 50, 1: 60, 2: 50}, known=first.members, now=NOW + 3600))
+    assert status_of(again).members == first.members
+    fresh = status_of(asked(taken={0: 50, 1: 60, 2: 50}, known=first.members, now=NOW + 3600))
     moved = [m.pod for m, old in zip(fresh.members, first.members, strict=True) if m != old]
     assert moved == ["demo-1"]
 
@@ -217,7 +217,7 @@ def test_success_clears_a_failure_even_if_nothing_is_new() -> None:
 
 
 def test_progressing_stays_idle_while_snapshots_are_taken() -> None:
-    (progressing,) = [c for c in told(asked(request="a")).conditions if c.type == "Progressing"]
+    (progressing,) = [c for c in status_of(asked(request="a")).conditions if c.type == "Progressing"]
     assert (progressing.status, progressing.reason) == ("False", "Idle")
 
 
@@ -266,16 +266,16 @@ async def test_snapshot_that_outlasts_its_request_is_neither_a_failure_nor_repea
         if request.method == "POST":
             raise httpx.ReadTimeout("")
         return httpx.Response(
-            200, content=answer(1, configuration(range(3)), 0, taking_snapshot=True).model_dump_json()
+            200, content=member_status(1, configuration(range(3)), 0, taking_snapshot=True).model_dump_json()
         )
 
     found = asked(request="a")
     async with httpx.AsyncClient(transport=httpx.MockTransport(respond)) as http:
         attempt = await try_snapshot(plan(found, diagnose(found)), found, MemberClient(http))
-    known = told(replace(found, snapshot_attempt=attempt)).members
+    known = status_of(replace(found, snapshot_attempt=attempt)).members
     copying = asked(request="a", known=known, reported={"taking_snapshot": True})
     assert (victim(copying), list(snapshots.describe_failures(copying))) == (None, [])
-    assert victim(asked(request="a", known=told(copying).members, taken={1: 90})) == 2
+    assert victim(asked(request="a", known=status_of(copying).members, taken={1: 90})) == 2
     assert victim(asked(request="a", known=known)) == 1, "a restart has interrupted the snapshot"
 
 

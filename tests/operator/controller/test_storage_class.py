@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from tests.operator.fake import controllers
 from tests.operator.fake.cluster import NAME, Crash, Sim
-from tests.operator.planner.support import ids, told
+from tests.operator.planner.support import condition_of, ids
 
 from oarlock_operator import names
 
@@ -54,8 +54,8 @@ async def test_each_member_gets_a_new_volume_without_reducing_the_voter_count(re
     assert voters(sim) == replicas
     assert not ids(sim) & before
     assert set(seen) == {replicas, replicas + 1}
-    assert told(sim, "Available").status == "True"
-    assert told(sim, "Progressing").reason == "Idle"
+    assert condition_of(sim, "Available").status == "True"
+    assert condition_of(sim, "Progressing").reason == "Idle"
     writes = len(sim.writes)
     await sim.run(5)
     assert len(sim.writes) == writes, sim.writes[writes:]
@@ -88,8 +88,8 @@ async def test_nonexistent_storage_class_is_reported_and_changes_nothing(back: s
     sim.edit(storage=storage("typo"))
     await sim.run(30)
     assert ids(sim) == before
-    assert told(sim, "Degraded").reason == "StorageClassDiffers"
-    assert '"typo" not found' in told(sim, "Progressing").message
+    assert condition_of(sim, "Degraded").reason == "StorageClassDiffers"
+    assert '"typo" not found' in condition_of(sim, "Progressing").message
     sim.edit(storage=storage(back))
     await sim.run(30)
     assert ids(sim) == before
@@ -146,4 +146,4 @@ async def test_class_overridden_by_an_admission_policy_causes_no_endless_replace
     before = ids(sim)
     await sim.run(60)
     assert (ids(sim), voters(sim)) == (before, 3)
-    assert told(sim, "Progressing").reason == "Idle"
+    assert condition_of(sim, "Progressing").reason == "Idle"

@@ -111,8 +111,8 @@ async def test_editing_permissions_keeps_the_secret_and_its_token() -> None:
     sim = AuthSim(userNamespaces=["team"])
     sim.add_user("web", "team", read=["a/"], lock=["l/"])
     reconciler = await sim.run()
-    secret, said = sim.objects[("Secret", "web")], sim.ready("web")
-    assert said == ("True", "TokenIssued", "Secret web holds the endpoint and a token with the requested permissions.")
+    secret, ready = sim.objects[("Secret", "web")], sim.ready("web")
+    assert ready == ("True", "TokenIssued", "Secret web holds the endpoint and a token with the requested permissions.")
     assert secret["metadata"]["namespace"] == "team"
     assert secret["metadata"]["ownerReferences"][0]["uid"] == sim.objects[(names.USER_KIND, "web")]["metadata"]["uid"]
     token, changes = sim.secret("web")["token"], len(sim.calls)
@@ -258,9 +258,9 @@ async def test_authentication_waits_for_older_members_and_reports_them() -> None
     sim.cluster_version = 1
     sim.add_user("web", read=["a/"])
     reconciler = await sim.run()
-    said = sim.progressing()
-    assert (said.status, said.reason) == ("False", "WaitingForVersion")
-    assert "demo-0 (0.2.0)" in said.message
+    progressing = sim.progressing()
+    assert (progressing.status, progressing.reason) == ("False", "WaitingForVersion")
+    assert "demo-0 (0.2.0)" in progressing.message
     assert not [one for one in sim.calls if one.startswith(("switch", "issue"))]
     sim.cluster_version = 2
     await sim.run(6, reconciler)
@@ -356,7 +356,7 @@ async def test_token_issuance_is_retried_after_a_lost_response() -> None:
     sim = AuthSim(1)
     reconciler = await sim.run()
     sim.add_user("web", read=["a/"])
-    sim.watch.append(lambda what: setattr(sim, "lose_answer", what == "create Secret/web"))
+    sim.watch.append(lambda what: setattr(sim, "lose_response", what == "create Secret/web"))
     await sim.run(10, reconciler)
     sim.now += RETRY_SECONDS
     await sim.run(5, reconciler)
@@ -385,38 +385,38 @@ async def test_many_users_are_checked_in_limited_batches() -> None:
 
 def test_a_change_of_a_user_wakes_the_clusters_that_it_concerns() -> None:
     woken: list[tuple[str, str]] = []
-    news = UserEvents(lambda *cluster: woken.append(cluster))
+    events = UserEvents(lambda *cluster: woken.append(cluster))
 
-    def heard(generation: int, gone: bool = False, **cluster: str) -> list[tuple[str, str]]:
+    def woken_by(generation: int, gone: bool = False, **cluster: str) -> list[tuple[str, str]]:
         woken.clear()
         meta = {"uid": "1", "namespace": "team", "name": "web", "generation": generation}
-        news.handle_event({"metadata": meta, "spec": {"cluster": cluster}}, gone=gone)
+        events.handle_event({"metadata": meta, "spec": {"cluster": cluster}}, gone=gone)
         return list(woken)
 
-    assert heard(1, name="a") == [("team", "a")]
-    assert heard(1, name="a") == [], "its status was written"
-    assert heard(2, name="a", namespace="x") == [("team", "a"), ("x", "a")]
-    assert heard(2, name="a", namespace="x", gone=True) == [("x", "a")]
-    assert heard(1, name="a") == [("team", "a")], "and what is gone is forgotten"
+    assert woken_by(1, name="a") == [("team", "a")]
+    assert woken_by(1, name="a") == [], "its status was written"
+    assert woken_by(2, name="a", namespace="x") == [("team", "a"), ("x", "a")]
+    assert woken_by(2, name="a", namespace="x", gone=True) == [("x", "a")]
+    assert woken_by(1, name="a") == [("team", "a")], "and what is gone is forgotten"
 
 
 @pytest.mark.parametrize(
-    ("answers", "served"),
+    ("statuses", "served"),
     [([True], True), ([False, False, True], True), ([False] * 5, False), ([KubeError(0, "away")], True)],
 )
 async def test_missing_raftuser_crd_is_logged_once_and_does_not_block_startup(
-    answers: list[bool | KubeError], served: bool, monkeypatch: pytest.MonkeyPatch
+    statuses: list[bool | KubeError], served: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What is not served is not watched: that watch would stay blind."""
-    left, slept = iter(answers), []
+    left, slept = iter(statuses), []
 
     class Server:
         async def served(self, plural: str) -> bool:
             assert plural == "raftusers"
-            answer = next(left)
-            if isinstance(answer, KubeError):
-                raise answer
-            return answer
+            response = next(left)
+            if isinstance(response, KubeError):
+                raise response
+            return response
 
     async def sleep(seconds: float) -> None:
         slept.append(seconds)

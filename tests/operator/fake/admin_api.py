@@ -37,16 +37,16 @@ class FakeMembers(AccessCalls):
         self.operator_view = operator_view or oracles.OperatorView()
 
     async def status(self, endpoint: Endpoint) -> admin_models.StatusResponse:
-        self.operator_view.told.pop(endpoint.ip, None)
+        self.operator_view.statuses.pop(endpoint.ip, None)
         self.operator_view.barrier = None
         self.operator_view.looks(self.sim)
         await self.sim.before("status", "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
-        answer = self.sim.answer(pod, status(self.sim, pod, disk))
-        self.operator_view.told[endpoint.ip] = answer
-        if answer.drain in (Drain.ANNOUNCED, Drain.DRAINING):
+        response = self.sim.deliver_status(pod, status(self.sim, pod, disk))
+        self.operator_view.statuses[endpoint.ip] = response
+        if response.drain in (Drain.ANNOUNCED, Drain.DRAINING):
             self.operator_view.waits_for_drain(self.sim)
-        return answer
+        return response
 
     async def barrier(self, endpoint: Endpoint) -> admin_models.BarrierResponse:
         self.operator_view.barrier = None
@@ -68,13 +68,15 @@ class FakeMembers(AccessCalls):
         disk.cluster_id = f"{request.cluster_id}+{self.sim.rng.getrandbits(64):016x}"
         disk.log = 1
         name = pod["metadata"]["name"]
-        place = (
+        cluster_key = (
             pod["metadata"]["labels"][names.CLUSTER_LABEL],
             pod["metadata"]["namespace"],
             name,
             stage_of_template(pod).scheme,
         )
-        seed = MemberModel(id=disk.node_id, peer_url=names.peer_url(*place), client_url=names.client_url(*place))
+        seed = MemberModel(
+            id=disk.node_id, peer_url=names.peer_url(*cluster_key), client_url=names.client_url(*cluster_key)
+        )
         group = Group(disk.cluster_id, [seed], min_voters=request.min_voters, leader=disk.node_id)
         self.sim.groups = {disk.cluster_id: group}
         if request.min_voters <= 1:
@@ -183,18 +185,18 @@ class FakeMembers(AccessCalls):
         await self.sim.before(call.path, "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
         oracles.steps(self.operator_view)
-        answer: BaseModel | None = None
+        response: BaseModel | None = None
         match call.body:
             case admin_models.FreezeRequest():
-                answer = recovery.freeze(self.sim, disk, call.body)
+                response = recovery.freeze(self.sim, disk, call.body)
             case admin_models.UnfreezeRequest():
                 recovery.unfreeze(disk, call.body)
             case admin_models.RecoverRequest():
-                answer = recovery.recover(self.sim, pod, disk, call.body)
+                response = recovery.recover(self.sim, pod, disk, call.body)
             case admin_models.ResetRequest():
-                answer = recovery.reset(self.sim, pod, disk, call.body)
+                response = recovery.reset(self.sim, pod, disk, call.body)
         self._done(f"{call.path} {pod['metadata']['name']}")
-        return answer
+        return response
 
     async def notes(self, endpoint: Endpoint, request: admin_models.NotesRequest) -> None:
         await self.sim.before("notes", "Member", endpoint.ip)
@@ -227,8 +229,8 @@ class FakeMembers(AccessCalls):
     def _done(self, what: str) -> None:
         self.sim.effect(what)
         self.sim.maybe_crash()
-        if self.sim.lose_answer:
-            self.sim.lose_answer = False
+        if self.sim.lose_response:
+            self.sim.lose_response = False
             raise MemberError("the answer was lost", "timeout", 504)
 
 
@@ -286,7 +288,7 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
         copied_from=disk.copied_from or None if sim.knows_copies else None,
         drain=sim.drain_of(name) if sim.knows_drains else None,
         duplicates=sim.duplicates,
-        certificate=tls.said(sim.certificates.get(pod["metadata"]["uid"])),
+        certificate=tls.certificate_model(sim.certificates.get(pod["metadata"]["uid"])),
         client_authorities=tls.client_authorities(sim, pod),
         token_ca=tls.token_ca(sim, pod),
         tokens=[token_id(token) for token in sim.tokens[pod["metadata"]["uid"]]],

@@ -119,7 +119,7 @@ class FakeKube:
             sim.put(merged)
         sim.effect(f"apply {'/'.join(key)}{f'/{subresource}' if subresource else ''}", write=True)
         sim.maybe_crash()
-        return self._told(copied(merged))
+        return self._respond(copied(merged))
 
     def _refuse(self, live: Manifest, merged: Manifest, subresource: str) -> None:
         if live["kind"] != "StatefulSet" or subresource:
@@ -144,7 +144,7 @@ class FakeKube:
         if key[0] != "Lease":
             self.sim.effect(f"create {'/'.join(key)}", write=True)
             self.sim.maybe_crash()
-        return self._told(copied(made))
+        return self._respond(copied(made))
 
     async def replace(self, manifest: Manifest) -> Manifest:
         key = (manifest["kind"], manifest["metadata"]["name"])
@@ -163,7 +163,7 @@ class FakeKube:
         if key[0] != "Lease":
             self.sim.effect(f"replace {'/'.join(key)}", write=True)
             self.sim.maybe_crash()
-        return self._told(copied(made))
+        return self._respond(copied(made))
 
     async def merge(self, manifest: Manifest) -> Manifest:
         """Applies a merge patch to the data of a Secret."""
@@ -176,7 +176,7 @@ class FakeKube:
         self.sim.touch(live)
         self.sim.effect(f"merge {'/'.join(key)}", write=True)
         self.sim.maybe_crash()
-        return self._told(copied(live))
+        return self._respond(copied(live))
 
     async def delete(self, manifest: Manifest, *, unchanged: bool, orphan: bool = False, wait: bool = False) -> None:
         meta = manifest["metadata"]
@@ -192,7 +192,7 @@ class FakeKube:
         self.sim.delete(key, orphan=orphan)
         self.sim.effect(f"delete {'/'.join(key)}", write=True)
         self.sim.maybe_crash()
-        self._told({})
+        self._respond({})
 
     async def evict(self, manifest: Manifest) -> None:
         """The Eviction API: refused with 429 where the disruption budget allows none. By uid."""
@@ -208,17 +208,17 @@ class FakeKube:
         self.sim.evict(meta["name"])
         self.sim.effect(f"evict {'/'.join(key)}", write=True)
         self.sim.maybe_crash()
-        self._told({})
+        self._respond({})
 
     async def served(self, plural: str = names.PLURAL) -> bool:
         return True
 
-    def _told(self, answer: Manifest) -> Manifest:
+    def _respond(self, response: Manifest) -> Manifest:
         """The answer, unless it gets lost on the way."""
-        if self.sim.lose_kube_answer:
-            self.sim.lose_kube_answer = False
+        if self.sim.lose_kube_response:
+            self.sim.lose_kube_response = False
             raise KubeError(0, "the answer was lost")
-        return answer
+        return response
 
 
 def token_of(sim: Sim) -> str:

@@ -54,11 +54,11 @@ class BackupSim:
         self.unavailable = ""  # the reason of the clusters' condition Available, if that is False
         self.storage_error = ""  # every Job fails with it
         self.unchecked: str = ""  # why the Jobs cannot check new backups
-        self.begun: set[str] = set()  # names of all RaftBackups that a schedule ever made
+        self.created: set[str] = set()  # names of all RaftBackups that a schedule ever made
         self.removed: set[str] = set()  # uids of those whose stored backup was deleted
         self.ended: dict[str, datetime] = {}  # Jobs, by uid
         self.metrics = Metrics()
-        self.began: list[str] = []  # requests of clusters that began with a backup
+        self.restore_requests: list[str] = []  # requests of clusters that began with a backup
         self.terminating = False  # the namespace
         self.crash_in: int | None = None
         self.counter = 0
@@ -143,7 +143,7 @@ class BackupSim:
         container = job["spec"]["template"]["spec"]["containers"][0]
         order = JobOrder.model_validate_json(next(e["value"] for e in container["env"] if e["name"] == ORDER_VARIABLE))
         if order.beginning is not None:
-            self.began.append(order.beginning.request_id)
+            self.restore_requests.append(order.beginning.request_id)
             restored = RestoreResult(revision=2**40, keys=3, content_hash="a")
             return self._end(job, JobOutcome(location="here", restored=restored), failed=False)
         if self.storage_error:
@@ -176,8 +176,8 @@ class BackupSim:
             files.clear()
             files.add("data")
             if self.rng.random() < self.trouble:
-                said = JobOutcome(reason="StorageFailed", message="it is full") if self.rng.random() < 0.5 else None
-                return self._end(job, said, failed=True)
+                outcome = JobOutcome(reason="StorageFailed", message="it is full") if self.rng.random() < 0.5 else None
+                return self._end(job, outcome, failed=True)
             files.add("manifest")
         taken = BackupManifest(
             unchecked=self.unchecked,
@@ -201,24 +201,26 @@ class BackupSim:
         return self._end(job, None if lost else JobOutcome(location=order.directory, taken=taken), failed=False)
 
     def _find(self, order: JobOrder) -> JobOutcome:
-        whole = {name: self.manifests[name] for name, files in sorted(self.stored.items()) if "manifest" in files}
-        found = [name for name in whole if name == order.directory]
+        complete = {name: self.manifests[name] for name, files in sorted(self.stored.items()) if "manifest" in files}
+        found = [name for name in complete if name == order.directory]
         if not order.directory:
-            found = [name for name, taken in whole.items() if taken.owned_by == order.owned_by]
+            found = [name for name, taken in complete.items() if taken.owned_by == order.owned_by]
         if not found and not order.directory and order.any_namespace:
-            found = [name for name, taken in whole.items() if taken.backup.endswith(f"/{order.backup.split('/')[1]}")]
+            found = [
+                name for name, taken in complete.items() if taken.backup.endswith(f"/{order.backup.split('/')[1]}")
+            ]
         if not found:
             return JobOutcome(location=order.directory or "the store", not_found=True)
-        return JobOutcome(location=found[-1], directory=found[-1], taken=whole[found[-1]])
+        return JobOutcome(location=found[-1], directory=found[-1], taken=complete[found[-1]])
 
-    def _end(self, job: Manifest, said: JobOutcome | None, *, failed: bool) -> None:
+    def _end(self, job: Manifest, outcome: JobOutcome | None, *, failed: bool) -> None:
         meta = job["metadata"]
         job["status"] = {"conditions": [{"type": "Failed" if failed else "Complete", "status": "True"}]}
         self.ended[meta["uid"]] = self.now
-        if said is not None:
+        if outcome is not None:
             owner = {"kind": "Job", "uid": meta["uid"]}
             pod = self.put("Pod", f"{meta['name']}-x", {}, "v1", labels=meta["labels"], ownerReferences=[owner])
-            ended = {"exitCode": int(failed), "message": said.model_dump_json(exclude_defaults=True)}
+            ended = {"exitCode": int(failed), "message": outcome.model_dump_json(exclude_defaults=True)}
             state = {"containerStatuses": [{"name": "backup", "state": {"terminated": ended}}]}
             pod["status"] = {"phase": "Failed" if failed else "Succeeded", **state}
 
@@ -230,9 +232,13 @@ class BackupSim:
     async def list(self, api: str, kind: str, namespace: str, selector: str = "", fields: str = "") -> list[Manifest]:
         found = copied(self.of(kind))
         for cluster in found if kind == names.KIND else ():  # as the loop of the cluster reports it
-            said = {"status": str(not self.unavailable), "reason": self.unavailable or "QuorumHealthy", "message": ""}
-            said |= {"type": "Available", "lastTransitionTime": "2026-01-01T00:00:00Z"}
-            cluster.setdefault("status", {})["conditions"] = [{**said, "observedGeneration": 1}]
+            condition = {
+                "status": str(not self.unavailable),
+                "reason": self.unavailable or "QuorumHealthy",
+                "message": "",
+            }
+            condition |= {"type": "Available", "lastTransitionTime": "2026-01-01T00:00:00Z"}
+            cluster.setdefault("status", {})["conditions"] = [{**condition, "observedGeneration": 1}]
         uid = fields.removeprefix("involvedObject.uid=")
         return [one for one in found if not uid or one["involvedObject"]["uid"] == uid]
 
@@ -246,9 +252,9 @@ class BackupSim:
         if (kind, meta["name"]) in self.objects:
             raise KubeError(409, "exists")
         if kind == names.BACKUP_KIND and names.SCHEDULE_LABEL in meta["labels"]:
-            if meta["name"] in self.begun:
+            if meta["name"] in self.created:
                 raise Wrong(f"{meta['name']}: one time of a schedule is counted twice")
-            self.begun.add(meta["name"])
+            self.created.add(meta["name"])
         extra = {key: value for key, value in meta.items() if key not in ("name", "namespace")}
         made = self.put(kind, meta["name"], {}, manifest["apiVersion"], **copied(extra))
         made |= {key: copied(value) for key, value in manifest.items() if key != "metadata"}
@@ -342,7 +348,7 @@ class BackupSim:
         if self.rng.random() < self.trouble / 3:
             raise KubeError(0, "no answer")
 
-    def _after(self, answer: Manifest) -> Manifest:
+    def _after(self, response: Manifest) -> Manifest:
         if self.crash_in is not None:
             self.crash_in -= 1
             if self.crash_in <= 0:
@@ -350,4 +356,4 @@ class BackupSim:
                 raise Crash
         if self.rng.random() < self.trouble / 3:
             raise KubeError(0, "the answer was lost")
-        return copied(answer)
+        return copied(response)

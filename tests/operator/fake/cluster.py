@@ -83,14 +83,14 @@ class Sim:
         self.writes: list[str] = []
         self.calls: list[str] = []
         self.fail_after: int | None = None  # side effects until a Crash
-        self.lose_answer = False  # the next call to a member takes effect, but its answer is lost
-        self.lose_kube_answer = False  # the same of the next write to the API server
+        self.lose_response = False  # the next call to a member takes effect, but its answer is lost
+        self.lose_kube_response = False  # the same of the next write to the API server
         self.stale = 0.0  # chance that a read from the API server is as old as the last `settle`
         self.past: dict[Key, Manifest] = {}
         self.disrupted: set[str] = set()  # members whose pods an operator removed, and that are not back
         self.deceived = 0  # passes until an operator that saw something old has surely seen what is
         self.requests = 0  # for a recovery, not carried out yet
-        self.founded: dict[str, str] = {}  # cluster id in the latch, by uid of the RaftCluster
+        self.bootstrapped: dict[str, str] = {}  # cluster id in the latch, by uid of the RaftCluster
         self.watch: list[Callable[[str], None]] = []  # told of each side effect, after it
         self.now = 1000.0
         for number in range(nodes):
@@ -409,7 +409,7 @@ class Sim:
     def seen_all(self, kind: str) -> list[Manifest]:
         return [item for (of, _), item in sorted(self._view().items()) if of == kind]
 
-    def answer(self, pod: Manifest, now: admin_models.StatusResponse) -> admin_models.StatusResponse:
+    def deliver_status(self, pod: Manifest, now: admin_models.StatusResponse) -> admin_models.StatusResponse:
         """What arrives when this member says this."""
         return now
 
@@ -437,8 +437,8 @@ class Sim:
         """Every side effect passes here; the operator may die right after any of them."""
         (self.writes if write else self.calls).append(what)
         oracles.state(self)
-        for told in self.watch:
-            told(what)
+        for callback in self.watch:
+            callback(what)
         if self.fail_after is not None:
             self.fail_after -= 1
 

@@ -73,7 +73,7 @@ class Chaos(Sim):
         self.fault_rates = CALM
         self.counts: Counter[str] = Counter()
         self._past: dict[Key, deque[bytes | None]] = defaultdict(lambda: deque(maxlen=KEPT))
-        self._answers: dict[str, deque[admin_models.StatusResponse]] = defaultdict(lambda: deque(maxlen=KEPT))
+        self._responses: dict[str, deque[admin_models.StatusResponse]] = defaultdict(lambda: deque(maxlen=KEPT))
         self._quiet = False
         super().__init__(replicas, seed=seed, spec=spec, nodes=0)
         made = self.objects
@@ -112,8 +112,8 @@ class Chaos(Sim):
         held = self.dice.choice(self._past[key])
         return None if held is None else marshal.loads(held)
 
-    def answer(self, pod: Manifest, now: admin_models.StatusResponse) -> admin_models.StatusResponse:
-        before = self._answers[now.name]
+    def deliver_status(self, pod: Manifest, now: admin_models.StatusResponse) -> admin_models.StatusResponse:
+        before = self._responses[now.name]
         before.append(now)
         if self._chance(self.fault_rates.stale):
             self._deceive("stale answers")
@@ -144,9 +144,9 @@ class Chaos(Sim):
             raise MemberError("not now", "busy", 503) if member else KubeError(status, "refused")
         if self._chance(self.fault_rates.lost):
             self.counts["lost answers"] += 1
-            self.lose_answer, self.lose_kube_answer = member, not member
+            self.lose_response, self.lose_kube_response = member, not member
         else:
-            self.lose_answer = self.lose_kube_answer = False
+            self.lose_response = self.lose_kube_response = False
 
     def maybe_crash(self) -> None:
         if self.fail_after is not None:

@@ -15,7 +15,7 @@ from tools.kube.network import host_port
 
 from oarlock_operator import names
 
-Answer = Callable[[web.Request], Awaitable[web.StreamResponse]]
+Responder = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 KINDS = {
     "/api/v1": ["pods", "persistentvolumeclaims", "namespaces"],
@@ -28,9 +28,11 @@ KINDS = {
 
 
 @contextlib.asynccontextmanager
-async def api_server(answer: Answer, tls: ssl.SSLContext | None = None, host: str = "127.0.0.1") -> AsyncIterator[str]:
-    """Serves every path by `answer`; gives its URL."""
-    runner = web.ServerRunner(web.Server(answer), shutdown_timeout=0.1)
+async def api_server(
+    response: Responder, tls: ssl.SSLContext | None = None, host: str = "127.0.0.1"
+) -> AsyncIterator[str]:
+    """Serves every path by `response`; gives its URL."""
+    runner = web.ServerRunner(web.Server(response), shutdown_timeout=0.1)
     await runner.setup()
     try:
         site = web.TCPSite(runner, host, 0, ssl_context=tls)
@@ -81,7 +83,7 @@ class Clusters:
         self._changed.set()
         self._changed = asyncio.Event()
 
-    async def answer(self, request: web.Request) -> web.StreamResponse:
+    async def respond(self, request: web.Request) -> web.StreamResponse:
         self.asked.append(request)
         if status := self._refuses(request):
             return web.json_response({"kind": "Status", "status": "Failure", "message": "no"}, status=status)

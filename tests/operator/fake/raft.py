@@ -54,14 +54,14 @@ class Group:
     index: int = 1
     committed: bool = True
     leader: str = ""
-    place: tuple[int, int] = (1, 1)  # term and index of the latest configuration entry
+    position: tuple[int, int] = (1, 1)  # term and index of the latest configuration entry
     acked: int = 0
     successor: str = ""  # the cluster that it was recovered as
     history: list[tuple[int, admin_models.ConfigurationModel]] = field(default_factory=list)
 
     def model(self) -> admin_models.ConfigurationModel:
         return admin_models.ConfigurationModel(
-            id="{}.{}".format(*self.place),
+            id="{}.{}".format(*self.position),
             committed=self.committed,
             voters=self.voters,
             learners=self.learners,
@@ -73,21 +73,21 @@ class Group:
     @property
     def commit_index(self) -> int:
         """The index of the last acknowledged write or committed configuration."""
-        return max(self.acked, self.place[1] if self.committed else 0)
+        return max(self.acked, self.position[1] if self.committed else 0)
 
     def model_at(self, log: int) -> admin_models.ConfigurationModel:
         """The latest configuration that a member with so long a log knows of."""
         known = [model for index, model in self.history if index <= log]
-        return known[-1] if log < self.place[1] and known else self.model()
+        return known[-1] if log < self.position[1] and known else self.model()
 
     def append(self) -> None:
         """The configuration was changed: it is a new entry of this term."""
         self.index += 1
-        self.place = (self.term, self.index)
+        self.position = (self.term, self.index)
 
     def remember(self) -> None:
         """Keep the latest configuration, for members that lag behind the next."""
-        self.history = [*self.history[-7:], (self.place[1], self.model())]
+        self.history = [*self.history[-7:], (self.position[1], self.model())]
 
     def halves(self) -> list[list[MemberModel]]:
         return [half for half in (self.voters, self.outgoing) if half]
@@ -119,9 +119,9 @@ def elect(group: Group, disks: dict[str, Disk], up: set[str], prefer: str = "") 
     if log < group.acked:
         raise Oracle(f"I22: {group.leader} leads with a log of {log}, a write at {group.acked} was acknowledged")
     group.term += 1
-    if log < group.place[1] and not group.committed:
+    if log < group.position[1] and not group.committed:
         _roll_back(group)
-    group.index = max(log, group.place[1]) + 1  # its no-op
+    group.index = max(log, group.position[1]) + 1  # its no-op
     disks[group.leader].log = group.index
 
 
@@ -140,7 +140,7 @@ def _roll_back(group: Group) -> None:
     group.voters, group.learners, group.outgoing = list(before.voters), list(before.learners), list(before.outgoing)
     group.tombstones, group.min_voters, group.committed = set(before.tombstones), before.min_voters, before.committed
     term, _, _ = before.id.partition(".")
-    group.place = (int(term), index)
+    group.position = (int(term), index)
 
 
 def replicate(group: Group, disks: dict[str, Disk], up: Collection[str]) -> bool:
@@ -155,7 +155,7 @@ def replicate(group: Group, disks: dict[str, Disk], up: Collection[str]) -> bool
 
 def commit(group: Group, disks: dict[str, Disk]) -> bool:
     """Commit the joint configuration where a quorum of both halves holds it, and append the final one."""
-    if group.committed or not group.leader or not _held(group, disks, group.place[1]):
+    if group.committed or not group.leader or not _held(group, disks, group.position[1]):
         return False
     group.remember()
     dropped = {m.id for m in group.outgoing} - {m.id for m in (*group.voters, *group.learners)}
@@ -172,7 +172,7 @@ def promote(group: Group, disks: dict[str, Disk], up: set[str]) -> bool:
     """Rule 13: all learners with the intent, in one joint change, once each of them is caught up."""
     coming = [m for m in group.learners if m.promote]
     caught_up = all(
-        m.id in up and m.id in disks and disks[m.id].log >= max(group.place[1], group.acked) for m in coming
+        m.id in up and m.id in disks and disks[m.id].log >= max(group.position[1], group.acked) for m in coming
     )
     if not coming or not caught_up or not group.committed or group.leader not in disks:
         return False

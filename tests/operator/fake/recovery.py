@@ -56,7 +56,7 @@ def recover(sim: Sim, pod: Manifest, disk: Disk, request: admin_models.RecoverRe
     old = sim.groups[disk.cluster_id]
     oracles.recovers(sim, disk, old)
     name = pod["metadata"]["name"]
-    place = (
+    cluster_key = (
         pod["metadata"]["labels"][names.CLUSTER_LABEL],
         pod["metadata"]["namespace"],
         name,
@@ -68,8 +68,10 @@ def recover(sim: Sim, pod: Manifest, disk: Disk, request: admin_models.RecoverRe
     disk.copied_from = ""
     disk.quarantined += 1
     disk.log += 1
-    seed = MemberModel(id=disk.node_id, peer_url=names.peer_url(*place), client_url=names.client_url(*place))
-    new = Group(disk.cluster_id, [seed], leader=disk.node_id, index=disk.log, place=(1, disk.log))
+    seed = MemberModel(
+        id=disk.node_id, peer_url=names.peer_url(*cluster_key), client_url=names.client_url(*cluster_key)
+    )
+    new = Group(disk.cluster_id, [seed], leader=disk.node_id, index=disk.log, position=(1, disk.log))
     old.successor = new.cluster_id
     sim.groups = {new.cluster_id: new, **sim.groups}
     return admin_models.RecoverResponse(cluster_id=new.cluster_id, node_id=disk.node_id, quarantine="quarantine-1")

@@ -38,7 +38,7 @@ def files_of(sim: Sim, cluster: str) -> Files | None:
     return Files(certificate, authorities, base64.b64decode(users.get("user-ca.crt", "")))
 
 
-def said(files: Files | None) -> CertificateModel | None:
+def certificate_model(files: Files | None) -> CertificateModel | None:
     if files is None:
         return None
     own, believed = certificate_infos(files.certificate)[0], [one.id for one in certificate_infos(files.authorities)]

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from aiohttp import web
-from tests.operator.fake.http_api_server import Answer, Clusters, api_server, kubeconfig
+from tests.operator.fake.http_api_server import Clusters, Responder, api_server, kubeconfig
 
 from oarlock_operator import names
 from oarlock_operator.k8s.client import KubeClient, KubeError
@@ -24,8 +24,8 @@ def connected(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Any:
     """The client, to a server that gives these answers."""
 
     @asynccontextmanager
-    async def connect(answer: Answer) -> AsyncIterator[KubeClient]:
-        async with api_server(answer) as url:
+    async def connect(response: Responder) -> AsyncIterator[KubeClient]:
+        async with api_server(response) as url:
             monkeypatch.setenv("KUBECONFIG", str(kubeconfig(tmp_path / "config", url)))
             client = await KubeClient.connect()
             try:
@@ -41,25 +41,27 @@ def status(code: int | None, message: str) -> dict[str, Any]:
     return body | ({} if code is None else {"code": code})
 
 
-@pytest.mark.parametrize(("code", "told"), [(500, 500), (429, 429), (None, 500)])
-async def test_failure_status_in_a_2xx_response_raises_kube_error(connected: Any, code: int | None, told: int) -> None:
+@pytest.mark.parametrize(("code", "expected"), [(500, 500), (429, 429), (None, 500)])
+async def test_failure_status_in_a_2xx_response_raises_kube_error(
+    connected: Any, code: int | None, expected: int
+) -> None:
     """Whatever was asked for: the body is the API server's own word."""
 
-    async def answer(_: web.Request) -> web.Response:
+    async def respond(_: web.Request) -> web.Response:
         return web.json_response(status(code, TWO_BUDGETS), status=201)
 
-    async with connected(answer) as kube:
+    async with connected(respond) as kube:
         for call in (kube.evict(POD), kube.create(POD), kube.apply(POD), kube.list("v1", "Pod", "default")):
             with pytest.raises(KubeError, match="more than one PodDisruptionBudget") as error:
                 await call
-            assert error.value.status == told
+            assert error.value.status == expected
 
 
 async def test_success_status_in_a_2xx_response_is_not_an_error(connected: Any) -> None:
-    async def answer(_: web.Request) -> web.Response:
+    async def respond(_: web.Request) -> web.Response:
         return web.json_response({"kind": "Status", "apiVersion": "v1", "status": "Success"}, status=201)
 
-    async with connected(answer) as kube:
+    async with connected(respond) as kube:
         await kube.evict(POD)
         await kube.delete(POD, unchanged=False)
 
@@ -69,10 +71,10 @@ async def test_success_status_in_a_2xx_response_is_not_an_error(connected: Any) 
 async def test_response_that_is_not_a_json_object_raises_kube_error(connected: Any, body: str, kind: str) -> None:
     """What stands between, such as a proxy, may answer too."""
 
-    async def answer(_: web.Request) -> web.Response:
+    async def respond(_: web.Request) -> web.Response:
         return web.Response(text=body, content_type=kind)
 
-    async with connected(answer) as kube:
+    async with connected(respond) as kube:
         with pytest.raises(KubeError) as error:
             await kube.get("v1", "Pod", "default", "demo-0")
         assert error.value.status == 0
@@ -84,7 +86,7 @@ async def test_response_that_is_not_a_json_object_raises_kube_error(connected: A
 )
 async def test_unreadable_reports_why_raftclusters_cannot_be_listed(connected: Any, refusal: int, why: str) -> None:
     clusters = Clusters(lambda _: refusal)
-    async with connected(clusters.answer) as kube:
+    async with connected(clusters.respond) as kube:
         assert re.search(why, await kube.unreadable("default"))
     assert clusters.asked[0].path_qs == f"/apis/{names.API_VERSION}/namespaces/default/raftclusters?limit=1"
 

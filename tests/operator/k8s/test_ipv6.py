@@ -32,7 +32,7 @@ async def test_the_service_host_of_a_pod_may_be_an_ipv6_address(
     monkeypatch.setattr(incluster_config, "SERVICE_TOKEN_FILENAME", str(tmp_path / "token"))
     monkeypatch.setattr(incluster_config, "SERVICE_CERT_FILENAME", str(tmp_path / "ca.crt"))
     monkeypatch.delenv("KUBECONFIG")
-    async with api_server(clusters.answer, authority(tmp_path, host="::1"), "::1") as url:
+    async with api_server(clusters.respond, authority(tmp_path, host="::1"), "::1") as url:
         monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "::1")
         monkeypatch.setenv("KUBERNETES_SERVICE_PORT", url.rpartition(":")[2])
         async with operator() as (kube, seen):

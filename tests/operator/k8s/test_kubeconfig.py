@@ -44,7 +44,7 @@ async def test_expired_token_is_renewed_by_the_credential_plugin(
 
     clusters = Clusters(refuses)
     user = {"exec": {"apiVersion": "client.authentication.k8s.io/v1", "command": str(plugin)}}
-    async with api_server(clusters.answer) as url:
+    async with api_server(clusters.respond) as url:
         kubeconfig(tmp_path / "config", url, user)
         async with operator() as (kube, seen):
             for name in ("one", "two", "three"):
@@ -61,15 +61,15 @@ async def test_expired_token_is_renewed_by_the_credential_plugin(
 async def test_renewal_of_rejected_credentials_is_rate_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An API server that starts may refuse good ones for a while: the watches begin anew, and do not hurry."""
     monkeypatch.setattr(access, "RENEW_SECONDS", 0.5)
-    clusters, began = Clusters(lambda _: 401), time.monotonic()
-    async with api_server(clusters.answer) as url:
+    clusters, started_at = Clusters(lambda _: 401), time.monotonic()
+    async with api_server(clusters.respond) as url:
         kubeconfig(tmp_path / "config", url, {"token": "a"})
         async with operator() as (kube, _):
             for _ in range(20):
                 with pytest.raises(KubeError, match="401"):
                     await listed(kube)
             await asyncio.sleep(2)
-    renewals = 1 + (time.monotonic() - began) / 0.5
+    renewals = 1 + (time.monotonic() - started_at) / 0.5
     ours = sum(request.path.endswith(names.PLURAL) for request in clusters.asked)
     assert 20 < ours <= 20 + renewals
     assert 4 <= len(clusters.asked) - ours <= 2 * renewals + 2, "it begins with two requests"
@@ -112,7 +112,7 @@ async def test_a_plugin_may_give_a_certificate(tmp_path: Path) -> None:
     user = {"exec": {"apiVersion": "a", "command": "cat", "args": [str(tmp_path / "answer")]}}
     clusters = Clusters()
     clusters.add("demo")
-    async with api_server(clusters.answer, tls) as url:
+    async with api_server(clusters.respond, tls) as url:
         kubeconfig(tmp_path / "config", url, user, certificate_authority=str(tmp_path / "ca.crt"))
         async with operator() as (kube, seen):
             assert await listed(kube) == ["demo"]
@@ -126,7 +126,7 @@ async def test_requests_use_the_proxy_from_the_environment_or_the_kubeconfig(
     """The server's name exists nowhere: only the proxy can have answered."""
     clusters = Clusters()
     clusters.add("demo")
-    async with api_server(clusters.answer) as proxy:
+    async with api_server(clusters.respond) as proxy:
         if by == "environment":
             monkeypatch.setenv("http_proxy", proxy)
             kubeconfig(tmp_path / "config", "http://kubernetes.invalid")
@@ -142,7 +142,7 @@ async def test_requests_use_the_proxy_from_the_environment_or_the_kubeconfig(
 
 async def test_tls_is_tunneled_through_the_proxy_with_connect(tmp_path: Path) -> None:
     """As companies have them: it is told the server's name, and sees nothing else."""
-    clusters, told = Clusters(), set()
+    clusters, observed = Clusters(), set()
     clusters.add("demo")
 
     async def copy(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
@@ -152,20 +152,20 @@ async def test_tls_is_tunneled_through_the_proxy_with_connect(tmp_path: Path) ->
 
     async def tunnel(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         head = (await reader.readuntil(b"\r\n\r\n")).decode()
-        told.add((head.split()[0], "Proxy-Authorization: Basic dXNlcjpzZWNyZXQ=" in head, "Bearer" in head))
+        observed.add((head.split()[0], "Proxy-Authorization: Basic dXNlcjpzZWNyZXQ=" in head, "Bearer" in head))
         there, back = await asyncio.open_connection("127.0.0.1", int(head.split()[1].rpartition(":")[2]))
         writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
         await asyncio.gather(copy(reader, back), copy(there, writer), return_exceptions=True)
 
     proxy = await asyncio.start_server(tunnel, "127.0.0.1", 0)
     way = f"http://user:secret@127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
-    async with proxy, api_server(clusters.answer, authority(tmp_path)) as url:
+    async with proxy, api_server(clusters.respond, authority(tmp_path)) as url:
         ca = str(tmp_path / "ca.crt")
         kubeconfig(tmp_path / "config", url, {"token": "a"}, certificate_authority=ca, proxy_url=way)
         async with operator() as (kube, seen):
             assert await listed(kube) == ["demo"]
             await until("demo", seen)
-    assert told == {("CONNECT", True, False)}
+    assert observed == {("CONNECT", True, False)}
 
 
 async def test_no_proxy_is_read_as_kubectl_reads_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -199,7 +199,7 @@ def as_python_313(monkeypatch: pytest.MonkeyPatch) -> None:
 async def test_ca_without_key_identifiers_and_tls_server_name_are_supported(tmp_path: Path) -> None:
     clusters = Clusters()
     clusters.add("demo")
-    async with api_server(clusters.answer, authority(tmp_path, host="127.0.0.2")) as url:
+    async with api_server(clusters.respond, authority(tmp_path, host="127.0.0.2")) as url:
         ca = str(tmp_path / "ca.crt")
         kubeconfig(tmp_path / "config", url, certificate_authority=ca, tls_server_name="127.0.0.2")
         async with operator() as (kube, seen):

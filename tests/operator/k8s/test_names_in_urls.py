@@ -19,11 +19,11 @@ from oarlock_operator.state.observed import Endpoint
 async def test_awkward_name_selects_no_other_object(name: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     asked: list[str] = []
 
-    async def answer(request: web.Request) -> web.Response:
+    async def respond(request: web.Request) -> web.Response:
         asked.append(request.path)
         return web.json_response({"kind": "Status", "status": "Failure", "code": 404}, status=404)
 
-    async with api_server(answer) as url:
+    async with api_server(respond) as url:
         monkeypatch.setenv("KUBECONFIG", str(kubeconfig(tmp_path / "config", url)))
         kube = await KubeClient.connect()
         try:
@@ -35,13 +35,13 @@ async def test_awkward_name_selects_no_other_object(name: str, monkeypatch: pyte
 
 
 async def test_revocation_accepts_a_404_only_with_the_code_token_not_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def answer(request: web.Request) -> web.Response:
+    async def respond(request: web.Request) -> web.Response:
         if request.path != "/admin/tokens/web#2":
             return web.Response(status=404, text="<html>")
         problem = {"title": "Not Found", "status": 404, "code": "token_not_found", "detail": "There is no such token."}
         return web.json_response({**problem, "retryable": False, "outcome": "not_applied"}, status=404)
 
-    async with api_server(answer) as url:
+    async with api_server(respond) as url:
         monkeypatch.setattr(names, "PEER_PORT", int(url.rpartition(":")[2]))
         members, endpoint = MemberClient(httpx.AsyncClient(trust_env=False)), Endpoint("127.0.0.1", "secret")
         try:

@@ -104,13 +104,13 @@ def test_burst_of_reads_is_queued_and_does_not_delay_a_write() -> None:
     sim.before = lambda *_: asyncio.sleep(1)
 
     async def test() -> None:
-        kube, began = CachingClient(FakeKube(sim), Harness().cache, NamespaceAccess(lambda: sim.now)), sim.now
+        kube, started_at = CachingClient(FakeKube(sim), Harness().cache, NamespaceAccess(lambda: sim.now)), sim.now
         reads = asyncio.gather(*(kube.get("v1", "Secret", "ns", "a") for _ in range(3 * MAX_CONCURRENT_READS)))
         await asyncio.sleep(0)
         await kube.create({"kind": "Event", "metadata": {"name": "a"}})
-        assert sim.now - began == 1
+        assert sim.now - started_at == 1
         await reads
-        assert sim.now - began == 3
+        assert sim.now - started_at == 3
 
     run_in_virtual_time(sim, test())
 

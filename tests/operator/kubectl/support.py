@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from rich.console import Console
-from tests.operator.builders import NAME, NAMESPACE, answer, configuration
+from tests.operator.builders import NAME, NAMESPACE, configuration, member_status
 
 from oarlock_kubectl.observed_state import ObservedCluster, OutsideNamespace
 from oarlock_kubectl.render import render_tree
@@ -78,7 +78,7 @@ HEALTHY = ObservedCluster(
     claims=tuple(claim(n) for n in range(3)),
     budgets=(budget(),),
     lease=beat(names.lease(NAME), 4),
-    statuses={f"{NAME}-{n}": answer(n, THREE, 0) for n in range(3)},
+    statuses={f"{NAME}-{n}": member_status(n, THREE, 0) for n in range(3)},
     surroundings=OutsideNamespace(
         operators=(deployment(),),
         definition=thing("CustomResourceDefinition", "raftclusters.oarlock.dev", {}, {}),

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.operator.builders import NAME, NAMESPACE, answer, node_id
+from tests.operator.builders import NAME, NAMESPACE, member_status, node_id
 from tests.operator.kubectl.support import (
     HEALTHY,
     STALE,
@@ -52,7 +52,7 @@ def swapped(things: tuple[Any, ...], number: int, new: Any | None) -> tuple[Any,
 
 def away(*numbers: int, leader: int | None = 0, **changes: Any) -> dict[str, StatusResponse]:
     """The answers of the others; `changes` are of every one of them."""
-    return {f"{NAME}-{n}": answer(n, THREE, leader, **changes) for n in range(3) if n not in numbers}
+    return {f"{NAME}-{n}": member_status(n, THREE, leader, **changes) for n in range(3) if n not in numbers}
 
 
 def without_pod(number: int, status: dict[str, Any], **more: Any) -> ObservedCluster:
@@ -108,16 +108,16 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
     "every disk empty": (
         replace(
             changed(status={"members": EMPTIED}),
-            statuses={f"{NAME}-{n}": answer(n, None, None, node_id=node_id(n, 2)) for n in range(3)},
+            statuses={f"{NAME}-{n}": member_status(n, None, None, node_id=node_id(n, 2)) for n in range(3)},
         ),
         *("DataLost", "get raftbackups"),
     ),
     "a state that differs": (
-        replace(HEALTHY, statuses={**HEALTHY.statuses, f"{NAME}-0": answer(0, THREE, 0, peers=DIVERGED)}),
+        replace(HEALTHY, statuses={**HEALTHY.statuses, f"{NAME}-0": member_status(0, THREE, 0, peers=DIVERGED)}),
         *("StatesDiffer", "raft pause"),
     ),
     "a member that the leader does not hear": (
-        replace(HEALTHY, statuses={**HEALTHY.statuses, f"{NAME}-0": answer(0, THREE, 0, peers=SILENT)}),
+        replace(HEALTHY, statuses={**HEALTHY.statuses, f"{NAME}-0": member_status(0, THREE, 0, peers=SILENT)}),
         *("MemberAway", f"logs {NAME}-2"),
     ),
     "a full disk": (replace(HEALTHY, statuses=away(storage=FULL)), "DiskFull", '"size":"20Gi"'),
@@ -263,8 +263,8 @@ def test_doctor_allows_for_the_election_timeout(timeout: str, codes: list[str]) 
 def test_doctor_finds_nothing_on_a_healthy_cluster() -> None:
     assert examine(HEALTHY) == []
     assert examine(paused(60)) == [], "a pause is no fault"
-    told = [condition(kind, "False", "Hibernated") for kind in ("Available", "Progressing", "Degraded")]
-    assert examine(replace(changed(status={"conditions": told}), pods=(), statuses={})) == []
+    conditions = [condition(kind, "False", "Hibernated") for kind in ("Available", "Progressing", "Degraded")]
+    assert examine(replace(changed(status={"conditions": conditions}), pods=(), statuses={})) == []
     assert examine(replace(HEALTHY, budgets=(budget("mine"),))) == [], "one budget permits evictions, whoever made it"
 
 
@@ -302,11 +302,11 @@ def test_every_finding_has_a_test_case_and_a_section_in_the_manual() -> None:
 
 
 def test_status_shows_the_leader_member_lag_and_blocking_reason() -> None:
-    behind = {**HEALTHY.statuses, f"{NAME}-2": answer(2, THREE, 0, applied_index=40, state=State.LAGGING)}
+    behind = {**HEALTHY.statuses, f"{NAME}-2": member_status(2, THREE, 0, applied_index=40, state=State.LAGGING)}
     seen = replace(changed(status={"conditions": [condition("Progressing", "True", "CatchingUp")]}), statuses=behind)
-    told = summarize_cluster(seen)
-    assert (told["leader"], told["failures_tolerated"], told["members"][2]["lag"]) == (f"{NAME}-0", 1, 60)
-    assert told["blocked_by"] == "CatchingUp: CatchingUp it is."
+    summary = summarize_cluster(seen)
+    assert (summary["leader"], summary["failures_tolerated"], summary["members"][2]["lag"]) == (f"{NAME}-0", 1, 60)
+    assert summary["blocked_by"] == "CatchingUp: CatchingUp it is."
     text = drawn(seen)
     assert f"{NAME}-0 is the leader in term 1, can lose 1 more of its voters" in text
     assert re.search(rf"{NAME}-2 +follower +Lagging +60 +0\.2\.0 +node-2 +10Gi", text), text
@@ -390,7 +390,7 @@ def test_cluster_name_is_optional_if_there_is_only_one_cluster() -> None:
 
 
 def test_member_statuses_are_keyed_by_pod_and_omit_unreachable_members() -> None:
-    body = {"http://127.0.0.1:2380": json.loads(answer(0, THREE, 0).model_dump_json()), "http://gone:2380": None}
+    body = {"http://127.0.0.1:2380": json.loads(member_status(0, THREE, 0).model_dump_json()), "http://gone:2380": None}
     assert list(parse_statuses(body)) == [f"{NAME}-0"]
     with pytest.raises(CommandError, match="cannot be parsed"):
         parse_statuses({"u": {"state": "Dancing"}})
@@ -415,8 +415,11 @@ def test_plugin_starts_without_the_dependencies_of_the_operator() -> None:
 # -- backup ------------------------------------------------------------------------------------------------------------
 
 
-def scheduled(name: str, place: str) -> dict[str, Any]:
-    return {"metadata": {"name": name}, "spec": {"cluster": {"name": NAME}, "destination": {"s3": {"bucket": place}}}}
+def scheduled(name: str, location: str) -> dict[str, Any]:
+    return {
+        "metadata": {"name": name},
+        "spec": {"cluster": {"name": NAME}, "destination": {"s3": {"bucket": location}}},
+    }
 
 
 def test_manual_backup_uses_the_destination_of_the_schedule() -> None:
@@ -430,12 +433,12 @@ def test_manual_backup_uses_the_destination_of_the_schedule() -> None:
 
 def test_backup_command_waits_for_the_result_and_reports_failures() -> None:
     def ends(*statuses: tuple[str, str] | None) -> dict[str, Any]:
-        told = [
+        responses = [
             [{"status": {"location": "s3://a/b", "conditions": [condition("Succeeded", *one)]}}] if one else []
             for one in statuses
         ]
         clock = iter(range(100))
-        return wait_for_backup(lambda: told.pop(0), "b", len(statuses) - 0.5, lambda: next(clock), lambda _: None)
+        return wait_for_backup(lambda: responses.pop(0), "b", len(statuses) - 0.5, lambda: next(clock), lambda _: None)
 
     assert ends(("Unknown", "Running"), ("True", "Verified"))["location"] == "s3://a/b"
     for statuses, words, code in (

@@ -55,8 +55,8 @@ def test_a_wait_that_needs_a_person_is_a_finding_immediately(reason: str) -> Non
 
 
 def test_an_error_is_found_during_hibernation_and_without_a_lease() -> None:
-    told = [condition("Available", "False", "Hibernated"), condition("Progressing", "False", "ReconcileError")]
-    seen = changed(status={"conditions": told})
+    conditions = [condition("Available", "False", "Hibernated"), condition("Progressing", "False", "ReconcileError")]
+    seen = changed(status={"conditions": conditions})
     assert codes(seen) == ["ReconcileError"]
     assert codes(replace(seen, **STALE)) == ["NoOperator", "ReconcileError"]
 
@@ -76,8 +76,8 @@ def operation(type_: str) -> dict[str, Any]:
     ],
 )
 def test_a_stuck_operation_has_a_remedy(message: str, status: dict[str, Any], remedy: str) -> None:
-    told = {**condition("Progressing", "False", "Stuck"), "message": message}
-    (found,) = examine(changed(spec={"image": "a:2"}, status={**status, "conditions": [told]}))
+    stuck = {**condition("Progressing", "False", "Stuck"), "message": message}
+    (found,) = examine(changed(spec={"image": "a:2"}, status={**status, "conditions": [stuck]}))
     assert found.why == message
     assert any(remedy in command for command in found.commands), found.commands
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.operator.backups.store_support import PLACE, PROD, Members, order
+from tests.operator.backups.store_support import DESTINATION, PROD, Members, order
 from tests.operator.backups.support import BACKUP, live
 from tests.operator.fake.backups import BackupSim
 from tests.operator.kubectl.support import SPEC, entry, put
@@ -50,7 +50,7 @@ async def test_the_list_shows_the_state_of_each_directory(tmp_path: Path, monkey
 
     with monkeypatch.context() as patched:
         patched.setattr(os, "scandir", guarded)
-        found = await listing.list_entries(open_store(PLACE, "", {}, str(tmp_path)))
+        found = await listing.list_entries(open_store(DESTINATION, "", {}, str(tmp_path)))
     states = ["Complete", "Incomplete", "Damaged", "Damaged", "Unreadable"]
     assert [(one.directory, one.state) for one in found] == [(f"raft/three/0{n + 1}", states[n]) for n in range(5)]
 
@@ -69,7 +69,7 @@ async def test_backup_job_records_the_spec_and_the_listing_returns_it(
     monkeypatch.setattr(names, "PROGRESS_PORT", 0)
     spec = {"pod": {"annotations": {"long": "x" * 5000}}}
     take = order("take", PROD).model_copy(update={"spec": spec, "members": (MemberAddress(host="a"),)})
-    for wanted in (take, JobOrder(action="list", cluster="", destination=PLACE)):
+    for wanted in (take, JobOrder(action="list", cluster="", destination=DESTINATION)):
         monkeypatch.setenv(ORDER_VARIABLE, wanted.model_dump_json(exclude_defaults=True))
         assert await program.main() == 0
         result = (tmp_path / "result").read_text()
@@ -87,15 +87,16 @@ async def test_the_operator_gives_the_job_the_spec_to_record() -> None:
     sim.put(names.BACKUP_KIND, "one", BACKUP)
     await live(sim, 20, until=lambda: ("Job", "one-take") in sim.objects)
     (container,) = sim.objects["Job", "one-take"]["spec"]["template"]["spec"]["containers"]
-    told = next(one["value"] for one in container["env"] if one["name"] == ORDER_VARIABLE)
-    assert json.loads(told)["spec"]["image"] == "example/counter:1"
+    value = next(one["value"] for one in container["env"] if one["name"] == ORDER_VARIABLE)
+    assert json.loads(value)["spec"]["image"] == "example/counter:1"
 
 
 async def test_listed_backups_share_an_equal_spec(tmp_path: Path) -> None:
     for day, replicas in enumerate((3, 5, 3), 1):
         put(tmp_path / "raft", entry(day, spec={"replicas": replicas}))
     specs = [
-        one.taken and one.taken.spec for one in await listing.list_entries(open_store(PLACE, "", {}, str(tmp_path)))
+        one.taken and one.taken.spec
+        for one in await listing.list_entries(open_store(DESTINATION, "", {}, str(tmp_path)))
     ]
     assert specs == [{"replicas": 3}, {"replicas": 5}, {"replicas": 3}]
     assert specs[0] is specs[2]

@@ -10,7 +10,7 @@ import pytest
 from tests.operator.fake import recovery
 from tests.operator.fake.cluster import NAME, Sim
 from tests.operator.fake.velero import original, restore
-from tests.operator.planner.support import told as condition
+from tests.operator.planner.support import condition_of as condition
 from typer.testing import CliRunner
 
 from oarlock_kubectl import recover
@@ -52,8 +52,8 @@ def test_recover_sets_the_annotation_waits_for_the_result_and_removes_it(monkeyp
 
     done = run(app, ["recover", NAME, "--yes", "-o", "json"])
     assert done.exit_code == 0, done.output
-    told = json.loads(done.stdout.splitlines()[-1])  # after what the operator logs here
-    assert (told["outcome"], len(told["lost_members"])) == ("Recovered", 2)
+    result = json.loads(done.stdout.splitlines()[-1])  # after what the operator logs here
+    assert (result["outcome"], len(result["lost_members"])) == ("Recovered", 2)
     assert names.RECOVER_ANNOTATION not in sim.objects[(names.KIND, NAME)]["metadata"]["annotations"]
 
 
@@ -68,8 +68,8 @@ def test_detach_waits_for_the_members_of_a_copy_and_rejects_other_clusters(monke
     assert not sim.requests
     done = run(app, ["detach", NAME, "--yes", "-o", "json"])
     assert done.exit_code == 0, done.output
-    told = json.loads(done.stdout.splitlines()[-1])
-    assert (told["outcome"], told["lost_members"]) == ("Recovered", [])
+    result = json.loads(done.stdout.splitlines()[-1])
+    assert (result["outcome"], result["lost_members"]) == ("Recovered", [])
 
     again = run(app, ["detach", NAME, "--yes"])
     assert again.exit_code != 0

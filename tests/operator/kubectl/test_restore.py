@@ -28,9 +28,9 @@ SPEC = {"replicas": 5, "storage": {"size": "20Gi"}, "tls": {"secretName": "three
 
 
 def backup(status: str = "True", location: str = "s3://backups/raft/three/20261221T013000Z-1a2b3c4d") -> dict[str, Any]:
-    told = {"type": "Succeeded", "status": status, "reason": "StorageFailed", "message": "It is full."}
+    condition = {"type": "Succeeded", "status": status, "reason": "StorageFailed", "message": "It is full."}
     spec = {"cluster": {"name": "three"}, "destination": {"s3": S3}, "serviceAccountName": "writer"}
-    return {"metadata": {"name": "one"}, "spec": spec, "status": {"location": location, "conditions": [told]}}
+    return {"metadata": {"name": "one"}, "spec": spec, "status": {"location": location, "conditions": [condition]}}
 
 
 class Namespace:
@@ -66,11 +66,16 @@ class Namespace:
                 del self.clusters[name]
                 self.going.discard(name)
             elif name in self.clusters and "restore" in self.clusters[name]["spec"].get("bootstrap", {}):
-                said = {"reason": self.outcome, "message": "It cannot be read.", "keys": 3, "location": "s3://here"}
+                condition = {
+                    "reason": self.outcome,
+                    "message": "It cannot be read.",
+                    "keys": 3,
+                    "location": "s3://here",
+                }
                 if not self.clusters[name]["status"]:  # its members may serve before the operator knows the result
-                    said = {"reason": "Restoring", "message": "The Job restores."}
+                    condition = {"reason": "Restoring", "message": "The Job restores."}
                 conditions = [AVAILABLE] if self.outcome == "Restored" else []
-                self.clusters[name]["status"] = {"restore": said, "conditions": conditions, "clusterID": "c"}
+                self.clusters[name]["status"] = {"restore": condition, "conditions": conditions, "clusterID": "c"}
                 self.clusters[name]["status"]["knownRevision"] = self.known_revision
         return found
 
@@ -135,10 +140,10 @@ def test_restored_copy_gets_the_size_of_the_original_cluster(monkeypatch: pytest
 def test_existing_cluster_and_volumes_are_deleted_only_after_confirmation(monkeypatch: pytest.MonkeyPatch) -> None:
     there = Namespace("three", claims=("data-three-0",))
     there.late = "data-three-1"
-    for arguments, said in ((("one",), "add --yes"), (("pvc://backups/no/such", "--yes"), "no RaftBackup")):
+    for arguments, message in ((("one",), "add --yes"), (("pvc://backups/no/such", "--yes"), "no RaftBackup")):
         done = run(monkeypatch, there, "three", "--from", *arguments)
         assert done.exit_code != 0
-        assert said in " ".join(done.output.split())
+        assert message in " ".join(done.output.split())
         assert there.done == []
     done = run(monkeypatch, there, "three", "--from", "one", "--yes")
     assert done.exit_code == 0, done.output
@@ -225,8 +230,8 @@ def test_failed_backups_and_invalid_locations_are_rejected() -> None:
     for wrong in ("pvc://backups", "file:///a/b", "s3:///a"):
         with pytest.raises(CommandError, match="not the location of a backup"):
             parse_location(wrong, {})
-    place = {"claimName": "backups", "path": "raft/three/1"}
-    assert parse_location("pvc://backups/raft/three/1/", {"region": ""}) == {"persistentVolumeClaim": place}
+    location = {"claimName": "backups", "path": "raft/three/1"}
+    assert parse_location("pvc://backups/raft/three/1/", {"region": ""}) == {"persistentVolumeClaim": location}
     assert parse_location("s3://b/c", {"region": "", "endpoint": "e"}) == {
         "s3": {"bucket": "b", "prefix": "c", "endpoint": "e"}
     }

@@ -20,7 +20,7 @@ from oarlock_kubectl import app as commands
 from oarlock_kubectl.doctor.member_checks import double_storage_size
 from oarlock_kubectl.render import describe_volume
 
-PLACES = [
+POSITIONS = [
     *(f"{command} -- {{}}" for command in ("status", "members", "pause", "resume", "doctor", "recover", "backup")),
     "console -- {}",
     *("transfer -- {}-1", "backup three --schedule={}", "restore --from one -- {}", "restore three --from={}"),
@@ -30,9 +30,9 @@ PLACES = [
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["--all-namespaces", "secret/x", "a,b=c", "three\r", "[/b]", "caf\udce9"])
 def test_name_is_never_passed_as_an_option_a_kind_or_a_selector(name: str, kubectl: Path) -> None:
-    for place in PLACES:
-        result = CliRunner().invoke(commands.app, [word.replace("{}", name) for word in place.split()])
-        assert result.exit_code == USAGE, (place, result.output, result.exception)
+    for position in POSITIONS:
+        result = CliRunner().invoke(commands.app, [word.replace("{}", name) for word in position.split()])
+        assert result.exit_code == USAGE, (position, result.output, result.exception)
     assert not (kubectl / "calls").exists()
 
 

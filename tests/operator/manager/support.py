@@ -87,10 +87,10 @@ async def operator(config: Path, port: int = 0) -> AsyncIterator[asyncio.subproc
 
 async def ends(process: asyncio.subprocess.Process, number: int = signal.SIGTERM) -> None:
     """Sends the signal, and checks that the operator exits cleanly within its Pod's grace period of 30 s."""
-    began = time.monotonic()
+    started_at = time.monotonic()
     process.send_signal(number)
     async with asyncio.timeout(60):
-        _, said = await process.communicate()
-    assert process.returncode == 0, said.decode()
-    assert b"Traceback" not in said, said.decode()
-    assert time.monotonic() - began < 25
+        _, stderr = await process.communicate()
+    assert process.returncode == 0, stderr.decode()
+    assert b"Traceback" not in stderr, stderr.decode()
+    assert time.monotonic() - started_at < 25

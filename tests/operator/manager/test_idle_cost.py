@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.operator.controller.support import AuthSim, said
+from tests.operator.controller.support import AuthSim, condition_text
 from tests.operator.fake.cluster import NAME, NAMESPACE
 from tests.operator.fake.running_operator import RunningOperator, run_in_virtual_time
 
@@ -44,7 +44,7 @@ def test_idle_cluster_costs_at_most_15_requests_a_minute(state: str) -> None:
         requests = await operator.run(60 * minutes)
         assert requests["replace", "Lease"] >= 5 * minutes
         assert requests.total() <= 15 * minutes, requests
-        assert said(sim, "Available").startswith("True") == (state in ("healthy", "one member down"))
+        assert condition_text(sim, "Available").startswith("True") == (state in ("healthy", "one member down"))
         assert sim.objects[names.SCHEDULE_KIND, "nightly"]["status"]["conditions"]
 
     run_in_virtual_time(sim, test())
@@ -83,7 +83,7 @@ def test_failures_without_a_watch_event_are_found_by_polling_the_members() -> No
         del sim.book.tokens[names.user_token(NAMESPACE, "user-0")]
         await operator.expect_within(POLL_SECONDS, lambda: sim.lets_in("user-0"))
         sim.cut_off.add("demo-2")  # The Pod of an isolated member stays Ready.
-        await operator.expect_within(6, lambda: said(sim, "Degraded").startswith("True"))
+        await operator.expect_within(6, lambda: condition_text(sim, "Degraded").startswith("True"))
 
     run_in_virtual_time(sim, test())
 

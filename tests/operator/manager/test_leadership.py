@@ -77,12 +77,12 @@ def test_leader_that_cannot_renew_restarts_when_its_lease_expires(response_secon
         raise KubeError(0, "timed out")
 
     async def test() -> None:
-        leader, began = election(sim, "a"), sim.now
+        leader, started_at = election(sim, "a"), sim.now
         await leader.wait_until_leader()
         sim.before = fail
         with pytest.raises(MustRestart):
             await leader.stay_leader()
-        assert sim.now - began == DURATION_SECONDS
+        assert sim.now - started_at == DURATION_SECONDS
 
     run_in_virtual_time(sim, test())
 
@@ -90,7 +90,7 @@ def test_leader_that_cannot_renew_restarts_when_its_lease_expires(response_secon
 async def test_lost_response_to_a_renewal_is_not_a_new_acquisition_but_a_deleted_lease_is() -> None:
     sim = Sim()
     lease = cluster_lease(sim, "a")
-    for sim.lose_kube_answer in (False, True, False):
+    for sim.lose_kube_response in (False, True, False):
         assert await lease.ensure()
         sim.now += RENEW_SECONDS
     assert lease.acquisitions == 1

@@ -14,7 +14,7 @@ import httpx
 import pytest
 import yaml
 from prometheus_client import CollectorRegistry
-from tests.operator.builders import answer
+from tests.operator.builders import member_status
 
 import oarlock_operator
 from oarlock.wire.admin_models import NotesRequest, TransferRequest
@@ -37,7 +37,7 @@ async def test_member_request_goes_to_the_pod_ip_with_the_bearer_token() -> None
 
     def handler(request: httpx.Request) -> httpx.Response:
         asked.append(request)
-        return httpx.Response(200, text=answer(0, None, None).model_dump_json())
+        return httpx.Response(200, text=member_status(0, None, None).model_dump_json())
 
     found = await members(handler).status(Endpoint("10.0.0.7", "secret"))
     assert found.name == "demo-0"

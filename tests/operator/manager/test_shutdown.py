@@ -31,14 +31,16 @@ async def silence(_: web.Request) -> web.StreamResponse:
     raise AssertionError
 
 
-def noted(answer: Callable[[web.Request], Awaitable[web.StreamResponse]], path: str = "") -> tuple[Any, asyncio.Event]:
+def noted(
+    response: Callable[[web.Request], Awaitable[web.StreamResponse]], path: str = ""
+) -> tuple[Any, asyncio.Event]:
     """The same answers, and an event: this path was asked for."""
     asked = asyncio.Event()
 
     async def noting(request: web.Request) -> web.StreamResponse:
         if request.path.startswith(path):
             asked.set()
-        return await answer(request)
+        return await response(request)
 
     return noting, asked
 
@@ -46,8 +48,8 @@ def noted(answer: Callable[[web.Request], Awaitable[web.StreamResponse]], path: 
 @pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 async def test_operator_exits_cleanly_while_the_api_server_does_not_respond(tmp_path: Path, number: int) -> None:
-    answer, asked = noted(silence)
-    async with api_server(answer) as url, operator(kubeconfig(tmp_path / "config", url)) as process:
+    response, asked = noted(silence)
+    async with api_server(response) as url, operator(kubeconfig(tmp_path / "config", url)) as process:
         await happens(asked)
         await ends(process, number)
 
@@ -59,20 +61,20 @@ async def test_operator_is_unready_until_the_crd_is_served_and_then_exits_cleanl
 
     async def ready() -> tuple[int, str]:
         async with httpx.AsyncClient(trust_env=False) as http:
-            answer = await http.get(f"http://127.0.0.1:{port}/readyz")
-            return answer.status_code, answer.text
+            response = await http.get(f"http://127.0.0.1:{port}/readyz")
+            return response.status_code, response.text
 
-    answer, asked = noted(Clusters(lambda _: status[0]).answer)
-    async with api_server(answer) as url:
+    response, asked = noted(Clusters(lambda _: status[0]).respond)
+    async with api_server(response) as url:
         async with operator(kubeconfig(tmp_path / "config", url), port) as process:
             await happens(asked)
             await ends(process)
         async with operator(kubeconfig(tmp_path / "config", url), port) as process:
             asked.clear()
             await happens(asked)
-            code, said = await ready()
+            code, output = await ready()
             assert code == 503
-            assert "not served" in said or "not responded recently" in said
+            assert "not served" in output or "not responded recently" in output
             status[0] = 0
             async with asyncio.timeout(30):
                 while await ready() != (200, "ok\n"):  # noqa: ASYNC110  # as a kubelet asks
@@ -98,14 +100,14 @@ async def test_operator_exits_cleanly_while_it_waits_for_credentials(tmp_path: P
 async def test_operator_exits_cleanly_when_the_api_server_hangs_during_a_watch(tmp_path: Path) -> None:
     clusters, silent, watched = Clusters(), asyncio.Event(), asyncio.Event()
 
-    async def answer(request: web.Request) -> web.StreamResponse:
+    async def respond(request: web.Request) -> web.StreamResponse:
         if silent.is_set():
             return await silence(request)
         if request.path == WATCHED and "watch" in request.query:
             watched.set()
-        return await clusters.answer(request)
+        return await clusters.respond(request)
 
-    async with api_server(answer) as url, operator(kubeconfig(tmp_path / "config", url)) as process:
+    async with api_server(respond) as url, operator(kubeconfig(tmp_path / "config", url)) as process:
         await happens(watched)
         silent.set()
         clusters.end_watches()

@@ -32,7 +32,7 @@ def surroundings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     return path
 
 
-def said(capsys: pytest.CaptureFixture[str], code: int) -> str:
+def exit_output(capsys: pytest.CaptureFixture[str], code: int) -> str:
     with pytest.raises(SystemExit) as end:
         main()
     if isinstance(end.value.code, str):  # Python prints it, and ends with 1
@@ -55,7 +55,7 @@ def test_missing_operator_extra_is_explained(missing: str) -> None:
 
 def test_wrong_setting_is_named(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     monkeypatch.setenv("OARLOCK_OPERATOR_PORT", "http")
-    assert "OARLOCK_OPERATOR_PORT=http: " in said(capsys, 2)
+    assert "OARLOCK_OPERATOR_PORT=http: " in exit_output(capsys, 2)
 
 
 @pytest.mark.parametrize("content", [None, "", "[", "[]"])
@@ -63,11 +63,11 @@ def test_configuration_without_a_cluster_is_named(
     content: str | None, surroundings: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     surroundings.unlink() if content is None else surroundings.write_text(content)
-    assert f"cannot load the Kubernetes configuration from {surroundings}: " in said(capsys, 1)
+    assert f"cannot load the Kubernetes configuration from {surroundings}: " in exit_output(capsys, 1)
 
 
 def test_taken_port_is_named(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         monkeypatch.setenv("OARLOCK_OPERATOR_PORT", str(port))
-        assert f"cannot listen on 127.0.0.1:{port}: Address already in use" in said(capsys, 1)
+        assert f"cannot listen on 127.0.0.1:{port}: Address already in use" in exit_output(capsys, 1)

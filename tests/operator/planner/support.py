@@ -31,7 +31,7 @@ def reason(decision: Decision) -> str:
     return decision.reason
 
 
-def told(sim: Sim, kind: str) -> Condition:
+def condition_of(sim: Sim, kind: str) -> Condition:
     status = Status.model_validate(sim.objects[(names.KIND, NAME)]["status"])
     return next(one for one in status.conditions if one.type == kind)
 
@@ -41,8 +41,8 @@ def healthy(sim: Sim) -> None:
     assert group is not None
     assert sorted(names.ordinal_of_member(NAME, one.id) or 0 for one in group.voters) == [0, 1, 2]
     assert not group.learners
-    assert told(sim, "Available").status == "True"
-    assert told(sim, "Degraded").status == "False", told(sim, "Degraded")
+    assert condition_of(sim, "Available").status == "True"
+    assert condition_of(sim, "Degraded").status == "False", condition_of(sim, "Degraded")
 
 
 def ids(sim: Sim) -> set[str]:

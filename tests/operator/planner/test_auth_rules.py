@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.operator.builders import NAME, NAMESPACE, NOW, UID, answer, configuration, world
+from tests.operator.builders import NAME, NAMESPACE, NOW, UID, configuration, member_status, world
 
 from oarlock.wire.auth_models import TokenModel
 from oarlock_operator import names
@@ -56,8 +56,8 @@ def decide(
     access: ObservedAuth | None, auth: Auth | None = None, *, on: bool = True, version: int = 2, **parts: Any
 ) -> Decision:
     config, annotations = parts.pop("config", configuration(range(3))), parts.pop("annotations", {})
-    said = {n: answer(n, config, 0, cluster_version=version, access_rights=on) for n in range(3)}
-    made = world(config=config, answers=said, **parts)
+    statuses = {n: member_status(n, config, 0, cluster_version=version, access_rights=on) for n in range(3)}
+    made = world(config=config, statuses=statuses, **parts)
     cluster = replace(made.cluster.with_spec(auth=auth or Auth()), annotations=annotations)
     made = replace(made, cluster=cluster, access=access, now=NOW)
     return plan(made, diagnose(made))
@@ -101,7 +101,7 @@ def test_planner_chooses_the_next_authentication_step(access: ObservedAuth, on: 
 
 
 @pytest.mark.parametrize(
-    ("reason", "says", "access", "state"),
+    ("reason", "message", "access", "state"),
     [
         ("WaitingForVersion", "demo-0 (0.2.0)", None, {"version": 1, "on": False}),
         ("UsersHidden", "not served", seen(ROOT, ISSUED, users=None, hidden="RaftUsers are not served."), {}),
@@ -114,12 +114,12 @@ def test_planner_chooses_the_next_authentication_step(access: ObservedAuth, on: 
     ],
 )
 def test_blocked_authentication_step_is_reported_and_does_not_block_snapshots(
-    reason: str, says: str, access: ObservedAuth | None, state: dict[str, Any]
+    reason: str, message: str, access: ObservedAuth | None, state: dict[str, Any]
 ) -> None:
     decision = decide(access, **state)
     assert isinstance(decision, Wait)
     assert (decision.reason, decision.blocked) == (reason, True)
-    assert says in decision.message
+    assert message in decision.message
     asked = decide(access, annotations={names.SNAPSHOT_ANNOTATION: "now"}, **state)
     assert isinstance(asked, TakeSnapshot), "it holds up nothing else"
     assert asked.wait == decision
@@ -136,7 +136,7 @@ def test_disabled_authentication_is_switched_off_without_further_steps() -> None
 
 @pytest.mark.parametrize(
     "parts",
-    [{"barrier": False}, {"founded": False}, {"config": configuration(range(3), min_voters=3)}],
+    [{"barrier": False}, {"is_bootstrapped": False}, {"config": configuration(range(3), min_voters=3)}],
     ids=["no leader", "not founded", "no writes yet"],
 )
 def test_no_authentication_step_is_planned_while_the_cluster_cannot_respond(parts: dict[str, Any]) -> None:
@@ -145,7 +145,7 @@ def test_no_authentication_step_is_planned_while_the_cluster_cannot_respond(part
 
 def test_removing_a_lost_member_takes_precedence_over_issuing_tokens() -> None:
     """A lost member is removed before a token is made."""
-    lost = world(answers={2: answer(2, None, None, node_id=f"{NAME}-2-{7:016x}")})
+    lost = world(statuses={2: member_status(2, None, None, node_id=f"{NAME}-2-{7:016x}")})
     both: ObservedState = replace(lost, cluster=lost.cluster.with_spec(auth=Auth()), access=seen(admin=None))
     assert type(plan(both, diagnose(both))) is type(plan(lost, diagnose(lost)))
 

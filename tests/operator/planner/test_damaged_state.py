@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.operator.builders import answer, configuration, world
+from tests.operator.builders import configuration, member_status, world
 from tests.operator.planner.support import decide
 
 from oarlock.wire.admin_models import State, StorageModel
@@ -25,7 +25,7 @@ def test_damaged_member_is_reported_and_left_alone(state: State, integrity: str,
     storage = StorageModel(
         healthy=True, free_bytes=1 << 30, wal_bytes=1, cut_bytes=0, low_on_space=False, integrity=integrity
     )
-    found = world(spec=3, config=config, answers={1: answer(1, config, 0, state=state, storage=storage)})
+    found = world(spec=3, config=config, statuses={1: member_status(1, config, 0, state=state, storage=storage)})
     assert isinstance(decide(found), Wait)
     degraded = conditions.report_degraded(found, diagnose(found))
     assert (degraded.status, degraded.reason, text in degraded.message) == (True, "StateDamaged", True)
@@ -36,6 +36,6 @@ def test_repair_alarm_degrades_the_cluster() -> None:
     storage = StorageModel(
         healthy=True, free_bytes=1 << 30, wal_bytes=1, cut_bytes=0, low_on_space=False, repair_alarm="it differs"
     )
-    found = world(spec=3, config=config, answers={1: answer(1, config, 0, storage=storage)})
+    found = world(spec=3, config=config, statuses={1: member_status(1, config, 0, storage=storage)})
     degraded = conditions.report_degraded(found, diagnose(found))
     assert (degraded.status, degraded.reason, "it differs" in degraded.message) == (True, "RepairChangedResults", True)

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.operator.builders import answer, configuration, node_id, volume, world
+from tests.operator.builders import configuration, member_status, node_id, volume, world
 from tests.operator.planner.support import decide, reason
 
 from oarlock.wire.admin_models import PeerModel, State
@@ -24,12 +24,12 @@ def peers(*diverged: int, of: int) -> dict[str, PeerModel]:
     }
 
 
-def differing(*diverged: int, of: int = 2, answers: dict[int, Any] | None = None, **changes: Any) -> ObservedState:
+def differing(*diverged: int, of: int = 2, statuses: dict[int, Any] | None = None, **changes: Any) -> ObservedState:
     """Member 0 leads, and these hold another state than it does."""
     config = changes.pop("config", configuration(range(of)))
     versions = {name: changes.pop(name) for name in ("class_version", "cluster_version") if name in changes}
-    leads = answer(0, config, 0, peers=peers(*diverged, of=of), **versions)
-    return world(spec=changes.pop("spec", of), config=config, answers={0: leads, **(answers or {})}, **changes)
+    leads = member_status(0, config, 0, peers=peers(*diverged, of=of), **versions)
+    return world(spec=changes.pop("spec", of), config=config, statuses={0: leads, **(statuses or {})}, **changes)
 
 
 @pytest.mark.parametrize(
@@ -49,10 +49,10 @@ def test_while_states_differ_nothing_is_added_removed_or_updated(changes: dict[s
     found = differing(1, **changes)
     decision = decide(found)
     assert reason(decision) == "StatesDiffer"
-    said = conditions.report_degraded(found, diagnose(found))
-    assert (said.status, said.reason) == (True, "StatesDiffer")
-    assert node_id(1) in said.message
-    assert f"{names.REPLACE_ANNOTATION}=ID" in said.message
+    degraded = conditions.report_degraded(found, diagnose(found))
+    assert (degraded.status, degraded.reason) == (True, "StatesDiffer")
+    assert node_id(1) in degraded.message
+    assert f"{names.REPLACE_ANNOTATION}=ID" in degraded.message
     progress = conditions.report_progressing(found, diagnose(found), decision, "")
     assert (progress.status, progress.reason) == (False, "StatesDiffer")
 
@@ -80,8 +80,8 @@ def test_image_update_waits_while_states_differ_although_only_the_leader_execute
 
 def test_terminating_volume_is_not_replaced_while_states_differ() -> None:
     disks = [volume(0), volume(1), volume(2, terminating=True)]
-    idle = {2: answer(2, None, None)}
-    found = differing(1, spec=3, answers=idle, config=configuration([0, 1]), volumes=disks)
+    idle = {2: member_status(2, None, None)}
+    found = differing(1, spec=3, statuses=idle, config=configuration([0, 1]), volumes=disks)
     assert reason(decide(found)) == "StatesDiffer"
 
 
@@ -95,8 +95,8 @@ def test_operations_proceed_while_states_match() -> None:
 def test_member_found_to_have_diverged_is_replaced_and_the_reason_is_reported() -> None:
     config = configuration(range(3))
     why = "the state at index 512 differs from that of a majority of the voters: replace this member"
-    odd = answer(2, config, None, state=State.CORRUPT, reason=why)
-    decision = decide(differing(2, of=3, config=config, answers={2: odd}))
+    odd = member_status(2, config, None, state=State.CORRUPT, reason=why)
+    decision = decide(differing(2, of=3, config=config, statuses={2: odd}))
     assert isinstance(decision, Configure)
     assert {m.id for m in decision.voters} == {node_id(0), node_id(1)}
     assert why in decision.why

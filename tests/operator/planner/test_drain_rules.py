@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from tests.operator.builders import answer, configuration, node_id, world
+from tests.operator.builders import configuration, member_status, node_id, world
 
 from oarlock.wire.admin_models import Drain, State
 from oarlock_operator.api.status import OperationStatus
@@ -19,8 +19,8 @@ SCALE_IN = {"operation": OperationStatus(type="ScaleIn", target="3", step="", st
 
 def decide(last: dict[str, Any], leader: int = 0, spec: int = 3, **changes: Any) -> Decision:
     """Plans for four voters. `last` overrides fields in the status of the last voter."""
-    status = answer(3, FOUR, leader).model_copy(update=last)
-    observed = world(spec=spec, config=FOUR, leader=leader, answers={3: status}, **changes)
+    status = member_status(3, FOUR, leader).model_copy(update=last)
+    observed = world(spec=spec, config=FOUR, leader=leader, statuses={3: status}, **changes)
     return plan(observed, diagnose(observed))
 
 

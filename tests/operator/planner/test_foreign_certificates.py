@@ -11,7 +11,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import PrivateFormat
 from tests.operator import oracles
-from tests.operator.controller.support import DAY, HOSTS, authority, give, said, shown
+from tests.operator.controller.support import DAY, HOSTS, authority, condition_text, give, shown
 from tests.operator.fake.cluster import NAME, Sim
 from tests.operator.fuzzer import quiet_logs
 from tests.operator.planner.support import FILES, world
@@ -114,7 +114,7 @@ async def test_a_single_member_is_not_given_a_renewal_that_it_would_not_load() -
     reconciler = await sim.run(30)
     put(sim, certificate(sim.wall(), ca, HOSTS, extensions=[SERVER_ONLY]), ca)
     await sim.run(10, reconciler)
-    assert "without the usage clientAuth" in said(sim, "Degraded")
+    assert "without the usage clientAuth" in condition_text(sim, "Degraded")
     assert shown(sim) == {first}
 
 
@@ -143,8 +143,8 @@ async def test_a_ca_that_expires_before_its_certificate_is_reported_and_can_be_r
     sim = new_sim()
     give(sim, new_ca("short", sim.wall(), 10), HOSTS)
     reconciler = await sim.run(40)
-    assert "CertificateExpires" in said(sim, "Degraded")
-    assert f"CA is valid until {sim.wall() + timedelta(days=10):%Y-%m}" in said(sim, "Degraded")
+    assert "CertificateExpires" in condition_text(sim, "Degraded")
+    assert f"CA is valid until {sim.wall() + timedelta(days=10):%Y-%m}" in condition_text(sim, "Degraded")
     monkeypatch.setattr(oracles, "_reach", lambda *_: None)  # With an expired CA, members do not reach each other.
     sim.now += 11 * DAY
     renewed = give(sim, authority(sim), HOSTS)

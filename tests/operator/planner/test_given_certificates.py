@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from tests.operator.controller.support import HOSTS, authority, give, said, shown
+from tests.operator.controller.support import HOSTS, authority, condition_text, give, shown
 from tests.operator.fake.cluster import Sim
 from tests.operator.fake.http_api_server import kubeconfig
 from tests.support.openssl_certificates import openssl, plain_ca, signed
@@ -35,7 +35,7 @@ async def test_an_unusable_secret_is_reported_and_members_keep_their_certificate
     ]:
         give(sim, mine, HOSTS, **files)
         await sim.run(5, reconciler)
-        assert cause in said(sim, "Degraded")
+        assert cause in condition_text(sim, "Degraded")
         assert shown(sim) == {first}
     second = give(sim, mine, HOSTS, ca_crt=b"  " + mine.certificate.replace(b"\n", b"\r\n  "))
     await sim.run(20, reconciler)
@@ -58,7 +58,7 @@ async def test_only_a_single_member_can_use_a_server_only_certificate(replicas: 
     )
     give(sim, mine, HOSTS, tls_crt=server_only.public_bytes(serialization.Encoding.PEM), tls_key=pair.key)
     await sim.run(40)
-    assert ("without the usage clientAuth" not in said(sim, "Degraded")) is usable
+    assert ("without the usage clientAuth" not in condition_text(sim, "Degraded")) is usable
 
 
 async def test_an_encrypted_key_in_a_kubeconfig_is_rejected_without_a_prompt(

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.operator.builders import CLUSTER_ID, answer, configuration, member, node_id, volume, world
+from tests.operator.builders import CLUSTER_ID, configuration, member, member_status, node_id, volume, world
 from tests.operator.planner.support import decide, reason, voters
 
 from oarlock.quorum_size import quorum
@@ -41,8 +41,8 @@ def test_a_healthy_cluster_is_left_alone() -> None:
 
 def test_replicas_are_not_lowered_without_a_barrier() -> None:
     """Invariant 9: the newest configuration that somebody told may be an old one."""
-    told = world(spec=3, live=5, config=configuration(range(3)), barrier=False)
-    assert diagnose(told).replicas == 5
+    outdated = world(spec=3, live=5, config=configuration(range(3)), barrier=False)
+    assert diagnose(outdated).replicas == 5
 
 
 def test_replicas_are_not_lowered_while_a_change_is_joint() -> None:
@@ -62,14 +62,14 @@ def test_a_removed_member_does_not_bring_its_pod_back() -> None:
     """It still has the configuration in which it stood; the tombstones of the others outvote it."""
     now = configuration(range(3), id="1.20", tombstones=[node_id(3), node_id(4)])
     before = configuration(range(5))
-    late = {4: answer(4, before, 0, state=State.REMOVED)}
-    assert diagnose(world(spec=3, live=3, config=now, answers=late, barrier=False)).replicas == 3
+    late = {4: member_status(4, before, 0, state=State.REMOVED)}
+    assert diagnose(world(spec=3, live=3, config=now, statuses=late, barrier=False)).replicas == 3
 
 
 def test_old_volumes_get_pods_until_a_leader_is_known() -> None:
     """Before a cluster is adopted, only a member can say what is on its disk."""
     disks = [volume(o, cluster_uid="another") for o in range(5)]
-    assert diagnose(world(spec=3, live=3, founded=False, leader=None, volumes=disks)).replicas == 5
+    assert diagnose(world(spec=3, live=3, is_bootstrapped=False, leader=None, volumes=disks)).replicas == 5
 
 
 # ---- gates
@@ -88,8 +88,8 @@ def test_planner_waits_while_a_membership_change_is_uncommitted() -> None:
 
 
 def test_two_cluster_ids_block_all_actions() -> None:
-    other = {1: answer(1, configuration(range(3)), None, cluster_id="other+nonce")}
-    undecided = world(founded=False, answers=other, leader=None)
+    other = {1: member_status(1, configuration(range(3)), None, cluster_id="other+nonce")}
+    undecided = world(is_bootstrapped=False, statuses=other, leader=None)
     assert diagnose(undecided).verdict is ClusterHealth.SPLIT_IDENTITY
     assert reason(decide(undecided)) == "SplitIdentity"
 
@@ -99,8 +99,8 @@ def test_two_cluster_ids_block_all_actions() -> None:
 
 def idle_world(**changes: Any) -> ObservedState:
     """Three empty members of a cluster that is not founded."""
-    said = {o: answer(o, None, None) for o in range(3)}
-    return world(founded=False, leader=None, answers={**said, **changes.pop("answers", {})}, **changes)
+    statuses = {o: member_status(o, None, None) for o in range(3)}
+    return world(is_bootstrapped=False, leader=None, statuses={**statuses, **changes.pop("statuses", {})}, **changes)
 
 
 def test_bootstrap_intent_is_recorded_before_the_request_is_sent() -> None:
@@ -117,10 +117,10 @@ def test_bootstrap_intent_is_rewritten_when_the_seed_has_a_new_disk() -> None:
     before = decide(idle_world())
     assert isinstance(before, WriteBootstrap)
     status = idle_world().cluster.status.model_copy(update={"bootstrap": before.intent})
-    latched = replace(idle_world(), cluster=replace(idle_world().cluster, status=status))
-    assert isinstance(decide(latched), Bootstrap)
-    fresh = answer(0, None, None, node_id=node_id(0, 2))
-    moved = idle_world(answers={0: fresh})
+    recorded = replace(idle_world(), cluster=replace(idle_world().cluster, status=status))
+    assert isinstance(decide(recorded), Bootstrap)
+    fresh = member_status(0, None, None, node_id=node_id(0, 2))
+    moved = idle_world(statuses={0: fresh})
     moved = replace(moved, cluster=replace(moved.cluster, status=status))
     again = decide(moved)
     assert isinstance(again, WriteBootstrap)
@@ -133,9 +133,9 @@ def test_bootstrap_intent_is_rewritten_when_the_seed_has_a_new_disk() -> None:
 def test_bootstrap_waits_until_all_members_are_up_and_empty(broken: str) -> None:
     disks = [volume(0), volume(1), volume(2)]
     if broken == "silent":
-        found = idle_world(answers={2: None})
+        found = idle_world(statuses={2: None})
     elif broken == "still reading":
-        found = idle_world(answers={2: answer(2, None, None, state=State.REPLAYING)})
+        found = idle_world(statuses={2: member_status(2, None, None, state=State.REPLAYING)})
     elif broken == "no pod":
         found = idle_world(spec=4, config=configuration(range(3)), live=4)
     elif broken == "no volume":
@@ -143,16 +143,16 @@ def test_bootstrap_waits_until_all_members_are_up_and_empty(broken: str) -> None
     elif broken == "foreign volume":
         found = idle_world(volumes=[*disks[:2], volume(2, cluster_uid="another")])
     else:
-        found = idle_world(answers={1: answer(1, None, None, volume_uid=None)})
+        found = idle_world(statuses={1: member_status(1, None, None, volume_uid=None)})
     decision = decide(found)
     assert isinstance(decision, RecordVolumeUid if broken == "not told its volume" else Wait)
 
 
 def test_an_old_cluster_is_adopted_only_with_a_quorum() -> None:
     disks = [volume(o, cluster_uid="another") for o in range(3)]
-    without = world(founded=False, volumes=disks, barrier=False)
+    without = world(is_bootstrapped=False, volumes=disks, barrier=False)
     assert reason(decide(without)) == "ForeignVolumes"
-    adopted = decide(world(founded=False, volumes=disks))
+    adopted = decide(world(is_bootstrapped=False, volumes=disks))
     assert isinstance(adopted, WriteBootstrap)
     assert adopted.intent.adopted
     assert adopted.intent.cluster_id == CLUSTER_ID
@@ -176,8 +176,8 @@ def test_scale_out_waits_for_all_pods_rather_than_create_an_even_size() -> None:
 def test_event_for_a_wait_ends_with_exactly_one_period() -> None:
     """What a decision says is a sentence where it waits, and a phrase where it acts."""
     found = world(spec=5, idle=[3], config=configuration(range(3)))
-    (told,) = events.describe_action(with_operation_record(found, diagnose(found), decide(found)))
-    assert told.message.endswith(" before adding them as members.")
+    (event,) = events.describe_action(with_operation_record(found, diagnose(found), decide(found)))
+    assert event.message.endswith(" before adding them as members.")
 
 
 def test_missing_member_is_added_without_waiting_for_the_scale_out_pods() -> None:
@@ -190,20 +190,20 @@ def test_missing_member_is_added_without_waiting_for_the_scale_out_pods() -> Non
 def test_removed_member_is_reset_before_it_is_added_again() -> None:
     """Its id has a tombstone and may not return (rule 15)."""
     now = configuration([0], tombstones=[node_id(1), node_id(2)])
-    left = {o: answer(o, configuration(range(3)), 0, state=State.REMOVED) for o in (1, 2)}
-    action = decide(world(spec=3, config=now, answers=left))
+    left = {o: member_status(o, configuration(range(3)), 0, state=State.REMOVED) for o in (1, 2)}
+    action = decide(world(spec=3, config=now, statuses=left))
     assert action == Reset(action.pod, node_id(1), action.why)  # type: ignore[union-attr]  # equal only to a Reset
 
 
 def test_removed_member_above_the_target_size_is_not_reset() -> None:
     now = configuration([0], tombstones=[node_id(1)])
-    left = {1: answer(1, configuration(range(2)), 0, state=State.REMOVED)}
-    assert decide(world(spec=1, config=now, answers=left)) is IDLE
+    left = {1: member_status(1, configuration(range(2)), 0, state=State.REMOVED)}
+    assert decide(world(spec=1, config=now, statuses=left)) is IDLE
 
 
 def test_members_record_their_volume_uid_before_they_are_added() -> None:
-    new = {o: answer(o, None, None, volume_uid=None) for o in (3, 4)}
-    action = decide(world(spec=5, config=configuration(range(3)), answers=new))
+    new = {o: member_status(o, None, None, volume_uid=None) for o in (3, 4)}
+    action = decide(world(spec=5, config=configuration(range(3)), statuses=new))
     assert isinstance(action, RecordVolumeUid)
     assert action.volume_uid == "volume-3"
 
@@ -224,13 +224,13 @@ def test_scale_in_transfers_leadership_to_a_remaining_member() -> None:
 @pytest.mark.parametrize("state", [State.LAGGING, State.ISOLATED, State.REPLAYING, State.DRAINING])
 def test_scale_in_waits_until_all_remaining_members_participate(state: State) -> None:
     five = configuration(range(5))
-    away = {1: answer(1, five, 0, state=state)}
-    assert reason(decide(world(spec=3, config=five, answers=away))) == "WaitingForMembers"
-    assert reason(decide(world(spec=3, config=five, answers={1: None}))) == "WaitingForMembers"
+    away = {1: member_status(1, five, 0, state=state)}
+    assert reason(decide(world(spec=3, config=five, statuses=away))) == "WaitingForMembers"
+    assert reason(decide(world(spec=3, config=five, statuses={1: None}))) == "WaitingForMembers"
 
 
 def test_scale_in_removes_an_unresponsive_surplus_member() -> None:
-    assert voters(decide(world(spec=3, config=configuration(range(5)), answers={4: None}))) == [0, 1, 2]
+    assert voters(decide(world(spec=3, config=configuration(range(5)), statuses={4: None}))) == [0, 1, 2]
 
 
 def test_reverted_scale_out_removes_its_learners() -> None:
@@ -262,8 +262,8 @@ def test_volume_is_deleted_after_its_member_and_its_pod_are_gone() -> None:
 def test_volume_is_kept_unless_every_condition_for_deletion_holds(kept: str) -> None:
     """Invariant 5, and what else a volume may be worth."""
     if kept == "pod exists":
-        left = {1: answer(1, configuration(range(2)), 0, state=State.REMOVED)}
-        found = delete_world(answers=left, live=1)
+        left = {1: member_status(1, configuration(range(2)), 0, state=State.REMOVED)}
+        found = delete_world(statuses=left, live=1)
     elif kept == "foreign":
         found = delete_world(volumes=[volume(0), volume(1, cluster_uid="another")])
     elif kept == "terminating":
@@ -280,8 +280,8 @@ def test_volume_is_kept_unless_every_condition_for_deletion_holds(kept: str) -> 
 
 def lost_world(lost: int, **changes: Any) -> ObservedState:
     """Three voters, of which some answer with a new, empty identity."""
-    said = {o: answer(o, None, None, node_id=node_id(o, 2)) for o in range(3 - lost, 3)}
-    return world(answers=said, **changes)
+    statuses = {o: member_status(o, None, None, node_id=node_id(o, 2)) for o in range(3 - lost, 3)}
+    return world(statuses=statuses, **changes)
 
 
 def test_lost_member_is_removed() -> None:
@@ -290,7 +290,7 @@ def test_lost_member_is_removed() -> None:
 
 def test_lost_member_is_kept_if_the_remaining_members_would_lack_a_quorum() -> None:
     found = lost_world(1, config=configuration(range(3)))
-    one_away = world(answers={1: None, 2: answer(2, None, None, node_id=node_id(2, 2))})
+    one_away = world(statuses={1: None, 2: member_status(2, None, None, node_id=node_id(2, 2))})
     assert voters(decide(found)) == [0, 1]
     assert reason(decide(one_away)) == "CannotReplace"
 
@@ -298,12 +298,12 @@ def test_lost_member_is_kept_if_the_remaining_members_would_lack_a_quorum() -> N
 def test_foreign_disk_with_data_does_not_prove_that_a_member_is_lost() -> None:
     """Somebody else's disk in the place: the voter's own may come back."""
     three = configuration(range(3))
-    stranger = answer(2, three, None, node_id=node_id(2, 2), cluster_id="other+nonce", state=State.ISOLATED)
-    assert diagnose(world(answers={2: stranger})).lost == frozenset()
+    stranger = member_status(2, three, None, node_id=node_id(2, 2), cluster_id="other+nonce", state=State.ISOLATED)
+    assert diagnose(world(statuses={2: stranger})).lost == frozenset()
 
 
 def test_quorum_lost_is_distinguished_from_quorum_uncertain() -> None:
-    silent = world(leader=None, answers={1: None, 2: None})
+    silent = world(leader=None, statuses={1: None, 2: None})
     assert diagnose(silent).verdict is ClusterHealth.QUORUM_UNCERTAIN
     proven = lost_world(2, leader=None)
     assert diagnose(proven).verdict is ClusterHealth.QUORUM_LOST
@@ -348,29 +348,29 @@ def worlds(draw: st.DrawFn) -> ObservedState:
         min_voters=draw(st.sampled_from([0, 0, 0, 3])),
     )
     leader = draw(st.sampled_from([None, *sorted(present)]))
-    said: dict[int, Any] = {}
+    statuses: dict[int, Any] = {}
     for ordinal in draw(st.sets(st.integers(0, 6))):
         if ordinal == leader:
             continue
         kind = draw(st.sampled_from(["silent", "idle", "old", "state", "volume"]))
         if kind == "silent":
-            said[ordinal] = None
+            statuses[ordinal] = None
         elif kind == "idle":
-            said[ordinal] = answer(ordinal, None, None, node_id=node_id(ordinal, 2))
+            statuses[ordinal] = member_status(ordinal, None, None, node_id=node_id(ordinal, 2))
         elif kind == "old":
-            said[ordinal] = answer(ordinal, config, leader, node_id=node_id(ordinal, 3), state=State.REMOVED)
+            statuses[ordinal] = member_status(ordinal, config, leader, node_id=node_id(ordinal, 3), state=State.REMOVED)
         elif kind == "state":
-            said[ordinal] = answer(ordinal, config, leader, state=draw(st.sampled_from(list(State))))
+            statuses[ordinal] = member_status(ordinal, config, leader, state=draw(st.sampled_from(list(State))))
         else:
-            said[ordinal] = answer(ordinal, config, leader, volume_uid="another")
+            statuses[ordinal] = member_status(ordinal, config, leader, volume_uid="another")
     return world(
         spec=draw(st.integers(1, 6)),
         live=draw(st.integers(1, 7)),
         config=config,
         leader=leader,
         barrier=draw(st.booleans()),
-        answers=said,
-        founded=draw(st.booleans()),
+        statuses=statuses,
+        is_bootstrapped=draw(st.booleans()),
         volumes=[
             volume(o, cluster_uid=draw(st.sampled_from(["uid-of-the-cluster", "another"])))
             for o in sorted(draw(st.sets(st.integers(0, 6))))
@@ -433,5 +433,7 @@ def test_a_scheduled_pod_is_kept_before_adoption_even_if_its_pvc_appears_pending
     volumes = [volume(0), volume(1), volume(2, manifest={"metadata": {}, "status": {"phase": "Pending"}})]
     for node, replicas in (("node-2", 3), ("", 2)):
         silent = dict.fromkeys(range(3))
-        observed = world(spec=2, founded=False, leader=None, answers=silent, volumes=volumes, pods={2: {"node": node}})
+        observed = world(
+            spec=2, is_bootstrapped=False, leader=None, statuses=silent, volumes=volumes, pods={2: {"node": node}}
+        )
         assert diagnose(observed).replicas == replicas

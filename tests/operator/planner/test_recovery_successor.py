@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from tests.operator.builders import CLUSTER_ID, UID, answer, configuration, world
+from tests.operator.builders import CLUSTER_ID, UID, configuration, member_status, world
 
 from oarlock.wire.recovery_decision import clusters_of
 from oarlock_operator import names
@@ -19,9 +19,9 @@ ORIGINS = [CLUSTER_ID, CLUSTER_ID.partition("+")[0] + "+earlier", "unrelated+non
 
 @pytest.mark.parametrize("origin", ORIGINS)
 def test_operator_adopts_only_the_successor_of_the_lost_cluster(origin: str | None) -> None:
-    candidate = answer(1, configuration([1]), 1, cluster_id="demo-uid+new", recovered_from=origin)
+    candidate = member_status(1, configuration([1]), 1, cluster_id="demo-uid+new", recovered_from=origin)
     recovery = RecoveryStatus(request_id="r", cluster_id=CLUSTER_ID, started_time="2026-01-01T00:00:00Z")
-    state = world(leader=None, answers={1: candidate, 2: None}, status={"recovery": recovery})
+    state = world(leader=None, statuses={1: candidate, 2: None}, status={"recovery": recovery})
     state = replace(state, cluster=replace(state.cluster, annotations={names.RECOVER_ANNOTATION: UID}))
     decision = recover_quorum(state, diagnose(state))
     adopted = decision.intent.cluster_id if isinstance(decision, WriteBootstrap) else None
@@ -30,8 +30,8 @@ def test_operator_adopts_only_the_successor_of_the_lost_cluster(origin: str | No
 
 @pytest.mark.parametrize("origin", ORIGINS)
 def test_command_accepts_only_the_successor_of_the_lost_cluster(origin: str | None) -> None:
-    candidate = answer(1, configuration([1]), 1, cluster_id="demo-uid+new", recovered_from=origin)
-    clusters = clusters_of([answer(0, configuration(range(3)), None), candidate])
+    candidate = member_status(1, configuration([1]), 1, cluster_id="demo-uid+new", recovered_from=origin)
+    clusters = clusters_of([member_status(0, configuration(range(3)), None), candidate])
     if origin == CLUSTER_ID:
         assert clusters == ((CLUSTER_ID,), {CLUSTER_ID: "demo-uid+new"})
     else:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.operator.builders import NOW, REVISION, answer, configuration, node_id, volume, world
+from tests.operator.builders import NOW, REVISION, configuration, member_status, node_id, volume, world
 
 from oarlock.quorum_size import quorum
 from oarlock.wire.admin_models import State
@@ -110,21 +110,21 @@ def test_pending_template_causes_no_statefulset_write() -> None:
 
 @pytest.mark.parametrize("away", [1, 2])
 def test_update_does_not_start_while_the_quorum_needs_every_remaining_member(away: int) -> None:
-    found = world(image="a:2", live_image="a:1", answers={away: None})
+    found = world(image="a:2", live_image="a:1", statuses={away: None})
     assert "a quorum needs 2" in waits(decide(found))
     assert pod_templates.choose_to_write(found).hash == hash_of("a:1")
 
 
 def test_five_members_are_updated_around_one_that_is_away() -> None:
-    away = rolling(3, size=5, answers={4: None})
+    away = rolling(3, size=5, statuses={4: None})
     assert removed(decide(away)) == 2
 
 
 def test_update_waits_when_the_limit_of_concurrent_updates_is_reached() -> None:
     full = replace(world(image="a:2", live_image="a:1"), may_roll=False)
     waits(decide(full), "WaitingForOtherClusters")
-    begun = replace(rolling(), may_roll=False)
-    assert removed(decide(begun)) == 2
+    started = replace(rolling(), may_roll=False)
+    assert removed(decide(started)) == 2
 
 
 def test_rollout_slots_are_acquired_and_released() -> None:
@@ -162,20 +162,20 @@ def test_followers_are_restarted_one_by_one_and_the_leader_last() -> None:
 
 def test_leadership_is_transferred_to_the_member_with_the_longest_log() -> None:
     three = configuration(range(3))
-    peers = answer(0, three, 0).peers
+    peers = member_status(0, three, 0).peers
     behind = {**peers, node_id(1): peers[node_id(1)].model_copy(update={"match_index": 7})}
-    last = decide(rolling(1, 2, answers={0: answer(0, three, 0, peers=behind)}))
+    last = decide(rolling(1, 2, statuses={0: member_status(0, three, 0, peers=behind)}))
     assert isinstance(last, Transfer)
     assert last.target == node_id(2)
 
 
 @pytest.mark.parametrize("state", [State.REPLAYING, State.LAGGING, State.ISOLATED, State.DRAINING])
 def test_next_restart_waits_until_the_restarted_member_participates(state: State) -> None:
-    back = {2: answer(2, configuration(range(3)), 0, state=state)}
-    assert "must participate first" in waits(decide(rolling(2, answers=back)))
-    assert "must participate first" in waits(decide(rolling(2, answers={2: None})))
-    five = {4: answer(4, configuration(range(5)), 0, state=state)}
-    waits(decide(rolling(4, size=5, answers=five)))
+    back = {2: member_status(2, configuration(range(3)), 0, state=state)}
+    assert "must participate first" in waits(decide(rolling(2, statuses=back)))
+    assert "must participate first" in waits(decide(rolling(2, statuses={2: None})))
+    five = {4: member_status(4, configuration(range(5)), 0, state=state)}
+    waits(decide(rolling(4, size=5, statuses=five)))
 
 
 def test_next_restart_waits_until_the_restarted_pod_is_ready() -> None:
@@ -194,8 +194,8 @@ def test_corrected_template_and_repair_do_not_wait_for_min_ready_seconds() -> No
     fresh = {2: {"ready_since": NOW - 1, "revision": "demo-half-way"}}
     assert removed(decide(rolling(pods=fresh))) == 2
     three = configuration(range(3))
-    corrupt = {1: answer(1, three, 0, state=State.CORRUPT)}
-    assert isinstance(decide(rolling(2, pods={2: {"ready_since": NOW - 1}}, answers=corrupt)), WriteOperation)
+    corrupt = {1: member_status(1, three, 0, state=State.CORRUPT)}
+    assert isinstance(decide(rolling(2, pods={2: {"ready_since": NOW - 1}}, statuses=corrupt)), WriteOperation)
 
 
 CRASH = Crash(1, NOW - 5, "exit code 1")
@@ -211,9 +211,9 @@ def test_crash_of_the_first_updated_member_causes_a_rollback_even_once_ready() -
 def test_crash_of_a_later_member_pauses_the_update_without_a_rollback() -> None:
     found = rolling(1, 2, pods={1: {"ready_since": NOW - 5, "crash": CRASH}})
     assert "must stay Ready for 30 s" in waits(decide(found))
-    said = conditions.report_degraded(found, diagnose(found))
-    assert (said.status, said.reason) == (True, "MembersRestarted")
-    assert "demo-1 was restarted after exit code 1" in said.message
+    degraded = conditions.report_degraded(found, diagnose(found))
+    assert (degraded.status, degraded.reason) == (True, "MembersRestarted")
+    assert "demo-1 was restarted after exit code 1" in degraded.message
     assert conditions.report_degraded(replace(found, now=NOW + 3600), diagnose(found)).status is False
 
 
@@ -247,7 +247,7 @@ def test_clusters_of_one_or_two_members_are_restarted_with_a_warning() -> None:
     three = decide(rolling())
     assert isinstance(three, RemovePod)
     assert three.warning == ""
-    waits(decide(rolling(size=2, answers={1: None})))
+    waits(decide(rolling(size=2, statuses={1: None})))
 
 
 # ---- what needs no quorum
@@ -255,50 +255,55 @@ def test_clusters_of_one_or_two_members_are_restarted_with_a_warning() -> None:
 
 def test_a_corrected_template_reaches_a_cluster_that_a_bad_one_broke() -> None:
     down = dict.fromkeys(range(3))
-    broken = world(image="a:2", live_image="bad:1", leader=None, answers=down, pods=dict.fromkeys(range(3), PULL))
-    begun = decide(broken)
-    assert isinstance(begun, WriteOperation)
-    going = rolling(leader=None, answers=down, pods=dict.fromkeys(range(3), PULL), status={"rollout": None})
+    broken = world(image="a:2", live_image="bad:1", leader=None, statuses=down, pods=dict.fromkeys(range(3), PULL))
+    started = decide(broken)
+    assert isinstance(started, WriteOperation)
+    going = rolling(leader=None, statuses=down, pods=dict.fromkeys(range(3), PULL), status={"rollout": None})
     assert removed(decide(going)) == 2
-    ending = rolling(leader=None, answers=down, pods={0: PULL, 1: PULL, 2: {**PULL, "terminating": True}})
+    ending = rolling(leader=None, statuses=down, pods={0: PULL, 1: PULL, 2: {**PULL, "terminating": True}})
     assert not isinstance(decide(ending), RemovePod)
 
 
 def test_cluster_that_was_never_bootstrapped_accepts_a_corrected_template() -> None:
     down = dict.fromkeys(range(3))
     never = world(
-        image="a:2", live_image="bad:1", leader=None, answers=down, pods=dict.fromkeys(range(3), PULL), founded=False
+        image="a:2",
+        live_image="bad:1",
+        leader=None,
+        statuses=down,
+        pods=dict.fromkeys(range(3), PULL),
+        is_bootstrapped=False,
     )
     assert isinstance(decide(never), WriteOperation)
 
 
 def test_corrected_template_for_a_broken_cluster_ignores_the_rollout_limit() -> None:
     down = dict.fromkeys(range(3))
-    broken = world(image="a:2", live_image="bad:1", leader=None, answers=down, pods=dict.fromkeys(range(3), PULL))
+    broken = world(image="a:2", live_image="bad:1", leader=None, statuses=down, pods=dict.fromkeys(range(3), PULL))
     assert isinstance(decide(replace(broken, may_roll=False)), WriteOperation)
 
 
 @pytest.mark.parametrize("pod", [{"ready": True}, {"ready": False}])
 def test_unresponsive_member_without_a_pod_error_is_not_restarted(pod: dict[str, Any]) -> None:
     """We may be the ones who are cut off: Kubernetes must name an error too."""
-    silent = rolling(leader=None, answers=dict.fromkeys(range(3)), pods=dict.fromkeys(range(3), pod))
+    silent = rolling(leader=None, statuses=dict.fromkeys(range(3)), pods=dict.fromkeys(range(3), pod))
     assert not isinstance(decide(silent), RemovePod)
 
 
 @pytest.mark.parametrize("state", [State.REPLAYING, State.LAGGING, State.DRAINING, State.CORRUPT])
 def test_busy_member_is_not_restarted(state: State) -> None:
-    busy = {2: answer(2, configuration(range(3)), 0, state=state)}
-    assert not isinstance(decide(rolling(leader=None, answers=busy)), RemovePod)
+    busy = {2: member_status(2, configuration(range(3)), 0, state=state)}
+    assert not isinstance(decide(rolling(leader=None, statuses=busy)), RemovePod)
 
 
 def test_isolated_members_are_restarted_only_if_there_is_no_leader() -> None:
     """A flag that keeps them apart leaves them all Ready and Isolated: the budget lets one go at a time."""
-    apart = {o: answer(o, configuration(range(3)), None, state=State.ISOLATED) for o in range(3)}
-    assert removed(decide(rolling(leader=None, barrier=False, answers=apart))) == 2
+    apart = {o: member_status(o, configuration(range(3)), None, state=State.ISOLATED) for o in range(3)}
+    assert removed(decide(rolling(leader=None, barrier=False, statuses=apart))) == 2
     down = {0: {"ready": False}}  # the budget may let no other go before this one is back
-    assert removed(decide(rolling(leader=None, barrier=False, answers=apart, pods=down))) == 0
+    assert removed(decide(rolling(leader=None, barrier=False, statuses=apart, pods=down))) == 0
     one = {2: apart[2]}
-    assert not isinstance(decide(rolling(answers=one)), RemovePod)
+    assert not isinstance(decide(rolling(statuses=one)), RemovePod)
 
 
 # ---- giving up
@@ -306,7 +311,7 @@ def test_isolated_members_are_restarted_only_if_there_is_no_leader() -> None:
 
 def test_template_is_marked_failed_if_the_first_member_does_not_start() -> None:
     late = {**PULL, "created": NOW - ERROR_DEADLINE_SECONDS - 1}
-    action = decide(rolling(2, answers={2: None}, pods={2: late}))
+    action = decide(rolling(2, statuses={2: None}, pods={2: late}))
     assert isinstance(action, WriteRollout)
     assert action.rollout.failed_hash == hash_of("a:2")
     assert action.rollout.good_hash == hash_of("a:1")
@@ -325,31 +330,31 @@ def test_template_is_marked_failed_if_the_first_member_does_not_start() -> None:
     ],
 )
 def test_template_is_marked_failed_only_after_the_first_members_deadline(pod: dict[str, Any], given_up: bool) -> None:
-    found = rolling(2, answers={2: None}, pods={2: pod})
+    found = rolling(2, statuses={2: None}, pods={2: pod})
     assert isinstance(decide(found), WriteRollout) is given_up
 
 
 def test_responding_member_fails_the_template_only_if_it_cannot_read_its_log() -> None:
     late = {"ready": False, "created": NOW - 3600}
     three = configuration(range(3))
-    replaying = {2: answer(2, three, 0, state=State.REPLAYING)}
-    assert not isinstance(decide(rolling(2, answers=replaying, pods={2: late})), WriteRollout)
+    replaying = {2: member_status(2, three, 0, state=State.REPLAYING)}
+    assert not isinstance(decide(rolling(2, statuses=replaying, pods={2: late})), WriteRollout)
     why = "the log has an entry of kind 9: run a newer version"
-    outdated = {2: answer(2, three, 0, state=State.OUTDATED, reason=why)}
+    outdated = {2: member_status(2, three, 0, state=State.OUTDATED, reason=why)}
     now = {"ready": False, "created": NOW - 1}
-    decision = decide(rolling(2, answers=outdated, pods={2: now}))
+    decision = decide(rolling(2, statuses=outdated, pods={2: now}))
     assert isinstance(decision, WriteRollout), "an older version: no time would help"
     assert why in decision.rollout.failed_reason
 
 
 def test_template_that_one_member_runs_successfully_is_not_rolled_back() -> None:
     late = {**PULL, "created": NOW - 3600}
-    assert "must participate first" in waits(decide(rolling(1, 2, answers={1: None}, pods={1: late})))
+    assert "must participate first" in waits(decide(rolling(1, 2, statuses={1: None}, pods={1: late})))
 
 
 def test_no_rollback_happens_without_a_last_good_template() -> None:
     late = {**PULL, "created": NOW - 3600}
-    found = rolling(2, answers={2: None}, pods={2: late}, status={"rollout": RolloutStatus()})
+    found = rolling(2, statuses={2: None}, pods={2: late}, status={"rollout": RolloutStatus()})
     assert not isinstance(decide(found), WriteRollout)
 
 
@@ -357,7 +362,7 @@ def taken_back(**changes: Any) -> ObservedState:
     """a:2 failed on demo-2; the StatefulSet still holds it."""
     failed = good(failed_hash=hash_of("a:2"), failed_reason="demo-2 did not start")
     status = {"rollout": failed, **changes.pop("status", {})}
-    return rolling(2, answers={2: None}, pods={2: PULL}, status=status, **changes)
+    return rolling(2, statuses={2: None}, pods={2: PULL}, status=status, **changes)
 
 
 def test_the_last_good_template_is_written_as_kubernetes_kept_it() -> None:
@@ -386,14 +391,14 @@ def test_rollback_recreates_only_the_failed_pod_and_is_then_reported() -> None:
     status = {"rollout": good(failed_hash=hash_of("a:2"), failed_reason="demo-2 did not start")}
     pods: dict[int, dict[str, Any]] = {2: {**PULL, "revision": "demo-failed"}}
     back = world(
-        image="a:2", live_image="a:1", answers={2: None}, pods=pods, status={**status, "operation": operation("a:1")}
+        image="a:2", live_image="a:1", statuses={2: None}, pods=pods, status={**status, "operation": operation("a:1")}
     )
     assert removed(decide(back)) == 2
     healed = world(image="a:2", live_image="a:1", status=status)
-    said = plan(healed, diagnose(healed))
-    assert isinstance(said, Wait)
-    assert said.blocked
-    assert "demo-2 did not start" in waits(said, "RolledBack")
+    planned = plan(healed, diagnose(healed))
+    assert isinstance(planned, Wait)
+    assert planned.blocked
+    assert "demo-2 did not start" in waits(planned, "RolledBack")
     assert [s.manifest["kind"] for s in plan_children(healed, diagnose(healed)) if isinstance(s, Apply)].count(
         "StatefulSet"
     ) <= 1
@@ -404,10 +409,10 @@ def test_unresponsive_pod_of_a_failed_template_is_recreated() -> None:
     """Kubernetes names no error; it was given up all the same, and nothing else may happen before it is gone."""
     status = {"rollout": good(failed_hash=hash_of("a:2"), failed_reason="x"), "operation": operation("a:1")}
     pods: dict[int, dict[str, Any]] = {0: {"revision": OLD}, 1: {"revision": OLD}, 2: {"ready": False}}
-    still = world(image="a:2", answers={2: None}, pods=pods, status={**status, "operation": operation("a:2")})
+    still = world(image="a:2", statuses={2: None}, pods=pods, status={**status, "operation": operation("a:2")})
     assert isinstance(decide(still), WriteOperation)
     pods = {2: {"ready": False, "revision": "demo-failed"}}
-    written = world(image="a:2", live_image="a:1", answers={2: None}, pods=pods, status=status)
+    written = world(image="a:2", live_image="a:1", statuses={2: None}, pods=pods, status=status)
     assert removed(decide(written)) == 2
 
 
@@ -429,7 +434,7 @@ def test_unfinished_template_never_becomes_the_rollback_target() -> None:
     action = decide(half)
     assert isinstance(action, WriteOperation)
     down = dict.fromkeys(range(3))
-    never = world(image="a:2", live_image="bad:1", leader=None, answers=down, pods=dict.fromkeys(range(3), PULL))
+    never = world(image="a:2", live_image="bad:1", leader=None, statuses=down, pods=dict.fromkeys(range(3), PULL))
     assert isinstance(decide(never), WriteOperation)  # and no rollout with bad:1 in it
 
 
@@ -455,7 +460,7 @@ def worlds(draw: st.DrawFn) -> ObservedState:
     size = draw(st.integers(1, 5))
     leader = draw(st.sampled_from([None, *range(size)]))
     config = configuration(range(size))
-    pods, said = {}, {}
+    pods, statuses = {}, {}
     for ordinal in range(size):
         error = draw(st.sampled_from(["", "", "ImagePullBackOff", "CrashLoopBackOff"]))
         pods[ordinal] = {
@@ -468,7 +473,7 @@ def worlds(draw: st.DrawFn) -> ObservedState:
         }
         if ordinal != leader and draw(st.booleans()):
             state = draw(st.sampled_from([None, *State]))
-            said[ordinal] = None if state is None else answer(ordinal, config, leader, state=state)
+            statuses[ordinal] = None if state is None else member_status(ordinal, config, leader, state=state)
     image = draw(st.sampled_from(["a:1", "a:2", "a:3"]))
     failed = draw(st.sampled_from(["", hash_of("a:2"), hash_of("a:3")]))
     return world(
@@ -477,7 +482,7 @@ def worlds(draw: st.DrawFn) -> ObservedState:
         live_image=draw(st.sampled_from(["a:1", "a:2", "a:3"])),
         leader=leader,
         barrier=draw(st.booleans()),
-        answers=said,
+        statuses=statuses,
         pods=pods,
         gone=draw(st.sampled_from([[], [], [size - 1]])) if leader != size - 1 else [],
         status={

@@ -6,9 +6,9 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.operator.builders import UID, answer, configuration, member, node_id, pod, volume, world
+from tests.operator.builders import UID, configuration, member, member_status, node_id, pod, volume, world
 from tests.operator.fake.cluster import NAME, Sim
-from tests.operator.planner.support import decide, healthy, ids, reason, told, voters
+from tests.operator.planner.support import condition_of, decide, healthy, ids, reason, voters
 
 from oarlock.wire.admin_models import State
 from oarlock_operator import names
@@ -37,8 +37,8 @@ def silent(*, nodes: tuple[KubeNode, ...] | None = NODES, replace_id: str = "", 
     """Member 1 of three does not answer; it ran on node-1, where its volume is."""
     changes.setdefault("volumes", [claim(o) for o in range(3)])
     mounts = {names.claim(NAME, o): (names.pod(NAME, o),) for o in range(3)} | changes.pop("mounts", {})
-    places = {o: {"node": f"node-{o}"} | changes.get("pods", {}).get(o, {}) for o in range(3)}
-    found = world(answers={1: None} | changes.pop("answers", {}), **{**changes, "pods": places})
+    placements = {o: {"node": f"node-{o}"} | changes.get("pods", {}).get(o, {}) for o in range(3)}
+    found = world(statuses={1: None} | changes.pop("statuses", {}), **{**changes, "pods": placements})
     hosts = {f"pv-{o}": tuple(n for n in nodes if n.name == f"node-{o}") for o in range(3)} if nodes is not None else {}
     hidden = "" if nodes is not None else "Nodes cannot be read."
     cluster = replace(found.cluster, annotations={names.REPLACE_ANNOTATION: replace_id} if replace_id else {})
@@ -96,13 +96,13 @@ def test_replace_annotation_applies_only_to_the_exact_node_id() -> None:
 def test_an_outdated_member_is_never_lost() -> None:
     three = configuration(range(3))
     for changes in ({}, {"volume_uid": "another"}):
-        old = answer(1, three, 0, state=State.OUTDATED, **changes)
-        assert diagnose(world(answers={1: old})).lost == frozenset()
+        old = member_status(1, three, 0, state=State.OUTDATED, **changes)
+        assert diagnose(world(statuses={1: old})).lost == frozenset()
 
 
 def test_quorum_is_uncertain_while_terminating_pvcs_are_still_mounted() -> None:
     ending = [claim(0), claim(1, terminating=True), claim(2, terminating=True)]
-    found = silent(volumes=ending, leader=None, answers={2: None})
+    found = silent(volumes=ending, leader=None, statuses={2: None})
     assert diagnose(found).verdict is ClusterHealth.QUORUM_UNCERTAIN  # their pods hold the claims still
 
 
@@ -140,7 +140,9 @@ def test_disk_is_tied_to_a_node_only_if_it_names_exactly_one_node(
 
 def ending(*finalizers: str, **changes: Any) -> ObservedState:
     disks = [claim(0), claim(1, *finalizers, terminating=True), claim(2)]
-    return silent(volumes=disks, answers={1: answer(1, configuration(range(3)), changes.get("leader", 0))}, **changes)
+    return silent(
+        volumes=disks, statuses={1: member_status(1, configuration(range(3)), changes.get("leader", 0))}, **changes
+    )
 
 
 def test_a_mounted_claim_that_is_being_deleted_is_a_lost_disk() -> None:
@@ -159,8 +161,8 @@ def test_leader_with_a_terminating_pvc_transfers_leadership_first() -> None:
 def test_all_claims_deleted_at_once_are_replaced_one_by_one() -> None:
     """`kubectl delete pvc --all`: nobody is gone yet, and nobody need be."""
     disks = [claim(o, terminating=True) for o in range(3)]
-    said = {1: answer(1, configuration(range(3)), 2)}
-    assert voters(decide(silent(volumes=disks, leader=2, answers=said))) == [1, 2]
+    statuses = {1: member_status(1, configuration(range(3)), 2)}
+    assert voters(decide(silent(volumes=disks, leader=2, statuses=statuses))) == [1, 2]
 
 
 @pytest.mark.parametrize("how", ["foreign finalizer", "another pod", "one is away", "not seen"])
@@ -172,16 +174,16 @@ def test_member_keeps_its_terminating_pvc_while_replacement_is_blocked(how: str)
     elif how == "one is away":
         five = configuration(range(5))
         disks = [claim(o, terminating=o == 1) for o in range(5)]
-        found = silent(spec=5, config=five, volumes=disks, answers={1: answer(1, five, 0), 4: None})
+        found = silent(spec=5, config=five, volumes=disks, statuses={1: member_status(1, five, 0), 4: None})
     else:
         found = replace(ending(), surroundings=None)
     decision = decide(found)
     assert reason(decision) == "PodCreationBlocked"
     assert isinstance(decision, Wait)
-    said = conditions.report_degraded(found, diagnose(found))
-    assert (said.status, said.reason) == (True, "PodCreationBlocked")
+    degraded = conditions.report_degraded(found, diagnose(found))
+    assert (degraded.status, degraded.reason) == (True, "PodCreationBlocked")
     words = {"foreign finalizer": "finalizer example.com/hold", "another pod": "debug", "one is away": node_id(4)}
-    assert words.get(how, "has not yet checked") in said.message
+    assert words.get(how, "has not yet checked") in degraded.message
     assert words.get(how, "has not yet checked") in decision.message
 
 
@@ -189,8 +191,8 @@ def test_scale_in_is_not_blocked_by_a_stuck_pvc() -> None:
     """It may be the way out: the place itself is given up."""
     five = configuration(range(5))
     disks = [claim(o, *(["example.com/hold"] if o == 4 else []), terminating=o == 4) for o in range(5)]
-    said = {1: answer(1, five, 0)}
-    action = decide(silent(spec=3, config=five, volumes=disks, answers=said))
+    statuses = {1: member_status(1, five, 0)}
+    action = decide(silent(spec=3, config=five, volumes=disks, statuses=statuses))
     assert isinstance(action, Configure)
     assert node_id(4) not in {one.id for one in action.voters}
 
@@ -221,15 +223,15 @@ def test_replace_annotation_for_the_old_member_does_not_affect_the_new_disk() ->
 
 
 def test_removed_member_that_responds_is_reset_and_keeps_its_pvc() -> None:
-    left = {1: answer(1, configuration(range(3)), 0, state=State.REMOVED)}
-    found = removed(nodes=NODES[::2], replace_id=node_id(1), answers=left)
+    left = {1: member_status(1, configuration(range(3)), 0, state=State.REMOVED)}
+    found = removed(nodes=NODES[::2], replace_id=node_id(1), statuses=left)
     assert isinstance(decide(found), Reset)
 
 
 def test_no_disk_is_replaced_while_another_voter_is_away() -> None:
     four = configuration([0, 2, 3, 4], tombstones=[node_id(1)])
     disks = [claim(o) for o in range(5)]
-    found = silent(spec=5, config=four, nodes=NODES[::2], volumes=disks, answers={4: None})
+    found = silent(spec=5, config=four, nodes=NODES[::2], volumes=disks, statuses={4: None})
     decision = decide(found)
     assert reason(decision) == "WaitingForPods"
     assert isinstance(decision, Wait)
@@ -238,8 +240,8 @@ def test_no_disk_is_replaced_while_another_voter_is_away() -> None:
 
 def test_idle_member_on_a_terminating_pvc_is_not_added() -> None:
     gone = [claim(0), claim(1, "example.com/hold", terminating=True), claim(2)]
-    fresh = {1: answer(1, None, None, node_id=node_id(1, 2))}
-    decision = decide(removed(volumes=gone, answers=fresh))
+    fresh = {1: member_status(1, None, None, node_id=node_id(1, 2))}
+    decision = decide(removed(volumes=gone, statuses=fresh))
     assert reason(decision) == "WaitingForPods"
 
 
@@ -250,16 +252,16 @@ def test_idle_member_on_a_terminating_pvc_is_not_added() -> None:
 def test_node_that_hosts_enough_members_to_break_the_quorum_is_reported(nodes: str, shared: bool) -> None:
     size = len(nodes)
     found = world(spec=size, config=configuration(range(size)), pods={o: {"node": n} for o, n in enumerate(nodes)})
-    said = conditions.report_degraded(found, diagnose(found))
-    assert (said.reason == "SharedNode") is shared
+    degraded = conditions.report_degraded(found, diagnose(found))
+    assert (degraded.reason == "SharedNode") is shared
     if shared:
-        assert "Node a" in said.message
+        assert "Node a" in degraded.message
 
 
 # ---- whole passes
 
 
-async def founded() -> Sim:
+async def bootstrapped() -> Sim:
     sim = Sim(3)
     sim.add_node("spare")
     await sim.run(40)
@@ -271,7 +273,7 @@ async def founded() -> Sim:
 @pytest.mark.parametrize("which", [0, 1, 2])
 @pytest.mark.parametrize("how", ["node deleted", "out of service", "claim deleted", "annotation"])
 async def test_a_lost_disk_is_replaced(how: str, which: int) -> None:
-    sim = await founded()
+    sim = await bootstrapped()
     before = ids(sim)
     node = sim.node_of(which)
     assert node is not None
@@ -304,14 +306,14 @@ async def test_a_lost_disk_is_replaced(how: str, which: int) -> None:
 
 @pytest.mark.slow
 async def test_foreign_finalizer_blocks_replacement_until_it_is_removed() -> None:
-    sim = await founded()
+    sim = await bootstrapped()
     before = ids(sim)
     sim.hold_claim(1)
     sim.delete_claim(1)
     await sim.run(20)
     assert ids(sim) == before
-    assert told(sim, "Degraded").reason == "PodCreationBlocked"
-    assert "example.com/hold" in told(sim, "Degraded").message
+    assert condition_of(sim, "Degraded").reason == "PodCreationBlocked"
+    assert "example.com/hold" in condition_of(sim, "Degraded").message
     assert sim.objects[("PodDisruptionBudget", NAME)]["spec"]["minAvailable"] == 3
     sim.hold_claim(1, None)
     await sim.run(60)
@@ -321,7 +323,7 @@ async def test_foreign_finalizer_blocks_replacement_until_it_is_removed() -> Non
 
 @pytest.mark.slow
 async def test_claims_deleted_all_at_once_lose_nothing() -> None:
-    sim = await founded()
+    sim = await bootstrapped()
     for ordinal in range(3):
         sim.delete_claim(ordinal)
     await sim.run(120)
@@ -330,7 +332,7 @@ async def test_claims_deleted_all_at_once_lose_nothing() -> None:
 
 @pytest.mark.slow
 async def test_cluster_recreated_without_pvc_0_is_adopted() -> None:
-    sim = await founded()
+    sim = await bootstrapped()
     group = sim.group()
     sim.delete_cluster()
     sim.delete_claim(0)
@@ -346,7 +348,7 @@ async def test_cluster_recreated_without_pvc_0_is_adopted() -> None:
 
 @pytest.mark.slow
 async def test_orphans_are_taken_over_without_a_restart() -> None:
-    sim = await founded()
+    sim = await bootstrapped()
     pods = {key: pod["metadata"]["uid"] for key, pod in sim.objects.items() if key[0] == "Pod"}
     group = sim.group()
     sim.delete_cluster(orphan=True)
@@ -365,7 +367,7 @@ async def test_orphans_are_taken_over_without_a_restart() -> None:
 
 @pytest.mark.slow
 async def test_volume_expansion_recreates_the_statefulset_without_restarting_pods() -> None:
-    sim = await founded()
+    sim = await bootstrapped()
     pods = {key: pod["metadata"]["uid"] for key, pod in sim.objects.items() if key[0] == "Pod"}
     before = sim.objects[("StatefulSet", NAME)]["metadata"]["uid"]
     sim.edit(storage={"size": "2Gi", "retention": {"whenDeleted": "Retain", "whenScaled": "Retain"}})
@@ -386,24 +388,24 @@ async def test_volume_expansion_recreates_the_statefulset_without_restarting_pod
 @pytest.mark.slow
 async def test_full_disks_grow_without_a_leader() -> None:
     """No member is ready, and none leads: the disks are what stops them."""
-    sim = await founded()
+    sim = await bootstrapped()
     sim.down |= {names.pod(NAME, ordinal) for ordinal in range(3)}
     await sim.run(5)
-    assert told(sim, "Available").status == "False"
+    assert condition_of(sim, "Available").status == "False"
     sim.edit(storage={"size": "2Gi"})
     await sim.run(3)
     disks = [sim.objects[("PersistentVolumeClaim", names.claim(NAME, ordinal))] for ordinal in range(3)]
     assert [one["spec"]["resources"]["requests"]["storage"] for one in disks] == ["2Gi"] * 3
 
 
-@pytest.mark.parametrize("said", ["", "waiting for the node"])
-def test_pending_volume_expansion_is_reported(said: str) -> None:
-    status = {"capacity": {"storage": "1Gi"}, "conditions": [{"type": "FileSystemResizePending", "message": said}]}
+@pytest.mark.parametrize("message", ["", "waiting for the node"])
+def test_pending_volume_expansion_is_reported(message: str) -> None:
+    status = {"capacity": {"storage": "1Gi"}, "conditions": [{"type": "FileSystemResizePending", "message": message}]}
     manifest = {**claim(1).manifest, "spec": {"resources": {"requests": {"storage": "2Gi"}}}, "status": status}
     found = world(volumes=[claim(0), volume(1, manifest=manifest), claim(2)], storage={"size": "2Gi"})
     degraded = conditions.report_degraded(found, diagnose(found))
     assert (degraded.status, degraded.reason) == (True, "VolumesGrowing")
-    assert degraded.message == f"PVC data-demo-1 is being expanded from 1Gi to 2Gi{f': {said}' if said else ''}."
+    assert degraded.message == f"PVC data-demo-1 is being expanded from 1Gi to 2Gi{f': {message}' if message else ''}."
 
 
 def test_a_statefulset_that_is_gone_does_not_come_back_smaller() -> None:

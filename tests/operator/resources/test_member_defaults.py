@@ -34,8 +34,8 @@ print(json.dumps([made.hash, made.body]))
 
 @pytest.fixture(scope="module")
 def released_template(tmp_path_factory: pytest.TempPathFactory) -> Template:
-    place: pathlib.Path = tmp_path_factory.mktemp("released")
-    command = [*releases.python(releases.V0_2_0, place), "-c", RENDER]
+    directory: pathlib.Path = tmp_path_factory.mktemp("released")
+    command = [*releases.python(releases.V0_2_0, directory), "-c", RENDER]
     return Template(*json.loads(subprocess.run(command, capture_output=True, text=True, check=True).stdout))
 
 

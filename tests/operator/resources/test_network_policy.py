@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from tests.operator.builders import NAME, NAMESPACE, world
-from tests.operator.controller.support import AuthSim, disruptions, running, said
+from tests.operator.controller.support import AuthSim, condition_text, disruptions, running
 from tests.support.network_policies import Source, open_ports
 
 from oarlock_operator import names
@@ -85,10 +85,10 @@ async def test_disabling_deletes_only_the_operators_policy() -> None:
     sim.put({"apiVersion": "networking.k8s.io/v1", "kind": POLICY[0], "metadata": {"name": POLICY[1]}, "spec": {}})
     await sim.run(2, reconciler)
     assert POLICY in sim.objects
-    assert said(sim, "Available").startswith("True")
+    assert condition_text(sim, "Available").startswith("True")
     sim.edit(networkPolicy=None)
     await sim.run(2, reconciler)
-    assert "NameTaken" in said(sim, "Available")
+    assert "NameTaken" in condition_text(sim, "Available")
     assert (sim.objects[POLICY]["spec"], disruptions(sim)) == ({}, [])
 
 

@@ -106,8 +106,8 @@ async def test_full_quota_is_accepted_if_the_new_pods_fit_in_place_of_the_old_po
     spec = Spec.model_validate({"resources": {"requests": {"cpu": cpu}}, "pod": {"labels": {"a": "b"}}})
     seen = reconciler._cached.world
     want = statefulset.build_template(seen.cluster.with_spec(resources=spec.resources, pod=spec.pod), "image")
-    told = f"exceeded quota: all, requested: requests.cpu={cpu},pods=1, used: requests.cpu=3,pods=3, limited: "
-    assert pod_admission_check._fits_quota(f"{told}requests.cpu={limit},pods=3", seen, want) is not refused
+    message = f"exceeded quota: all, requested: requests.cpu={cpu},pods=1, used: requests.cpu=3,pods=3, limited: "
+    assert pod_admission_check._fits_quota(f"{message}requests.cpu={limit},pods=3", seen, want) is not refused
 
 
 # ---- spec.service

@@ -18,7 +18,7 @@ class MachineSim(Sim):
         super().__init__(replicas)
         self.upgrade: dict[str, object] = {}
 
-    def answer(self, pod: Manifest, now: StatusResponse) -> StatusResponse:
+    def deliver_status(self, pod: Manifest, now: StatusResponse) -> StatusResponse:
         is_new = pod["spec"]["containers"][0]["image"] == "a:2"
         return now.model_copy(
             update={"class_version": 1, "member_class_version": 1, **(self.upgrade if is_new else {})}

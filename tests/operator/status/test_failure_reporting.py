@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from tests.operator.controller.recovery_support import ask
 from tests.operator.fake.cluster import NAME, NAMESPACE, Sim
-from tests.operator.planner.support import told
+from tests.operator.planner.support import condition_of
 
 from oarlock_operator import names
 from oarlock_operator.api.status import OperationStatus, OperationType
@@ -30,12 +30,12 @@ ACTIONS = (*typing.get_args(actions.Action), actions.TakeSnapshot, actions.Recon
 async def running(replicas: int = 1) -> tuple[Sim, Reconciler]:
     sim = Sim(replicas)
     operator = await sim.run(10 + 2 * replicas)
-    assert told(sim, "Progressing").reason == "Idle"
+    assert condition_of(sim, "Progressing").reason == "Idle"
     return sim, operator
 
 
 def progress(sim: Sim) -> tuple[str, str]:
-    return told(sim, "Progressing").status, told(sim, "Progressing").reason
+    return condition_of(sim, "Progressing").status, condition_of(sim, "Progressing").reason
 
 
 def events(sim: Sim) -> list[dict[str, Any]]:
@@ -85,10 +85,10 @@ async def test_an_unexpected_exception_appears_in_the_status(
                 await operator.reconcile(woken=True)
     assert len(sim.writes) == 1
     assert progress(sim) == ("False", "ReconcileError")
-    assert "ValueError: a bug" in told(sim, "Progressing").message
-    assert told(sim, "Available").status == "Unknown"
+    assert "ValueError: a bug" in condition_of(sim, "Progressing").message
+    assert condition_of(sim, "Available").status == "Unknown"
     await operator.reconcile(woken=False)
-    assert (told(sim, "Available").status, progress(sim)) == ("True", ("False", "Idle"))
+    assert (condition_of(sim, "Available").status, progress(sim)) == ("True", ("False", "Idle"))
 
 
 async def test_an_exception_in_a_write_leaves_the_other_conditions(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -97,8 +97,8 @@ async def test_an_exception_in_a_write_leaves_the_other_conditions(monkeypatch: 
     sim.scale(3)
     with pytest.raises(ValueError, match="a bug"):
         await operator.reconcile(woken=True)
-    assert (told(sim, "Available").status, progress(sim)) == ("True", ("False", "ReconcileError"))
-    assert "ValueError: a bug" in told(sim, "Progressing").message
+    assert (condition_of(sim, "Available").status, progress(sim)) == ("True", ("False", "ReconcileError"))
+    assert "ValueError: a bug" in condition_of(sim, "Progressing").message
 
 
 async def test_a_rejection_backs_off_although_its_text_changes(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -117,7 +117,7 @@ async def test_a_reconcile_that_times_out_appears_in_the_status(monkeypatch: pyt
     monkeypatch.setattr(observe, "query_members", lambda *_: asyncio.Event().wait())
     with pytest.raises(TimeoutError):
         await operator.reconcile(woken=True)
-    assert "timed out" in told(sim, "Progressing").message
+    assert "timed out" in condition_of(sim, "Progressing").message
 
 
 @pytest.mark.parametrize("forbidden", ["Pod", "Lease"])
@@ -134,7 +134,7 @@ async def test_a_read_that_stays_forbidden_appears_in_the_status(forbidden: str)
         with pytest.raises(KubeError):
             await operator.reconcile(woken=True)
         assert progress(sim) == ("False", expected)
-    assert f"{forbidden} is forbidden" in told(sim, "Progressing").message
+    assert f"{forbidden} is forbidden" in condition_of(sim, "Progressing").message
 
 
 # -- no progress -------------------------------------------------------------------------------------------------------
@@ -151,7 +151,7 @@ async def test_a_scale_out_without_progress_is_stuck_until_it_continues() -> Non
     sim.now += 20
     await sim.run(1, operator)
     assert progress(sim) == ("False", "Stuck")
-    message = told(sim, "Progressing").message
+    message = condition_of(sim, "Progressing").message
     assert message.startswith("Scaling out to 3 voters has made no progress for more than 5 minutes. WaitingForPods: ")
     assert "demo-2" in message
 
@@ -189,7 +189,7 @@ async def test_a_recovery_that_waits_for_a_silent_member_is_stuck() -> None:
     sim.now += stall_detection.STUCK_SECONDS
     await sim.run(1, operator)
     assert progress(sim) == ("False", "Stuck")
-    assert "RecoveryBlocked: " in told(sim, "Progressing").message
+    assert "RecoveryBlocked: " in condition_of(sim, "Progressing").message
 
 
 async def test_a_quiet_cluster_is_never_stuck() -> None:
@@ -214,7 +214,7 @@ async def test_a_write_that_is_always_undone_backs_off_and_is_reported(services:
     sim.watch.append(undo)
     assert (await delays(sim, operator, 12))[-2:] == [30, 30]
     assert progress(sim) == ("False", "Stuck")
-    assert "no lasting effect: applied Service/demo" in told(sim, "Progressing").message
+    assert "no lasting effect: applied Service/demo" in condition_of(sim, "Progressing").message
     sim.watch.clear()
     await delays(sim, operator, 3)
     assert progress(sim) == ("False", "Idle")
@@ -228,10 +228,10 @@ async def test_pods_that_the_statefulset_cannot_create_are_reported() -> None:
     sim.put({"kind": "Event", "metadata": {"name": "e", "namespace": NAMESPACE}, "message": message, **warning})
     operator = await sim.run(4 + int(stall_detection.REFUSED_SECONDS))
     assert progress(sim) == ("False", "PodsRefused")
-    assert why in told(sim, "Progressing").message
+    assert why in condition_of(sim, "Progressing").message
     sim.edit(pod=None)
     await sim.run(20, operator)
-    assert (told(sim, "Available").status, progress(sim)) == ("True", ("False", "Idle"))
+    assert (condition_of(sim, "Available").status, progress(sim)) == ("True", ("False", "Idle"))
 
 
 # -- retained volumes --------------------------------------------------------------------------------------------------
@@ -256,7 +256,7 @@ async def test_a_retained_volume_is_ignored_until_it_is_used_again(with_the_scal
     unused["spec"]["resources"]["requests"]["storage"] = "2Gi"
     unused["status"]["capacity"] = {"storage": "1Gi"}
     await operator.reconcile(woken=True)
-    assert told(sim, "Degraded").reason == "AllHealthy"
+    assert condition_of(sim, "Degraded").reason == "AllHealthy"
 
     sim.scale(3)
     await sim.run(3, operator)

@@ -10,7 +10,7 @@ import pytest
 from pydantic import ValidationError
 from tests.operator import status_oracles
 from tests.operator.backups.support import BACKUP, HOURLY, finish, hours, kubernetes, live
-from tests.operator.controller.support import HOSTS, AuthSim, authority, give, said, status
+from tests.operator.controller.support import HOSTS, AuthSim, authority, condition_text, give, status
 from tests.operator.fake import controllers
 from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Oracle, Sim
 from tests.operator.oracles import OperatorView
@@ -121,7 +121,7 @@ async def test_unreadable_spec_is_stalled_and_keeps_the_rest_of_the_status() -> 
     with pytest.raises(ValidationError):
         await sim.run(1, operator)
     assert (outcome(sim), status(sim).leader) == ("Stalled InvalidSpec", "demo-0")
-    assert "spec.replicas" in said(sim, "Stalled")
+    assert "spec.replicas" in condition_text(sim, "Stalled")
     sim.edit(replicas=1)
     assert await wait_for_result(sim, operator) == "Current"
 
@@ -161,12 +161,12 @@ async def test_a_held_class_version_is_reported_and_current() -> None:
     held = status(sim)
     assert (held.machine_version, held.held_class_version, held.members[0].class_version) == (1, 2, 2)
     assert held.failed_timers == 7
-    assert "remove spec.holdClassVersion" in said(sim, "Progressing")
-    assert "7 timers have failed" in said(sim, "Degraded")
+    assert "remove spec.holdClassVersion" in condition_text(sim, "Progressing")
+    assert "7 timers have failed" in condition_text(sim, "Degraded")
     sim.upgrade["restricted_tables"] = ["users"]
     await sim.run(1, operator)
     assert status(sim).restricted_tables == ("users",)
-    assert "may reject writes to users" in said(sim, "Degraded")
+    assert "may reject writes to users" in condition_text(sim, "Degraded")
     sim.upgrade = {"class_version": 2}
     sim.edit(holdClassVersion=None)
     assert await wait_for_result(sim, operator) == "Current"
@@ -200,7 +200,7 @@ async def test_only_a_failing_migration_stalls_the_cluster() -> None:
     sim.upgrade["class_version_failure"] = "it raised KeyError"
     await sim.run(1, operator)
     assert (outcome(sim), status(sim).machine_version) == ("Stalled MigrationFailed", 1)
-    assert "KeyError" in said(sim, "Degraded")
+    assert "KeyError" in condition_text(sim, "Degraded")
     sim.edit(image=None)
     assert await wait_for_result(sim, operator) == "Current"
 

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
-from tests.operator.builders import answer, configuration, member, node_id, volume, world
+from tests.operator.builders import configuration, member, member_status, node_id, volume, world
 
 from oarlock.wire.admin_models import PeerModel, State
 from oarlock_operator import names
@@ -21,7 +21,7 @@ from oarlock_operator.status import cluster_status
 NOW = datetime(2026, 1, 1, 12, tzinfo=UTC)
 
 
-def told(found: ObservedState, error: str = "", now: datetime = NOW) -> Status:
+def status_of(found: ObservedState, error: str = "", now: datetime = NOW) -> Status:
     diagnosis = diagnose(found)
     return cluster_status.build_status(found, diagnosis, plan(found, diagnosis), error, now)
 
@@ -32,7 +32,7 @@ def condition(found: Status, kind: str) -> tuple[str, str, str]:
 
 
 def test_status_of_a_healthy_cluster_lists_its_leader_members_and_conditions() -> None:
-    found = told(world())
+    found = status_of(world())
     assert (found.replicas, found.ready_replicas, found.leader, found.term, found.version) == (
         3,
         3,
@@ -52,12 +52,12 @@ def test_status_of_a_healthy_cluster_lists_its_leader_members_and_conditions() -
 
 def test_available_means_that_a_barrier_was_passed() -> None:
     """Invariant 15: a leader that says so is not enough."""
-    assert condition(told(world()), "Available")[0] == "True"
-    assert condition(told(world(barrier=False)), "Available")[:2] == ("False", "QuorumUncertain")
+    assert condition(status_of(world()), "Available")[0] == "True"
+    assert condition(status_of(world(barrier=False)), "Available")[:2] == ("False", "QuorumUncertain")
 
 
 def test_cluster_is_not_available_while_writes_are_rejected() -> None:
-    growing = told(world(config=configuration([0], min_voters=3), idle=[1, 2]))
+    growing = status_of(world(config=configuration([0], min_voters=3), idle=[1, 2]))
     kind, reason, message = condition(growing, "Available")
     assert (kind, reason) == ("False", "WaitingForVoters")
     assert "3 voters" in message
@@ -67,9 +67,9 @@ def test_served_is_reported_only_for_clusters_that_are_expected_to_serve() -> No
     """An alert hangs on it: what is being founded, paused or deleted must not wake anybody."""
 
     def served(found: ObservedState, **changes: Any) -> bool | None:
-        return cluster_status.is_serving(told(found), replace(found.cluster, **changes))
+        return cluster_status.is_serving(status_of(found), replace(found.cluster, **changes))
 
-    dark = world(answers=dict.fromkeys(range(3)))
+    dark = world(statuses=dict.fromkeys(range(3)))
     assert served(world()) is True
     assert served(dark) is False
     assert served(dark, annotations={names.PAUSED_ANNOTATION: "true"}) is None
@@ -79,31 +79,31 @@ def test_served_is_reported_only_for_clusters_that_are_expected_to_serve() -> No
 
 
 def test_a_member_that_is_away_is_named() -> None:
-    kind, reason, message = condition(told(world(answers={1: None})), "Degraded")
+    kind, reason, message = condition(status_of(world(statuses={1: None})), "Degraded")
     assert (kind, reason) == ("True", "MembersUnhealthy")
     assert message == f"{node_id(1)} is not participating. The cluster can tolerate no further failure."
-    five = told(world(spec=5, config=configuration(range(5)), answers={1: None}))
+    five = status_of(world(spec=5, config=configuration(range(5)), statuses={1: None}))
     assert (
         condition(five, "Degraded")[2] == f"{node_id(1)} is not participating. The cluster can tolerate 1 more failure."
     )
 
 
 def test_reconcile_error_is_reported_in_the_progressing_condition() -> None:
-    assert condition(told(world(), error="It failed."), "Progressing") == ("False", "ReconcileError", "It failed.")
+    assert condition(status_of(world(), error="It failed."), "Progressing") == ("False", "ReconcileError", "It failed.")
 
 
 def test_terminating_pvc_is_reported_as_pod_creation_blocked() -> None:
     disks = [volume(0), volume(1, terminating=True), volume(2)]
-    assert condition(told(world(volumes=disks)), "Degraded")[1] == "PodCreationBlocked"
+    assert condition(status_of(world(volumes=disks)), "Degraded")[1] == "PodCreationBlocked"
 
 
 def test_transition_time_changes_only_when_the_condition_status_changes() -> None:
     from dataclasses import replace
 
-    first = told(world())
-    found = world(answers={1: None})
+    first = status_of(world())
+    found = world(statuses={1: None})
     found = replace(found, cluster=replace(found.cluster, status=first))
-    later = told(found, now=NOW + timedelta(hours=1))
+    later = status_of(found, now=NOW + timedelta(hours=1))
     times = {c.type: c.last_transition_time for c in later.conditions}
     assert times["Available"] == "2026-01-01T12:00:00Z"
     assert times["Degraded"] == "2026-01-01T13:00:00Z"
@@ -120,22 +120,25 @@ def test_transition_time_changes_only_when_the_condition_status_changes() -> Non
 )
 def test_catch_up_state_is_derived_from_the_leaders_view_of_the_member(peer: PeerModel, expected: CatchUp) -> None:
     three = configuration(range(3))
-    leading = answer(0, three, 0, commit_index=50_000, peers={node_id(1): peer})
-    found = told(world(answers={0: leading}))
+    leading = member_status(0, three, 0, commit_index=50_000, peers={node_id(1): peer})
+    found = status_of(world(statuses={0: leading}))
     assert found.members[1].catch_up is expected
 
 
 def test_client_writes_do_not_change_the_status() -> None:
     """Else every write to the store would be a write to the API server."""
     three = configuration(range(3))
-    busy = {o: answer(o, three, 0, commit_index=999, applied_index=990, last_index=1001, revision=7) for o in range(3)}
-    assert told(world(answers=busy)) == told(world())
+    busy = {
+        o: member_status(o, three, 0, commit_index=999, applied_index=990, last_index=1001, revision=7)
+        for o in range(3)
+    }
+    assert status_of(world(statuses=busy)) == status_of(world())
 
 
 def test_applied_status_omits_the_bootstrap_record() -> None:
     """It has a field manager of its own: no status write can take it away."""
     found = world()
-    assert "bootstrap" not in cluster_status.build_manifest(found, told(found))["status"]  # type: ignore[operator]  # a dict, as JSON
+    assert "bootstrap" not in cluster_status.build_manifest(found, status_of(found))["status"]  # type: ignore[operator]  # a dict, as JSON
 
 
 def seen(*members: tuple[int, str], leader: str = "demo-0", cluster_id: str = "c") -> Status:
@@ -170,19 +173,19 @@ def test_unchanged_status_emits_no_event() -> None:
 
 def test_status_reports_the_lowest_version_among_the_voters() -> None:
     three = configuration(range(3))
-    mixed = {1: answer(1, three, 0, version="0.10.0"), 2: answer(2, three, 0, version="0.9.1")}
-    assert told(world(answers=mixed)).version == "0.2.0"
-    newer = {o: answer(o, three, 0, version=v) for o, v in enumerate(["0.10.0", "0.9.1", "0.11.0"])}
-    assert told(world(answers=newer)).version == "0.9.1"
+    mixed = {1: member_status(1, three, 0, version="0.10.0"), 2: member_status(2, three, 0, version="0.9.1")}
+    assert status_of(world(statuses=mixed)).version == "0.2.0"
+    newer = {o: member_status(o, three, 0, version=v) for o, v in enumerate(["0.10.0", "0.9.1", "0.11.0"])}
+    assert status_of(world(statuses=newer)).version == "0.9.1"
 
 
 def test_status_reports_lost_lagging_and_learner_members() -> None:
-    gone = {2: answer(2, None, None, node_id=node_id(2, 2))}
-    assert told(world(answers=gone)).members[2].state == "Lost"
+    gone = {2: member_status(2, None, None, node_id=node_id(2, 2))}
+    assert status_of(world(statuses=gone)).members[2].state == "Lost"
     growing = configuration(range(3), learners=[member(3, promote=True)])
-    assert told(world(config=growing)).members[3].suffrage == "Learner"
-    stale = {2: answer(2, configuration(range(3)), 0, state=State.LAGGING)}
-    assert told(world(answers=stale)).members[2].state == "Lagging"
+    assert status_of(world(config=growing)).members[3].suffrage == "Learner"
+    stale = {2: member_status(2, configuration(range(3)), 0, state=State.LAGGING)}
+    assert status_of(world(statuses=stale)).members[2].state == "Lagging"
 
 
 @pytest.mark.parametrize(

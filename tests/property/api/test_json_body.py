@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.property.fuzz_support import bends, bent
+from tests.property.fuzz_support import bends, mutated
 
 from oarlock.api.http import json_body
 from oarlock.api.http.errors import ApiError, to_problem
@@ -68,7 +68,7 @@ def test_any_body_is_parsed_or_rejected_with_a_known_error(
     body, read = READERS[name]
     rejection = None
     try:
-        read(bent(body, how) if noise is None else noise)
+        read(mutated(body, how) if noise is None else noise)
     except (ApiError, ServiceError) as error:
         rejection = to_problem(error).status, error.code
     assert rejection in REFUSALS

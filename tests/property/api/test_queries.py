@@ -16,7 +16,7 @@ from urllib.parse import quote_from_bytes, unquote_to_bytes
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
-from tests.property.fuzz_support import bends, bent
+from tests.property.fuzz_support import bends, mutated
 from tests.support.in_process_member import TOKEN, RunningMember, running_member
 
 from oarlock.api.client_port import ClientApp
@@ -99,13 +99,13 @@ written = st.one_of(st.sampled_from(VALUES), st.binary(max_size=40)).flatmap(
 parts = st.tuples(names, st.sampled_from([b"=", b"=", b"=", b""]), written).map(lambda p: p[0].encode() + p[1] + p[2])
 strings = st.one_of(
     st.lists(parts, max_size=4).map(b"&".join),
-    st.tuples(st.lists(parts, min_size=1, max_size=4).map(b"&".join), bends).map(lambda both: bent(*both)),
+    st.tuples(st.lists(parts, min_size=1, max_size=4).map(b"&".join), bends).map(lambda both: mutated(*both)),
     st.binary(max_size=100),
 )
 
-ANSWERED = {(200, ""), (201, ""), (204, ""), (304, "")}
-ANSWERED |= {(404, code) for code in ("key_not_found", "lease_not_found", "not_elected")}
-ANSWERED |= {(501, "no_streams")}  # a watch, of who has no server before the application
+ALLOWED_RESPONSES = {(200, ""), (201, ""), (204, ""), (304, "")}
+ALLOWED_RESPONSES |= {(404, code) for code in ("key_not_found", "lease_not_found", "not_elected")}
+ALLOWED_RESPONSES |= {(501, "no_streams")}  # a watch, of who has no server before the application
 LATE = {(504, "timeout")}  # for a revision that is yet to come
 REFUSED = {(400, code) for code in ("invalid_argument", "empty_key", "unknown_parameter", "future_revision")}
 REFUSED |= {(413, "request_too_large")}
@@ -121,32 +121,32 @@ class World(NamedTuple):
     def ask(self, call: str | Call, query: bytes) -> tuple[int, str]:
         """Status, and the code if the answer is a problem."""
         client = self.hasty if b"min_revision" in unquote_to_bytes(query) else self.client
-        status, body = self.runner.run(self._answer(client, CALLS[call] if isinstance(call, str) else call, query))
+        status, body = self.runner.run(self._request(client, CALLS[call] if isinstance(call, str) else call, query))
         return status, json.loads(body)["code"] if status >= 400 and body else ""
 
     async def described(self) -> str:
         return (await self.member.client.get("/openapi.json")).text
 
-    async def _answer(self, client: ClientApp, call: Call, query: bytes) -> tuple[int, bytes]:
+    async def _request(self, client: ClientApp, call: Call, query: bytes) -> tuple[int, bytes]:
         scope = {"type": "http", "http_version": "1.1", "method": call.method, "scheme": "http", "root_path": ""}
         scope |= {"path": call.path, "raw_path": call.path.encode(), "query_string": call.before + query}
         scope |= {"headers": list(call.headers), "client": ("127.0.0.1", 1), "server": ("127.0.0.1", 2)}
         if client.has_fast_path(scope):  # as the server asks, and does
-            whole: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
-            client.serve_fast(scope, b"x", lambda status, _, body, __: whole.set_result((status, body)) or True)
-            return await whole
+            finished: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
+            client.serve_fast(scope, b"x", lambda status, _, body, __: finished.set_result((status, body)) or True)
+            return await finished
 
-        told: list[Message] = []
+        messages: list[Message] = []
         request = [{"type": "http.request", "body": b"x" if call.method == "PUT" else call.body, "more_body": False}]
 
         async def receive() -> Message:
             return request.pop() if request else await asyncio.get_running_loop().create_future()  # nobody hangs up
 
         async def send(message: Message) -> None:
-            told.append(message)
+            messages.append(message)
 
         await (client if call.port == "client" else self.peer)(scope, receive, send)
-        return told[0]["status"], b"".join(message.get("body", b"") for message in told[1:])
+        return messages[0]["status"], b"".join(message.get("body", b"") for message in messages[1:])
 
 
 @pytest.fixture(scope="module")
@@ -173,7 +173,7 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
 @given(query=strings)
 def test_any_query_string_gets_a_result_or_a_documented_error(world: World, name: str, query: bytes) -> None:
     """Rule 31: 400 with a code, never a 500, nor an exception that leaves the application."""
-    assert world.ask(name, query) in ANSWERED | REFUSED | LATE
+    assert world.ask(name, query) in ALLOWED_RESPONSES | REFUSED | LATE
 
 
 @pytest.mark.parametrize("name", CALLS)
@@ -184,9 +184,9 @@ def test_each_parameter_is_validated_where_known_and_rejected_elsewhere(world: W
         values = VALUES if known else VALUES[:10]
         queries = [parameter.encode() + b"=" + quote_from_bytes(value, "").encode() for value in values]
         found = {world.ask(name, query) for query in queries}
-        assert found <= ANSWERED | REFUSED | (LATE if parameter == "min_revision" else set()), parameter
+        assert found <= ALLOWED_RESPONSES | REFUSED | (LATE if parameter == "min_revision" else set()), parameter
         if known:
-            assert found & ANSWERED, parameter
+            assert found & ALLOWED_RESPONSES, parameter
             assert found & REFUSED, parameter
         elif parameter != "key_b64":  # which makes another call of a list
             assert found <= REFUSED, parameter
@@ -214,12 +214,12 @@ def test_every_other_route_of_the_store_rejects_an_unknown_parameter(world: Worl
 
 def test_tested_parameters_match_the_openapi_description(world: World) -> None:
     """A new one is not forgotten here."""
-    told = {"timeout_seconds"}  # the admin port does not describe itself
+    declared = {"timeout_seconds"}  # the admin port does not describe itself
 
     def look(found: dict[str, object]) -> dict[str, object]:
         if found.get("in") == "query":
-            told.add(str(found["name"]))
+            declared.add(str(found["name"]))
         return found
 
     json.loads(world.runner.run(world.described()), object_hook=look)
-    assert told == set(NAMES)
+    assert declared == set(NAMES)

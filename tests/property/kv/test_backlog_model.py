@@ -46,11 +46,11 @@ KEYS = (b"x", b"y", *[queue_key(name, lease) for name in NAMES for lease in LEAS
 def random_command(rng: random.Random, driver: Driver) -> Operation:
     key, lease, name, ttl_ms = rng.choice(KEYS), rng.choice(LEASES), rng.choice(NAMES), rng.choice([0, 1000, 2000])
     with driver.environment.reader() as trees:
-        place = rng.choice(queue_of(trees, name, 9) or [None])
+        waiter = rng.choice(queue_of(trees, name, 9) or [None])
         found = get_lease(trees, lease)
         # The API changes the TTL only of a lease that was made for the lock.
-        own = place is not None and getattr(get_lease(trees, place.lease), "single_key", False)
-    token = place.token if place is not None else 0
+        own = waiter is not None and getattr(get_lease(trees, waiter.lease), "single_key", False)
+    token = waiter.token if waiter is not None else 0
     write = rng.choice([PutKey(key, b"", lease, ttl_ms), DeleteKeys(key), DeleteKeys(key[:2], prefix=True)])
     exists = (Compare(rng.choice(KEYS), Target.VERSION, Operator.GT, 0),)
     enter = Enter(name, b"", lease, True, ttl_ms, 3000)
@@ -89,7 +89,7 @@ def test_an_early_keepalive_is_never_contradicted_by_the_backlog(tmp_path: Path,
         early: list[tuple[Renew, Result | None]] = []
         for index, command in enumerate(backlog, 1):
             with driver.environment.reader() as trees:
-                holders = [Renew(0, name, place.token) for name in NAMES for place in queue_of(trees, name)]
+                holders = [Renew(0, name, waiter.token) for name in NAMES for waiter in queue_of(trees, name)]
             early += [(renew, ask(lessor, driver, renew, behind=True)) for renew in (*map(Renew, LEASES), *holders)]
             driver.command(encode(command))
             lessor.on_applied(index)

@@ -37,9 +37,9 @@ def test_heavy_transactions_do_not_evict_lock_holders_or_waiters(seed: int, lead
         cluster.send(first, "PUT", "/v1/kv/kept?ttl_seconds=3", b"competitor", if_none_match="*")
         cluster.sleep(0.2)
         cluster.send(first, "PUT", "/v1/kv/after", b"")
-        began = cluster.now
+        started_at = cluster.now
         while not cluster.has_key("after") or cluster.has_key("abandoned"):
-            assert cluster.now < began + 60, "the transactions and the expiry are applied in the end"
+            assert cluster.now < started_at + 60, "the transactions and the expiry are applied in the end"
             for member in cluster.members:
                 by_token = cluster.send(member, "POST", "/v1/locks/job/keepalive", {"token": held["token"]})
                 assert cluster.finish(by_token, TTL / 5).status == 200
@@ -49,7 +49,7 @@ def test_heavy_transactions_do_not_evict_lock_holders_or_waiters(seed: int, lead
             elif cluster.leader is first:
                 cluster.transfer(successor)
             cluster.sleep(TTL / 3)
-        assert cluster.now > began + 12, "applying took longer than a TTL, and than a queue entry lasts"
+        assert cluster.now > started_at + 12, "applying took longer than a TTL, and than a queue entry lasts"
         assert waiter.status is None
         pause_between_slices(cluster, 0.0)  # The followers may still be behind.
         cluster.call(follower, "DELETE", "/v1/locks/job", if_match=f'"{held["token"]}"')

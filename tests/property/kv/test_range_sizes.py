@@ -208,8 +208,8 @@ def test_a_long_lock_queue_keeps_its_order(store: Store) -> None:
     leases = random.Random(0).sample(range(1, 100_000), CHUNK_KEYS + 50)
     for lease in leases:
         store.apply(Enter(b"lock", b"", lease, waits=True, ttl_ms=5000, place_ms=1000))
-    for place in store.model.queue(b"lock")[::100]:
-        store.apply(Leave(b"lock", place.token))
+    for waiter in store.model.queue(b"lock")[::100]:
+        store.apply(Leave(b"lock", waiter.token))
     with store.driver.environment.reader() as trees:
         assert queue_of(trees, b"lock", ALL) == store.model.queue(b"lock")
     store.apply(Txn((), (DeleteKeys(b"lock/", prefix=True),)))

@@ -369,19 +369,19 @@ def converge(chaos: Chaos) -> None:
     cluster = chaos.cluster
     end_faults(cluster)
     everyone = list(cluster.nodes.values())
-    if not comes_true(cluster, everyone, lambda: is_whole(cluster)):
+    if not comes_true(cluster, everyone, lambda: is_healthy(cluster)):
         pytest.fail("no convergence: " + "; ".join(state_of(node) for node in everyone))
     leader = cluster.leader()
     assert leader is not None
     placed = cluster.propose(leader.node_id, b"after all")
     cluster.run(0.2)
     assert leader.commit_index >= placed[0]
-    assert is_whole(cluster)
+    assert is_healthy(cluster)
     for index, term in chaos.acknowledged:
         assert cluster.witness.committed[index] == term, f"acknowledged {term}.{index} is lost"
 
 
-def is_whole(cluster: CoreCluster) -> bool:
+def is_healthy(cluster: CoreCluster) -> bool:
     leader = cluster.leader()
     if leader is None or not leader.noop_committed or leader.transferring:
         return False
@@ -509,6 +509,6 @@ def test_any_majority_elects_a_leader() -> None:
             for ids in smallest_majorities(cluster):
                 tried += 1
                 alone = copied(cluster)
-                told = "; ".join(state_of(alone.nodes[id]) for id in ids)
-                assert elects_alone(alone, ids), f"seed {seed}, part {part}: no leader among {told}"
+                states = "; ".join(state_of(alone.nodes[id]) for id in ids)
+                assert elects_alone(alone, ids), f"seed {seed}, part {part}: no leader among {states}"
     assert tried > 5 * SEEDS

@@ -65,16 +65,16 @@ def test_follower_handles_every_append_to_every_small_log_correctly() -> None:
     for ours, commit, theirs in pairs():
         for after in range(1, len(theirs) + 1):
             for end in range(after, len(theirs) + 1):
-                for told in range(1, len(theirs) + 1):
+                for leader_commit in range(1, len(theirs) + 1):
                     solo = follower(ours, commit)
                     sent = theirs[after:end]
-                    out = solo.append("b", TERM, (after, theirs[after - 1]), told, *sent)
+                    out = solo.append("b", TERM, (after, theirs[after - 1]), leader_commit, *sent)
                     (reply,) = only(out, AppendReply)
                     matches = after <= len(ours) and ours[after - 1] == theirs[after - 1]
                     held = appended(ours, after, sent) if matches else ours
-                    case = f"{ours} committed to {commit}; {sent} after {after} of {theirs}, commit {told}"
+                    case = f"{ours} committed to {commit}; {sent} after {after} of {theirs}, commit {leader_commit}"
                     assert terms_of(solo) == held, case
-                    assert solo.core.commit_index == (max(commit, min(told, end)) if matches else commit), case
+                    assert solo.core.commit_index == (max(commit, min(leader_commit, end)) if matches else commit), case
                     assert reply.accepted is matches, case
                     assert not matches or end <= reply.index <= common(held, theirs), case
                     met["refused"] += not matches

@@ -62,14 +62,14 @@ def test_vote_is_denied_while_a_leader_is_active_except_for_a_transfer() -> None
             solo.step(Heartbeat, "b", 1, 1, 1)
         term, last = solo.core.term, (solo.core.last_term, solo.core.last_index)
         solo.tick(silent)
-        answer = solo.ask_vote("c", term + ahead, index, last_term, transfer=transfer)
+        response = solo.ask_vote("c", term + ahead, index, last_term, transfer=transfer)
         case = f"leads {leads}, silent for {silent}, asked for term +{ahead} with {last_term}.{index}, {transfer}"
         if silent < 1.0 and not transfer:
-            assert (answer, solo.core.term) == (None, term), case
+            assert (response, solo.core.term) == (None, term), case
         else:
-            assert answer is ((last_term, index) >= last), case
+            assert response is ((last_term, index) >= last), case
             assert solo.core.term == term + ahead, case
-            granted += answer
+            granted += response
     assert granted
 
 
@@ -160,11 +160,11 @@ def test_transfer_target_gets_timeout_now_once_and_only_when_caught_up() -> None
         solo.accept("c", index=max(2, last - other_behind))
         solo.accept("b", index=max(2, last - behind))
         solo.core.transfer(node_id("b"), solo.now)
-        told = len(only(solo.take(), TimeoutNow))
+        sent = len(only(solo.take(), TimeoutNow))
         for index in range(max(2, last - behind), last + 1):
             case = f"{entries} entries, b {behind} behind and at {index}, c {other_behind}"
-            told += len(only(solo.accept("b", index=index), TimeoutNow))
-            assert told == (index == last), case
+            sent += len(only(solo.accept("b", index=index), TimeoutNow))
+            assert sent == (index == last), case
             with pytest.raises(Busy):
                 solo.core.propose(b"y", solo.now)
             assert solo.core.last_index == last, case

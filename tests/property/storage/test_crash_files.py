@@ -154,7 +154,7 @@ def member_life(disk: SimulatedFiles, promise: Promise) -> None:
     found.close()
 
 
-def whole_log(disk: SimulatedFiles, found: crash_recovery.StartupState) -> list[tuple[int, int]]:
+def full_log(disk: SimulatedFiles, found: crash_recovery.StartupState) -> list[tuple[int, int]]:
     """What snapshot and log amount to; the snapshots are whole, and nothing unfinished lies beside them."""
     log: list[tuple[int, int]] = []
     if found.snapshot is not None:
@@ -171,17 +171,17 @@ def whole_log(disk: SimulatedFiles, found: crash_recovery.StartupState) -> list[
 def check_member(left: Left[int]) -> int:
     disk = copy.deepcopy(left.disk)
     where = f"a stop before operation {left.operation}, subset {left.subset}"
-    log = whole_log(disk, start(disk))
+    log = full_log(disk, start(disk))
     assert log in STAGES, f"{where}: a mix, {log}"
     stage = STAGES.index(log)
     assert stage >= left.promised, f"{where}: stage {stage}, and {left.promised} was promised"
     disk.power_loss(0)
     found = start(disk)
-    assert whole_log(disk, found) == log, f"{where}: found, and lost by the next power loss"
+    assert full_log(disk, found) == log, f"{where}: found, and lost by the next power loss"
     last = len(log) + 1
     found.wal.append([frame(5, entries(last, last, 5))])
     disk.power_loss(0)
-    assert whole_log(disk, start(disk)) == [*log, (last, 5)], f"{where}: what was written next is lost"
+    assert full_log(disk, start(disk)) == [*log, (last, 5)], f"{where}: what was written next is lost"
     return stage
 
 
@@ -319,12 +319,12 @@ def restore_life(disk: SimulatedFiles, promise: Promise) -> None:
 def check_restore(left: Left[int]) -> int:
     disk = copy.deepcopy(left.disk)
     where = f"a stop before operation {left.operation}, subset {left.subset}"
-    log = whole_log(disk, start(disk))
+    log = full_log(disk, start(disk))
     assert log in ([], RESTORED), f"{where}: a mix, {log}"
     assert bool(log) >= left.promised, f"{where}: not what was promised"
     assert not disk.exists(HOME / "restore"), where
     disk.power_loss(0)
-    assert whole_log(disk, start(disk)) == log, f"{where}: found, and lost by the next power loss"
+    assert full_log(disk, start(disk)) == log, f"{where}: found, and lost by the next power loss"
     return int(bool(log))
 
 
@@ -364,17 +364,17 @@ def check_damage(left: Left[int]) -> int:
     disk = copy.deepcopy(left.disk)
     store = SnapshotStore(HOME / "snapshots", disk)
     store.discard_partial()
-    sound = [one for one in store.metas() if store.verify(one)]
-    bad = [one for one in store.metas() if one not in sound]
+    valid = [one for one in store.metas() if store.verify(one)]
+    bad = [one for one in store.metas() if one not in valid]
     aside = len(store.damaged())
-    found = tuple(one.index for one in sound), tuple(one.index for one in bad), aside
+    found = tuple(one.index for one in valid), tuple(one.index for one in bad), aside
     where = f"a stop before operation {left.operation}, subset {left.subset}"
     assert found in DAMAGED_LATER[left.promised], f"{where}: {found}, which is not what was promised"
     for one in bad:
         store.mark_damaged(one)
     disk.power_loss(0)
     store = SnapshotStore(HOME / "snapshots", disk)
-    assert store.metas() == sound, f"{where}: found, and lost by the next power loss"
+    assert store.metas() == valid, f"{where}: found, and lost by the next power loss"
     assert len(store.damaged()) == max(aside, len(bad)), f"{where}: what was set aside is gone"
     return left.promised
 
@@ -493,7 +493,7 @@ def test_oracle_detects_an_omitted_sync(life, check, without: str, monkeypatch: 
     """The oracle fires."""
     disk = begin()
     monkeypatch.setattr(sys.modules[__name__], "begin", lambda: copy.deepcopy(disk))
-    monkeypatch.setattr(SimulatedFiles, without, lambda self, place: None)
+    monkeypatch.setattr(SimulatedFiles, without, lambda self, path: None)
     with pytest.raises(
         (AssertionError, Corrupt),
         match=r"written next is lost|found, and lost|not what was promised|identity file is damaged|but no identity",
@@ -505,7 +505,7 @@ def test_oracle_detects_a_released_ballast_that_reappears(monkeypatch: pytest.Mo
     """The oracle fires."""
     disk = begin()
     monkeypatch.setattr(sys.modules[__name__], "begin", lambda: copy.deepcopy(disk))
-    monkeypatch.setattr(SimulatedFiles, "sync_directory", lambda self, place: None)
+    monkeypatch.setattr(SimulatedFiles, "sync_directory", lambda self, path: None)
     with pytest.raises(AssertionError, match="held again"):
         explore(ballast_life, check_ballast, killed=False)
 

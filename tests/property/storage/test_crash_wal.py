@@ -165,7 +165,7 @@ def test_oracle_detects_a_log_that_omits_a_sync(without: str, monkeypatch: pytes
     """The oracle fires, for each kind of sync."""
     disk = begin()
     monkeypatch.setattr(sys.modules[__name__], "begin", lambda: copy.deepcopy(disk))
-    substitute = SimulatedFiles.write if without == "write_durably" else lambda self, place: None
+    substitute = SimulatedFiles.write if without == "write_durably" else lambda self, path: None
     monkeypatch.setattr(SimulatedFiles, without, substitute)
     with pytest.raises((AssertionError, Corrupt)):
         explore(killed=False)

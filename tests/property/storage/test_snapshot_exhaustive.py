@@ -47,8 +47,8 @@ def states() -> list[tuple[SnapshotMeta, bytes]]:
             content = driver.environment.copy_to(copy)
             data = copy.read_bytes()
             applied, digest = content.applied, hashlib.sha256(data).hexdigest()
-            place = applied.index, applied.term, applied.time_ms
-            made.append((SnapshotMeta(*place, content.placed, content.cluster_version, len(data), digest), data))
+            position = applied.index, applied.term, applied.time_ms
+            made.append((SnapshotMeta(*position, content.placed, content.cluster_version, len(data), digest), data))
         driver.close()
     return made
 
@@ -69,7 +69,7 @@ class Published:
         self.log = entries(2 if both else 3, 5, 1)
         self.state = self.store.path(self.newer)
         self.meta = self.state.with_name("meta")
-        self.whole = {path: self.disk.contents(path) for path in self.files()}
+        self.originals = {path: self.disk.contents(path) for path in self.files()}
 
     def files(self) -> list[Path]:
         return [
@@ -84,15 +84,15 @@ class Published:
         try:
             base, _ = _find_base_snapshot(self.store, RecoveredLog(HardState(), None, self.log, 0))
             assert base in self.metas, f"{base} was never published"
-            place = self.store.path(base)
-            assert self.disk.contents(place) == self.whole[place], f"{place} is not what was published"
+            path = self.store.path(base)
+            assert self.disk.contents(path) == self.originals[path], f"{path} is not what was published"
             found = "newer" if base == self.newer else "older"
         except Corrupt:
             found = "corrupt"
         for name in self.store.damaged():  # set aside, with all it holds
             self.disk.rename(DIRECTORY / name, DIRECTORY / name.removeprefix("damaged-"))
             self.disk.sync_directory(DIRECTORY)
-        assert self.files() == list(self.whole), "something was lost"
+        assert self.files() == list(self.originals), "something was lost"
         return found
 
     def outcomes(self, damages: Iterable[Damage]) -> Counter[str]:
@@ -101,12 +101,12 @@ class Published:
             undo = damage()
             seen[self.start()] += 1
             undo()
-        assert {path: self.disk.contents(path) for path in self.files()} == self.whole, "something was changed"
+        assert {path: self.disk.contents(path) for path in self.files()} == self.originals, "something was changed"
         return seen
 
 
 def flips(published: Published, path: Path, bits: Callable[[int], Iterable[int]], step: int = 1) -> Iterator[Damage]:
-    for offset in range(0, len(published.whole[path]), step):
+    for offset in range(0, len(published.originals[path]), step):
         for bit in bits(offset):
 
             def flip(offset: int = offset, bit: int = bit) -> Callable[[], None]:
@@ -118,7 +118,7 @@ def flips(published: Published, path: Path, bits: Callable[[int], Iterable[int]]
 
 def cuts(published: Published, path: Path, lengths: Iterable[int]) -> Iterator[Damage]:
     """The file has another length: it ends early, or goes on with zeros."""
-    whole = published.whole[path]
+    original = published.originals[path]
 
     def put(data: bytes) -> None:
         file = published.disk._file(path)
@@ -127,8 +127,8 @@ def cuts(published: Published, path: Path, lengths: Iterable[int]) -> Iterator[D
     for length in lengths:
 
         def cut(length: int = length) -> Callable[[], None]:
-            put(whole[:length].ljust(length, b"\0"))
-            return lambda: put(whole)
+            put(original[:length].ljust(length, b"\0"))
+            return lambda: put(original)
 
         yield cut
 
@@ -141,9 +141,9 @@ def one_bit(offset: int) -> Iterable[int]:
     return (offset * 5 % 8,)
 
 
-def other_lengths(whole: bytes, step: int) -> list[int]:
+def other_lengths(original: bytes, step: int) -> list[int]:
     """Every one of the first page, of `step` beyond it, and around the borders of pages."""
-    size = len(whole)
+    size = len(original)
     borders = {near for page in range(0, size + PAGE, PAGE) for near in (page - 1, page, page + 1)}
     return sorted({*range(0, min(PAGE, size), step), *range(0, size, 64), *borders} - {-1, size})
 
@@ -153,18 +153,18 @@ def test_damage_to_any_byte_of_the_only_snapshot_is_reported_as_corrupt() -> Non
     """It is the snapshot that was published, or the start is Corrupt; never an empty member, never another
     state. All bits of the meta file, one of each byte of the state."""
     published = Published(both=False)
-    whole = published.whole[published.state]
+    original = published.originals[published.state]
     assert published.start() == "newer"
     assert published.outcomes(flips(published, published.meta, all_bits)) == {
-        "corrupt": 8 * len(published.whole[published.meta])
+        "corrupt": 8 * len(published.originals[published.meta])
     }
-    assert published.outcomes(flips(published, published.state, one_bit)) == {"corrupt": len(whole)}
+    assert published.outcomes(flips(published, published.state, one_bit)) == {"corrupt": len(original)}
 
 
 def test_any_wrong_length_of_the_only_snapshot_is_reported_as_corrupt() -> None:
     published = Published(both=False)
     for path, step in ((published.meta, 1), (published.state, 4)):
-        lengths = other_lengths(published.whole[path], step)
+        lengths = other_lengths(published.originals[path], step)
         assert published.outcomes(cuts(published, path, lengths)) == {"corrupt": len(lengths)}
 
 
@@ -186,7 +186,7 @@ def test_oracle_detects_a_startup_with_weaker_snapshot_checks(broken: str, monke
     if broken == "verify":
         monkeypatch.setattr(SnapshotStore, "verify", lambda self, meta: True)
     elif broken == "meta":
-        monkeypatch.setattr(snapshots, "_crc", lambda body: published.whole[published.meta][-4:])
+        monkeypatch.setattr(snapshots, "_crc", lambda body: published.originals[published.meta][-4:])
     else:
         monkeypatch.setattr(snapshots, "digest_file", digest_of_the_first_page(published))
     path = published.meta if broken == "meta" else published.state
@@ -197,7 +197,7 @@ def test_oracle_detects_a_startup_with_weaker_snapshot_checks(broken: str, monke
 def digest_of_the_first_page(published: Published) -> Callable[[Path, FileSystem], tuple[str, int]]:
     def digest(path: Path, files: FileSystem) -> tuple[str, int]:
         data = read_file(files, path)
-        first = hashlib.sha256(data[:PAGE] + published.whole[published.state][PAGE:])
+        first = hashlib.sha256(data[:PAGE] + published.originals[published.state][PAGE:])
         return first.hexdigest(), len(data)
 
     return digest

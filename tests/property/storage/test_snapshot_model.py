@@ -32,10 +32,10 @@ from oarlock.storage.errors import OutOfSpace
 from oarlock.storage.snapshots import KEPT, SnapshotStore, digest_file
 
 DIRECTORY = Path("/snapshots")
-Place = tuple[int, int]  # (term, index)
+Position = tuple[int, int]  # (term, index)
 
 
-def place_of(one: SnapshotMeta) -> Place:
+def position_of(one: SnapshotMeta) -> Position:
     return one.term, one.index
 
 
@@ -47,9 +47,9 @@ class StoreOnBadDisk(RuleBasedStateMachine):
         self.rng = random.Random(seed)
         self.disk = SimulatedFiles(random.Random(seed))
         self.store = SnapshotStore(DIRECTORY, self.disk)
-        self.known: dict[Place, tuple[SnapshotMeta, bytes]] = {}  # what is published
-        self.damaged: set[Place] = set()  # of it, what the medium has changed
-        self.pins: Counter[Place] = Counter()
+        self.known: dict[Position, tuple[SnapshotMeta, bytes]] = {}  # what is published
+        self.damaged: set[Position] = set()  # of it, what the medium has changed
+        self.pins: Counter[Position] = Counter()
         self.transfer: tuple[SnapshotMeta, bytes] | None = None
         self.held = 0
 
@@ -57,19 +57,19 @@ class StoreOnBadDisk(RuleBasedStateMachine):
 
     def after_publication(self, one: SnapshotMeta, data: bytes) -> None:
         """`one` is there, unless a sound one of its place was; then all but the newest two and the pinned go."""
-        place = place_of(one)
-        if place in self.known and place not in self.damaged:
+        position = position_of(one)
+        if position in self.known and position not in self.damaged:
             self.seen["a sound one stays"] += 1
             return
-        self.known[place] = one, data
-        self.damaged.discard(place)
+        self.known[position] = one, data
+        self.damaged.discard(position)
         self.after_prune()
 
     def after_prune(self) -> None:
-        for place in sorted(self.known)[:-KEPT]:
-            if not self.pins[place]:
-                del self.known[place]
-                self.damaged.discard(place)
+        for position in sorted(self.known)[:-KEPT]:
+            if not self.pins[position]:
+                del self.known[position]
+                self.damaged.discard(position)
                 self.seen["pruned"] += 1
             else:
                 self.seen["pinned"] += 1
@@ -78,12 +78,14 @@ class StoreOnBadDisk(RuleBasedStateMachine):
     def is_its_model(self) -> None:
         if not hasattr(self, "store") or self.disk.fail is not healthy:
             return
-        there = [place_of(one) for one in self.store.metas()]
+        there = [position_of(one) for one in self.store.metas()]
         assert there == sorted(self.known), f"{there} are there, and not {sorted(self.known)}"
-        for place, (one, data) in self.known.items():
-            sound = place not in self.damaged
-            assert self.store.verify(one) == sound, f"{place} does not verify" if sound else f"{place}: damage unseen"
-            assert not sound or self.disk.contents(self.store.path(one)) == data
+        for position, (one, data) in self.known.items():
+            intact = position not in self.damaged
+            assert self.store.verify(one) == intact, (
+                f"{position} does not verify" if intact else f"{position}: damage unseen"
+            )
+            assert not intact or self.disk.contents(self.store.path(one)) == data
 
     # --- what a member does
 
@@ -103,7 +105,7 @@ class StoreOnBadDisk(RuleBasedStateMachine):
             self.disk.unlink(path)
         self.write(path, data, 0)
         published = self.store.publish(path, one)
-        assert place_of(published) == place_of(one)
+        assert position_of(published) == position_of(one)
 
     @rule(ahead=st.integers(-2, 4), size=st.sampled_from((1, 300, 1500)))
     def take(self, ahead: int, size: int) -> None:
@@ -144,19 +146,19 @@ class StoreOnBadDisk(RuleBasedStateMachine):
     @precondition(lambda self: self.known)
     @rule(which=st.integers(0, 9), pin=st.booleans())
     def pin_or_unpin(self, which: int, pin: bool) -> None:
-        place = sorted(self.known)[which % len(self.known)]
+        position = sorted(self.known)[which % len(self.known)]
         if pin:
-            self.store.pin(self.known[place][0])
-            self.pins[place] += 1
-        elif self.pins[place]:
-            self.store.unpin(self.known[place][0])
-            self.pins[place] -= 1
+            self.store.pin(self.known[position][0])
+            self.pins[position] += 1
+        elif self.pins[position]:
+            self.store.unpin(self.known[position][0])
+            self.pins[position] -= 1
 
     @rule()
     def prune(self) -> None:
         before = set(self.known)
         self.after_prune()
-        assert {place_of(one) for one in self.store.prune()} == before - set(self.known)
+        assert {position_of(one) for one in self.store.prune()} == before - set(self.known)
 
     @rule()
     def no_room(self) -> None:
@@ -173,11 +175,11 @@ class StoreOnBadDisk(RuleBasedStateMachine):
     @precondition(lambda self: self.known)
     @rule(which=st.integers(0, 9), at=st.integers(0, 1499), bit=st.integers(0, 7))
     def flip(self, which: int, at: int, bit: int) -> None:
-        place = sorted(self.known)[which % len(self.known)]
-        if place not in self.damaged:
-            one, data = self.known[place]
+        position = sorted(self.known)[which % len(self.known)]
+        if position not in self.damaged:
+            one, data = self.known[position]
             self.disk.flip(self.store.path(one), at % len(data), bit)
-            self.damaged.add(place)
+            self.damaged.add(position)
             self.seen["damaged"] += 1
 
     @rule()
@@ -199,9 +201,9 @@ class StoreOnBadDisk(RuleBasedStateMachine):
         self.disk.fail = healthy
         self.disk.power_loss(survives)
         self.after_publication(one, data)
-        going, coming = set(before) - set(self.known), {place_of(one)}
+        going, coming = set(before) - set(self.known), {position_of(one)}
         self.store = SnapshotStore(DIRECTORY, self.disk)
-        found = {place_of(one): one for one in self.store.metas()}
+        found = {position_of(one): one for one in self.store.metas()}
         if not finished:
             assert set(found) <= set(before) | coming, f"{set(found)} of {set(before)} and {coming}"
             gone = set(before) - set(found) - (damaged & coming)  # a damaged one of the same place makes room
@@ -209,8 +211,12 @@ class StoreOnBadDisk(RuleBasedStateMachine):
             assert not gone or coming <= set(found), "something went before what takes its place had come"
             self.seen["cut off before its name"] += not coming & set(found)
             self.seen["cut off after its name"] += bool(coming & set(found))
-            old = {place: before[place] for place in found if place in before and found[place] == before[place][0]}
-            self.known = {place: old.get(place, (one, data)) for place in found}
+            old = {
+                position: before[position]
+                for position in found
+                if position in before and found[position] == before[position][0]
+            }
+            self.known = {position: old.get(position, (one, data)) for position in found}
             self.damaged = damaged & set(old)
         self.reopen()
 
@@ -222,10 +228,10 @@ class StoreOnBadDisk(RuleBasedStateMachine):
         self.transfer, self.held = None, 0
         for one in self.store.metas():
             if not self.store.verify(one):
-                assert place_of(one) in self.damaged, f"{place_of(one)} was published, and is not whole"
+                assert position_of(one) in self.damaged, f"{position_of(one)} was published, and is not whole"
                 self.store.mark_damaged(one)
-                del self.known[place_of(one)]
-                self.damaged.remove(place_of(one))
+                del self.known[position_of(one)]
+                self.damaged.remove(position_of(one))
                 self.seen["set aside"] += 1
         assert all(name[0].isdigit() or name.startswith("damaged-") for name in self.disk.listdir(DIRECTORY))
 
@@ -261,6 +267,6 @@ def test_model_detects_injected_bugs(without: str, monkeypatch: pytest.MonkeyPat
     elif without == "pins":
         monkeypatch.setattr(SnapshotStore, "pin", lambda self, one: None)
     else:
-        monkeypatch.setattr(SimulatedFiles, without, lambda self, place: None)
+        monkeypatch.setattr(SimulatedFiles, without, lambda self, path: None)
     with pytest.raises(BaseException, match=r"are there, and not|went, .* to go|damage unseen|and is not whole"):
         run_state_machine_as_test(StoreOnBadDisk, settings=settings(LIMITS, phases=[Phase.generate]))

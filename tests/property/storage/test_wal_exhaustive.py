@@ -107,9 +107,9 @@ def starts_refused(disk: SimulatedFiles) -> int:
         damaged.flip(path, offset, bit)
         try:
             recover(damaged)
-        except (Corrupt, NewerFormat) as judged:
+        except (Corrupt, NewerFormat) as error:
             before = {name: damaged.contents(name) for name in segments(damaged)}
-            with pytest.raises(type(judged)):
+            with pytest.raises(type(error)):
                 open_wal(damaged, SEGMENT)
             after = {name: damaged.contents(name) for name in segments(damaged)}
             assert after == before, f"{path.name} byte {offset} bit {bit}: a refused start changed the disk"
@@ -159,13 +159,13 @@ def test_oracle_detects_a_missing_checksum(monkeypatch: pytest.MonkeyPatch) -> N
 
 def test_log_truncated_at_any_byte_keeps_all_frames_up_to_the_watermark() -> None:
     """Rules 1-3: a file that ends early is a torn tail down to the highest watermark that is left, never below it."""
-    whole = small_log(settled=True)
-    last = segments(whole)[-1]
-    contents = whole.contents(last)
+    intact = small_log(settled=True)
+    last = segments(intact)[-1]
+    contents = intact.contents(last)
     states = {state_after(FRAMES[:count]): count for count in range(len(FRAMES) + 1)}
     counts = set()
     for length in range(len(contents)):
-        disk = copy.deepcopy(whole)
+        disk = copy.deepcopy(intact)
         disk.cut(last, length)
         try:
             count = states[state_of(recover(disk))]

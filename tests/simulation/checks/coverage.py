@@ -31,7 +31,7 @@ from oarlock.runtime.node import Node
 from oarlock.storage.errors import StorageError
 
 if TYPE_CHECKING:
-    from tests.simulation.infrastructure.http_exchange import Answer
+    from tests.simulation.infrastructure.http_exchange import Response
     from tests.simulation.infrastructure.process import Process
 
 POINTS = (
@@ -108,7 +108,7 @@ CI_FLOORS = {  # lower bounds for the sums over CI_SEEDS
 CRASHES = ("fault: kill -9", "fault: power loss", "fault: the leader killed", "log: fatal")
 
 FAILURES = ("member_failed", "housekeeping_failed")  # of the machine, never of the program
-UNTOLD = ("configuration", "ts", "level", "event", "why", "bytes")  # of a log line: not for the trace
+OMITTED_FIELDS = ("configuration", "ts", "level", "event", "why", "bytes")  # of a log line: not for the trace
 
 
 class LogTap:
@@ -129,9 +129,11 @@ class LogTap:
         what = str(event["event"])
         if what == "request_slow":  # Requests are timed with the real clock, which must not affect a trace.
             raise structlog.DropEvent
-        told = " ".join(f"{k}={v}" for k, v in event.items() if k not in UNTOLD and not isinstance(v, (list, tuple)))
+        details = " ".join(
+            f"{k}={v}" for k, v in event.items() if k not in OMITTED_FIELDS and not isinstance(v, (list, tuple))
+        )
         why = f": {event['why']}" if "why" in event else ""
-        self.world.note(name, f"{what} {told}{why}")
+        self.world.note(name, f"{what} {details}{why}")
         state = f", {event['state']}" if isinstance(event.get("state"), str) else ""
         self.world.reach(f"log: {what}{state}")
         self.world.on_log(name, event)
@@ -156,22 +158,22 @@ def tap_messages(world: World, node: Node) -> None:
     node.transport._on_message = look
 
 
-def see_answer(process: Process, tell: Callable[[Answer], None]) -> Callable[[Answer], None]:
+def observe_response(process: Process, callback: Callable[[Response], None]) -> Callable[[Response], None]:
     """Look at what a client hears, before it does. A request begins here."""
     state = process.state
 
-    def told(answer: Answer) -> None:
+    def on_response(response: Response) -> None:
         world, node = process.world, process.node
-        if answer.status == 304:
+        if response.status == 304:
             world.reach("client: its key had not changed")
-        if answer.status < 400 and node is not None and node.driver is not None:
+        if response.status < 400 and node is not None and node.driver is not None:
             if process.state is not state:
                 world.reach("client: answered from a snapshot that came after the request")
             if any(one.id == node.node_id for one in node.driver.core.placed.configuration.learners):
                 world.reach("client: answered by a learner")
-        tell(answer)
+        callback(response)
 
-    return told
+    return on_response
 
 
 def _point_of(message: PeerMessage) -> str:

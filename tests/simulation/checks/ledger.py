@@ -26,7 +26,7 @@ class Fate:
     revision: int
     body: bytes
     at_ms: float = 0.0  # when its leader appended it, as `World.most_ms` counts
-    anew: bool = True  # it was applied, and not answered from a record
+    newly_applied: bool = True  # it was applied, and not answered from a record
 
 
 @dataclass
@@ -72,11 +72,11 @@ class Ledger:
             until_ms, fingerprint, first = self.keyed.get(command.key, (0, b"", None))
             if first is not None and self.time_ms < until_ms:
                 if fingerprint != command.fingerprint:
-                    return Fate(self.index, Status.KEY_REUSED, 0, b"", at_ms, anew=False)
-                return replace(first, index=self.index, at_ms=at_ms, anew=False)
+                    return Fate(self.index, Status.KEY_REUSED, 0, b"", at_ms, newly_applied=False)
+                return replace(first, index=self.index, at_ms=at_ms, newly_applied=False)
             age_ms = wall_ms - _made_ms(command.key, wall_ms)
             if age_ms > self.lifetime_ms:
-                return Fate(self.index, Status.KEY_EXPIRED, 0, age_ms.to_bytes(8, "big"), at_ms, anew=False)
+                return Fate(self.index, Status.KEY_EXPIRED, 0, age_ms.to_bytes(8, "big"), at_ms, newly_applied=False)
         fate = Fate(self.index, *self._operation(command.payload, term), at_ms)
         if command.key:
             self.keyed[command.key] = (self.time_ms + self.lifetime_ms, command.fingerprint, fate)

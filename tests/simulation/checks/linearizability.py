@@ -13,13 +13,13 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
-from tests.support.load.linearizability import ILLEGAL, Answer, Operation, Verdict, linearizable
+from tests.support.load.linearizability import ILLEGAL, Decision, Operation, Verdict, linearizable
 
 from oarlock.kv.commands import Delete, Put, decode_operation, result_number
 from oarlock.machine.command import Status
 
 if TYPE_CHECKING:
-    from tests.simulation.operations import Operation as Told
+    from tests.simulation.operations import Operation as ClientOperation
 
     from oarlock.kv.query import KeyValue
     from oarlock.machine.command import Result
@@ -86,9 +86,9 @@ def _holds(state: Seen, asked: Put | Delete) -> bool | None:
     return None if state.revision is None else state.revision == asked.if_match
 
 
-def judge(done: Iterable[Told]) -> dict[bytes, Answer]:
+def check_keys(done: Iterable[ClientOperation]) -> dict[bytes, Decision]:
     """Of each key with a short history."""
-    histories: dict[bytes, list[Told]] = defaultdict(list)
+    histories: dict[bytes, list[ClientOperation]] = defaultdict(list)
     for op in done:
         if op.again or op.stale or op.pinned or op.kind not in ("put", "delete", "read"):
             continue
@@ -101,7 +101,7 @@ def judge(done: Iterable[Told]) -> dict[bytes, Answer]:
     }
 
 
-def _operations(history: list[Told]) -> list[Operation[Asked]]:
+def _operations(history: list[ClientOperation]) -> list[Operation[Asked]]:
     found = {op.item.value for op in history if op.item is not None}
     operations = []
     for op in history:

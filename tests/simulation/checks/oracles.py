@@ -180,13 +180,13 @@ class Oracles:
     def look_for_false_alarms(self, processes: Sequence[Process]) -> None:
         """Once a second. Rule 26: nobody is called diverged whose state is what it applied, and there is an alarm only
         between two of whom one had another state."""
-        astray, strayed = self.world.astray, self.world.strayed
+        diverged, strayed = self.world.diverged, self.world.ever_diverged
         for node in [p.node for p in processes if p.up and p.node is not None]:
-            judged = node.participation.disabled is not None and node.participation.disabled.survives_restart
+            is_excluded = node.participation.disabled is not None and node.participation.disabled.survives_restart
             alarms = (
                 [] if node.node_id in strayed else [peer for peer, _ in node.reported.divergence if peer not in strayed]
             )
-            if (judged and node.node_id not in astray) or alarms:
+            if (is_excluded and node.node_id not in diverged) or alarms:
                 raise violated(
                     "false alarm",
                     f"{node.node_id}: {node.participation.disabled}, alarmed by {sorted(node.reported.divergence)}",
@@ -264,15 +264,15 @@ class Oracles:
         """A state that was led astray is the product's to find; so is a copy of it, and nothing else: those have a hash
         that a state astray had at that index. A member that has built its state anew since is as good as any."""
         index, state_hash = environment.applied.index, environment.state_hash
-        astray, wrong = self.world.astray, self.world.wrong
-        if astray.get(node_id) is not environment:
-            astray.pop(node_id, None)
-        if node_id in astray:
+        diverged, wrong = self.world.diverged, self.world.wrong
+        if diverged.get(node_id) is not environment:
+            diverged.pop(node_id, None)
+        if node_id in diverged:
             wrong.add((index, state_hash))
         elif (index, state_hash) in wrong or DIVERGENCE_KEY in environment._committed.head.digest:
             # A defragmented copy can reach an index at which no diverged hash has been recorded.
-            astray[node_id] = environment
-            self.world.strayed.add(node_id)
+            diverged[node_id] = environment
+            self.world.ever_diverged.add(node_id)
         else:
             known = self.hashes.setdefault(index, (state_hash, name))
             if known[0] != state_hash:

@@ -306,7 +306,7 @@ class LogThread(WalThread):
     disk: Disk  # set by the process that makes the class its own
 
     def __init__(self, wal: Wal, loop: Loop, on_durable: Callable[[Durable], None], *rest: Any) -> None:
-        def told(durable: Durable) -> None:
+        def check_and_report(durable: Durable) -> None:
             last = durable.submissions[-1].token
             if any(
                 isinstance(item, Submission) and item.token.term > last.term for item in (*self._taken, *self._queued)
@@ -314,7 +314,7 @@ class LogThread(WalThread):
                 loop.world.reach("raft: a persist token of an old term")
             on_durable(durable)
 
-        super().__init__(wal, loop, told, *rest)
+        super().__init__(wal, loop, check_and_report, *rest)
         self._simulated = loop
         self._queued: deque[Item] = deque()
         self._taken: list[Item] = []

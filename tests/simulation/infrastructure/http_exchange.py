@@ -44,15 +44,15 @@ class Request(NamedTuple):
     mark: bytes = b""  # for the log: by it, the ledger finds a write that has no Idempotency-Key
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     status: int
     headers: dict[bytes, bytes]
     body: bytes
 
 
 class Streaming:
-    def __init__(self, whole: Callable[[int, HeaderBytes, bytes, bool], bool], stream: ResponseStream) -> None:
-        self._whole, self._stream = whole, stream
+    def __init__(self, send_complete: Callable[[int, HeaderBytes, bytes, bool], bool], stream: ResponseStream) -> None:
+        self._whole, self._stream = send_complete, stream
 
     def __call__(self, status: int, lines: HeaderBytes, body: bytes, head: bool) -> bool:
         return self._whole(status, lines, body, head)
@@ -63,12 +63,16 @@ class Streaming:
 
 class Exchange:
     def __init__(
-        self, process: Process, asked: Request, told: Callable[[Answer], None], stream: ResponseStream | None = None
+        self,
+        process: Process,
+        asked: Request,
+        on_response: Callable[[Response], None],
+        stream: ResponseStream | None = None,
     ) -> None:
         """`stream`: the client's end of an answer without end."""
         self._stream = stream
         self._loop, self._rng = process.loop, process.world.rng
-        self._asked, self._told = asked, told
+        self._asked, self._on_response = asked, on_response
         self._parts = deque(asked.parts)
         self._here = True  # the client
         self._leaving = process.loop.create_future()
@@ -86,9 +90,9 @@ class Exchange:
         scope = {"type": "http", "method": asked.method, "raw_path": path, "query_string": query, "headers": headers}
         scope["path"] = unquote(path)
         if app.has_fast_path(scope) and app.node.clients.action(Kind.CALL) is not WAIT:
-            app.serve_fast(scope, asked.parts[0], self._answer)
+            app.serve_fast(scope, asked.parts[0], self._respond)
             return
-        scope[WRITER_KEY] = self._answer if self._stream is None else Streaming(self._answer, self._stream)
+        scope[WRITER_KEY] = self._respond if self._stream is None else Streaming(self._respond, self._stream)
         self._loop.create_task(self._serve(app, scope))
 
     def leave(self) -> None:
@@ -122,11 +126,11 @@ class Exchange:
         if message.get("more_body", False):
             await self._turn()
         else:
-            self._answer(self._status, encode_headers(self._headers), b"".join(self._body), False)
+            self._respond(self._status, encode_headers(self._headers), b"".join(self._body), False)
 
-    def _answer(self, status: int, lines: HeaderBytes, body: bytes, head: bool) -> bool:
+    def _respond(self, status: int, lines: HeaderBytes, body: bytes, head: bool) -> bool:
         if self._here:
-            self._told(Answer(status, dict(decode_headers(lines)), body))
+            self._on_response(Response(status, dict(decode_headers(lines)), body))
         return True
 
     def _turn(self) -> asyncio.Future[None]:

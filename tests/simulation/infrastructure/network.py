@@ -143,7 +143,7 @@ class Connection:
         self._more = asyncio.Event()
         self._on_chunk: Callable[[bytes], None] | None = None
         self._gone: asyncio.Future[None] = server.loop.create_future()
-        self._room: asyncio.Future[None] | None = None
+        self._space_available: asyncio.Future[None] | None = None
         self.forth = Pipe(network, self.opener, self.server, server.loop, self._at_server)
         self.back = Pipe(network, self.server, self.opener, opener.loop, self._at_opener)
         self.back.drained = self._drained
@@ -172,8 +172,8 @@ class Connection:
 
         async def send(message: dict[str, Any]) -> None:
             while self.back.waiting_bytes > WINDOW_BYTES and not self._gone.done():
-                self._room = self._server_loop.create_future()
-                await self._room
+                self._space_available = self._server_loop.create_future()
+                await self._space_available
             if not self._gone.done():
                 self.back.put(message, len(message.get("body", b"")))
 
@@ -193,8 +193,8 @@ class Connection:
         self._drained()
 
     def _drained(self) -> None:
-        if self._room is not None and not self._room.done() and not self._server_loop.dead:
-            self._room.set_result(None)
+        if self._space_available is not None and not self._space_available.done() and not self._server_loop.dead:
+            self._space_available.set_result(None)
 
     # -- the opener's side
 
@@ -338,8 +338,8 @@ class Client(PeerClient):
     async def open_stream(
         self, address: DialAddress, path: str, handshake: Handshake, on_tls_start: object
     ) -> AsyncIterator[tuple[Any, Handshake]]:
-        async with self._open(address, path, handshake, {}) as (connection, answer):
-            yield connection, answer
+        async with self._open(address, path, handshake, {}) as (connection, response):
+            yield connection, response
 
     @asynccontextmanager
     async def open(
@@ -353,10 +353,10 @@ class Client(PeerClient):
             if fetch in broken:
                 self._network.world.reach("peers: an interrupted snapshot was resumed")
         broken.add(fetch)  # until this range has come: an error, and the end of the process, leave it here
-        async with self._open(address, path, handshake, headers or {}) as (connection, answer):
+        async with self._open(address, path, handshake, headers or {}) as (connection, response):
             if not first:
                 self._network.on_range(connection)
-            yield Response(connection), answer
+            yield Response(connection), response
         broken.discard(fetch)
 
     @asynccontextmanager
@@ -388,20 +388,20 @@ class Client(PeerClient):
                 await connection.read_headers()
             except StreamBroken as error:
                 raise PeerUnreachable(f"{address.base_url}: {error}") from error
-            answer = _answer(connection.headers.get(HEADER_NAME.encode(), b""))
+            response = _decode_reply(connection.headers.get(HEADER_NAME.encode(), b""))
             if connection.status not in (200, 206):
                 body = bytearray()
                 async for piece in connection.pieces():
                     body += piece
                 code = msgspec.json.decode(bytes(body) or b"{}").get("code", "")
-                raise HandshakeRejected(connection.status, code or f"http_{connection.status}", "", answer)
-            assert answer is not None, "an answer without a hello"
-            yield connection, answer
+                raise HandshakeRejected(connection.status, code or f"http_{connection.status}", "", response)
+            assert response is not None, "an answer without a hello"
+            yield connection, response
         finally:
             connection.close()
 
 
-def _answer(value: bytes) -> Handshake | None:
+def _decode_reply(value: bytes) -> Handshake | None:
     try:
         return decode_handshake(value) if value else None
     except BadHandshake:

@@ -52,7 +52,7 @@ COMMAND_TIMEOUT_SECONDS = 1.0
 LIMITS = Limits(request_seconds=3.5)  # longer than a request waits for a leader, shorter than most clients do
 
 
-class NoRoom(lmdb.Error):
+class NoSpace(lmdb.Error):
     """As LMDB says it, whose file lies in real memory here."""
 
     code = errno.ENOSPC
@@ -110,7 +110,7 @@ class ForgetfulSession(KvSession):
 
     def apply(self, payload: bytes, context: ApplyContext) -> Result:
         if self._is_full(context.index):
-            raise NoRoom("no room to apply")
+            raise NoSpace("no room to apply")
         return super().apply(payload, context)
 
 
@@ -132,7 +132,7 @@ class NewerSession(ForgetfulSession):
 
 def store(process: Process) -> StateMachine:
     """What a process runs, unless its scenario says otherwise."""
-    return (NewerKv if process.newer else ForgetfulKv)(process.no_room_to_apply)
+    return (NewerKv if process.newer else ForgetfulKv)(process.no_space_to_apply)
 
 
 @contextmanager
@@ -304,7 +304,7 @@ class Process:
         coverage.tap_messages(self.world, node)
         mark_writes(node)
 
-    def no_room_to_apply(self) -> bool:
+    def no_space_to_apply(self) -> bool:
         full = self.disk.capacity_bytes is not None and self.disk.free_bytes(self.disk.root) == 0
         if full:
             self.world.reach("machine: no room to apply")
@@ -347,8 +347,8 @@ class Process:
 
     def _end(self) -> None:
         deaths, self.deaths = self.deaths, []
-        for told in deaths:
-            told()
+        for callback in deaths:
+            callback()
         node, self.node, self._api, self._etcd = self.node, None, None, None
         self.loop.kill()
         self.disk.hung = False

@@ -44,9 +44,9 @@ class World:
         self.hidden = "\0"  # the name of a place that differs between two runs
         self.fingerprint = 0  # of the whole run: equal runs have equal ones
         self.found: Violated | None = None  # by somebody who could not raise it
-        self.astray: dict[str, object] = {}  # node id -> its environment, which is another than what it applied
+        self.diverged: dict[str, object] = {}  # node id -> its environment, which is another than what it applied
         self.wrong: set[tuple[int, str]] = set()  # (index, hash) of such states
-        self.strayed: set[str] = set()  # node ids that ever had one
+        self.ever_diverged: set[str] = set()  # node ids that ever had one
         self.after_event: Callable[[Loop], None] = lambda _: None
         self.on_log: Callable[[str, Mapping[str, Any]], None] = lambda name, event: None
         self.graveyard: list[list[asyncio.Task[Any]]] = []  # of killed processes: what they held must not be closed yet

@@ -17,7 +17,7 @@ from urllib.parse import urlencode
 import msgspec
 from tests.simulation.checks.ledger import Ledger
 from tests.simulation.checks.oracles import ROUNDED_MS, Oracles, violated
-from tests.simulation.infrastructure.http_exchange import Answer, Exchange, Request
+from tests.simulation.infrastructure.http_exchange import Exchange, Request, Response
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop
 from tests.simulation.scenario import Scenario
@@ -70,31 +70,33 @@ class Actor:
     def steps(self) -> Any:
         raise NotImplementedError
 
-    def _go_on(self, answer: Answer | None) -> None:
+    def _go_on(self, response: Response | None) -> None:
         self._attempt += 1
         try:
-            asked = self._steps.send(answer)
+            asked = self._steps.send(response)
         except StopIteration:
             self.clients.open.discard(self.number)
             self.clients.loop.after(self.world.rng.uniform(0.02, 0.4), self.begin)
             return
         if isinstance(asked, float):
-            self.clients.loop.after(asked, self._heard, self._attempt, None)
+            self.clients.loop.after(asked, self._on_response, self._attempt, None)
         else:
-            self.clients.ask(asked, lambda answer, attempt=self._attempt: self._heard(attempt, answer), self.home)
+            self.clients.ask(
+                asked, lambda response, attempt=self._attempt: self._on_response(attempt, response), self.home
+            )
 
-    def _heard(self, attempt: int, answer: Answer | None) -> None:
+    def _on_response(self, attempt: int, response: Response | None) -> None:
         if attempt == self._attempt:
-            self._go_on(answer)
+            self._go_on(response)
 
 
 def post(path: str, body: Any, *headers: tuple[bytes, bytes]) -> Request:
     return Request("POST", path, headers, (msgspec.json.encode(body),))
 
 
-def body_of(answer: Answer | None, *statuses: int) -> Any:
+def body_of(response: Response | None, *statuses: int) -> Any:
     """The body, if it has one of these statuses."""
-    return msgspec.json.decode(answer.body or b"{}") if answer and answer.status in statuses else None
+    return msgspec.json.decode(response.body or b"{}") if response and response.status in statuses else None
 
 
 class Mover(Actor):
@@ -112,12 +114,12 @@ class Mover(Actor):
         after = {source: -amount, target: amount}
         puts = [{"put": key, "value": str(int(items.get(key, {}).get("value", 0)) + by)} for key, by in after.items()]
         body = {"if": seen, "then": [*puts, {"get_prefix": "acc/"}], "else": [{"get_prefix": "acc/"}]}
-        told = body_of((yield post("/v1/txn", body)), 200)
-        if told is not None:
-            found = told["results"][-1]["items"]
-            self._check({item["key"]: int(item["value"]) for item in found}, told["revision"])
-            self.clients.acknowledged += told["succeeded"]
-            self.world.reach(f"txn: {'succeeded' if told['succeeded'] else 'met a conflict'}")
+        result = body_of((yield post("/v1/txn", body)), 200)
+        if result is not None:
+            found = result["results"][-1]["items"]
+            self._check({item["key"]: int(item["value"]) for item in found}, result["revision"])
+            self.clients.acknowledged += result["succeeded"]
+            self.world.reach(f"txn: {'succeeded' if result['succeeded'] else 'met a conflict'}")
 
     def _check(self, amounts: dict[str, int], revision: int) -> None:
         if sum(amounts.values()):
@@ -141,12 +143,12 @@ class Session(Actor):
         for _ in range(rng.randrange(8)):
             yield rng.choice((rng.uniform(0.1, ttl / 2), ttl * rng.uniform(0.95, 1.1)))
             sent_ms = world.most_ms()
-            answer = yield Request("POST", f"/v1/leases/{lease}/keepalive")
-            if body_of(answer, 200) is not None:
+            response = yield Request("POST", f"/v1/leases/{lease}/keepalive")
+            if body_of(response, 200) is not None:
                 kept_ms = sent_ms
                 self.clients.kept[int(lease, 16)] = kept_ms + ttl * 1000
                 world.reach("lease: kept alive")
-            elif answer is not None and answer.status == 404:
+            elif response is not None and response.status == 404:
                 world.reach("lease: had ended")
                 return
         if rng.random() < 0.2:
@@ -159,10 +161,10 @@ class Holder(Actor):
         name, ttl = rng.choice(LOCKS), rng.choice((1.0, 3.0))
         asked = {"ttl_seconds": ttl, "wait_seconds": rng.choice((0, 1, 3)), "owner": str(self.number)}
         key = b"lock-%d-%d" % (self.number, next(self.clients.numbers))
-        answer = yield post(f"/v1/locks/{name}", asked, (b"idempotency-key", key))
-        held = body_of(answer, 201)
+        response = yield post(f"/v1/locks/{name}", asked, (b"idempotency-key", key))
+        held = body_of(response, 201)
         if held is None:
-            world.reach(f"lock: not got, {answer.status if answer else 'no answer'}")
+            world.reach(f"lock: not got, {response.status if response else 'no answer'}")
             return
         token, until_ms = held["token"], 0.0
         for _ in range(rng.randrange(1, 4)):
@@ -192,7 +194,7 @@ class Watcher:
         self.on_drained: Callable[[], None] = lambda: None
         self._connection = 0
         self._exchange: Exchange | None = None
-        self.heard = 0
+        self.received = 0
 
     def connect(self) -> None:
         rng = self.world.rng
@@ -206,8 +208,8 @@ class Watcher:
         asked = {"prefix": self.prefix, "from": self.next}
         request = Request("GET", f"/v1/watch?{urlencode(asked)}", ((b"accept", b"application/x-ndjson"),))
 
-        def refused(answer: Answer) -> None:
-            self.clients.loop.after(0.001, self._refused, connection, msgspec.json.decode(answer.body))
+        def refused(response: Response) -> None:
+            self.clients.loop.after(0.001, self._refused, connection, msgspec.json.decode(response.body))
 
         self._exchange = Exchange(process, request, refused, _End(self, connection))
         process.deaths.append(lambda: self.clients.loop.after(0.001, self._broken, connection))
@@ -242,21 +244,25 @@ class Watcher:
             return
         ledger = self.clients.ledger
         for line in data.splitlines():
-            told = msgspec.json.decode(line)
-            if "code" in told:
-                self._refused(connection, told)
+            message = msgspec.json.decode(line)
+            if "code" in message:
+                self._refused(connection, message)
                 return
-            revision, events = told["revision"], told.get("events")
+            revision, events = message["revision"], message.get("events")
             missed = [r for r in range(self.next, revision + (events is None)) if self._wanted(r)]
             if missed:
-                raise violated("watch", f"{missed[:5]} did not come before {told}; the ledger is at {ledger.revision}")
+                raise violated(
+                    "watch", f"{missed[:5]} did not come before {message}; the ledger is at {ledger.revision}"
+                )
             if events is None:
                 self.next = max(self.next, revision + 1)
                 continue
             if revision < self.next or self._wanted(revision) != [_event(event) for event in events]:
-                raise violated("watch", f"{told} came after {self.next - 1}, and the log says {self._wanted(revision)}")
+                raise violated(
+                    "watch", f"{message} came after {self.next - 1}, and the log says {self._wanted(revision)}"
+                )
             self.next = revision + 1
-            self.heard += 1
+            self.received += 1
             if len(events) > 1:
                 self.world.reach("watch: several changes of one revision")
 
@@ -334,24 +340,24 @@ class Coordinators:
         else:
             self.open.discard(-1)
 
-    def ask(self, request: Request, on_response: Callable[[Answer | None], None], home: Process | None) -> None:
+    def ask(self, request: Request, on_response: Callable[[Response | None], None], home: Process | None) -> None:
         process = home or self.world.rng.choice(self.processes)
         over = [False]
 
-        def told(answer: Answer | None) -> None:
+        def deliver(response: Response | None) -> None:
             if not over[0]:
                 over[0] = True
-                on_response(answer)
+                on_response(response)
 
         if not process.up or process.api is None:
-            self.loop.after(0.01, told, None)
+            self.loop.after(0.01, deliver, None)
             return
-        exchange = Exchange(process, request, lambda answer: self.loop.after(0.001, told, answer))
+        exchange = Exchange(process, request, lambda response: self.loop.after(0.001, deliver, response))
         process.loop.after(0.001, exchange.begin, process.api)
 
         def late() -> None:
             exchange.leave()
-            told(None)
+            deliver(None)
 
         self.loop.after(PATIENCE_SECONDS, late)
 
@@ -378,7 +384,7 @@ class Coordinators:
         if held == token:
             self._held[name] = client, token, 0.0
 
-    def judge_at_end(self) -> None:
+    def check_at_end(self) -> None:
         for lease, until_ms in self.kept.items():
             ended_ms = self.ledger.ended_ms.get(lease)
             if ended_ms is not None and ended_ms < until_ms - ROUNDED_MS:

@@ -14,7 +14,7 @@ import msgspec
 from tests.simulation.checks.execution import CAPACITY, Attempt, ExecutionOracles, History, Operation, Rows
 from tests.simulation.checks.oracles import Oracles, violated
 from tests.simulation.infrastructure.command_thread import draw_delay
-from tests.simulation.infrastructure.http_exchange import Answer, Exchange, Request
+from tests.simulation.infrastructure.http_exchange import Exchange, Request, Response
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop, World
 from tests.simulation.scenario import HEALING_EVENTS, Scenario
@@ -165,12 +165,12 @@ class ChainClients:
         operation.attempts.append(attempt)
         self.open.add(number)
 
-        def end(answer: Answer | None, outcome: str = "unknown") -> None:
+        def end(response: Response | None, outcome: str = "unknown") -> None:
             if number in self.open:
                 self.open.remove(number)
                 attempt.end, attempt.outcome = self.world.now, outcome
-                if answer is not None:
-                    self._record(operation, attempt, answer, wait_seconds)
+                if response is not None:
+                    self._record(operation, attempt, response, wait_seconds)
                 finished()
 
         def arrive() -> None:
@@ -180,7 +180,7 @@ class ChainClients:
             if self._uses_tokens and not self.stopped:
                 self._change_tokens(process, token)
             request = request_of(operation, wait_seconds, token if self._uses_tokens else "")
-            exchange = Exchange(process, request, lambda answer: self.loop.after(0.001, end, answer))
+            exchange = Exchange(process, request, lambda response: self.loop.after(0.001, end, response))
             process.loop.after(patience_seconds, exchange.leave)
             exchange.begin(process.api)
 
@@ -204,25 +204,25 @@ class ChainClients:
         if change is not None and process.state is not None and process.state.cluster_version >= 2:
             process.node.propose_command(access_command(change), grows=False).add_done_callback(lambda f: f.exception())
 
-    def _record(self, operation: Operation, attempt: Attempt, answer: Answer, wait_seconds: float) -> None:
-        body = msgspec.json.decode(answer.body)
-        if answer.status == 200 and operation.kind == "look":
+    def _record(self, operation: Operation, attempt: Attempt, response: Response, wait_seconds: float) -> None:
+        body = msgspec.json.decode(response.body)
+        if response.status == 200 and operation.kind == "look":
             attempt.rows = msgspec.convert(body["result"], Rows)
             attempt.outcome, attempt.head = "ok", attempt.rows.head
-        elif answer.status == 200:
+        elif response.status == 200:
             attempt.outcome, attempt.head = "ok", body["result"]
             self.acknowledged += 1
             if wait_seconds and attempt.end - attempt.begin > 0.1:
                 self.world.reach("client: a waiting command succeeded")
         elif body["code"] in ("full", "not_yet"):
             attempt.outcome, attempt.head = "rejected" if body["code"] == "full" else "not_yet", body["detail"]
-        elif answer.status in (400, 422, 500) and body["code"] != "command_timeout":
-            raise violated("answer", f"{operation} received {answer}")
+        elif response.status in (400, 422, 500) and body["code"] != "command_timeout":
+            raise violated("answer", f"{operation} received {response}")
         else:
             attempt.outcome = body["outcome"]
         self.world.reach(f"client: {body.get('code', 'ok')}")
 
-    def judge_at_end(self) -> None:
+    def check_at_end(self) -> None:
         self.history.check_responses(self.operations)
 
 
@@ -299,9 +299,9 @@ class ChainScenario(Scenario):
         super().run(events)
         self.world.run(HEALING_EVENTS, BLOCK_MS / 1000 * 1.1)
         self.check_progress()
-        self.world.run(HEALING_EVENTS, PROBE_SECONDS, self._whole_at_times)
+        self.world.run(HEALING_EVENTS, PROBE_SECONDS, self._is_healthy_at_times)
         self._compare_states()
-        self.clients.judge_at_end()
+        self.clients.check_at_end()
 
     @property
     def members(self) -> Sequence[Process]:

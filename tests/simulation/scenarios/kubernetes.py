@@ -201,8 +201,8 @@ class ApiServers(Coordinators):
         else:
             super().ask(request, on_response, home)
 
-    def judge_at_end(self) -> None:
-        super().judge_at_end()
+    def check_at_end(self) -> None:
+        super().check_at_end()
         written = {item.value for key in KEYS for _, item in self.ledger.history.get(key, ()) if item}
         if applied := written & self.rejected_values:
             raise violated("etcd txn", f"{sorted(applied)} were reported as not applied, but are in the log")

@@ -150,7 +150,7 @@ class Movers:
         self.loop = Loop(self.world, "cli")
         self.open: set[int] = set()
         self.stopped = False
-        self.told: dict[str, int | str] = {}  # mark -> what it returned, or why not
+        self.outcomes: dict[str, int | str] = {}  # mark -> what it returned, or why not
         self._asked: dict[int, str] = {}  # client -> the mark that it waits for
         self._marks = itertools.count()
         for number in range(count):
@@ -158,7 +158,7 @@ class Movers:
 
     @property
     def acknowledged(self) -> int:
-        return sum(isinstance(said, int) for said in self.told.values())
+        return sum(isinstance(outcome, int) for outcome in self.outcomes.values())
 
     def _next(self, client: int) -> None:
         if self.stopped:
@@ -169,7 +169,7 @@ class Movers:
         # An execution does not contain its call, so the ledger finds the arguments in the unused fingerprint.
         call = Command(payload_of(MOVE, arguments, {}), fingerprint=msgspec.msgpack.encode(arguments))
         self.open.add(client)
-        self.told[mark], self._asked[client] = "unknown", mark
+        self.outcomes[mark], self._asked[client] = "unknown", mark
         process = rng.choice(self.processes)
         self.loop.after(PATIENCE_SECONDS, self._end, client, mark, "unknown")
         if process.up and process.node is not None:
@@ -181,35 +181,35 @@ class Movers:
         assert process.node is not None
         future = process.node.propose_command(call, grows=True)
 
-        def answered(done: Any) -> None:
+        def on_done(done: Any) -> None:
             error = None if done.cancelled() else done.exception()
             if isinstance(error, RequestError):
-                said: int | str = error.outcome
+                outcome: int | str = error.outcome
             else:
-                said = _said(done.result()) if error is None and not done.cancelled() else "unknown"
-            self.loop.after(0.001, self._end, client, mark, said)
+                outcome = _returned_value(done.result()) if error is None and not done.cancelled() else "unknown"
+            self.loop.after(0.001, self._end, client, mark, outcome)
 
-        future.add_done_callback(answered)
+        future.add_done_callback(on_done)
 
-    def _end(self, client: int, mark: str, said: int | str) -> None:
+    def _end(self, client: int, mark: str, outcome: int | str) -> None:
         if client not in self.open or self._asked[client] != mark:
             return  # it had given up
-        self.told[mark] = said
+        self.outcomes[mark] = outcome
         self.open.discard(client)
         self.loop.after(self.world.rng.uniform(0.02, 0.3), self._next, client)
 
-    def judge_at_end(self) -> None:
-        for mark, said in self.told.items():
+    def check_at_end(self) -> None:
+        for mark, outcome in self.outcomes.items():
             fates = self.ledger.fates.get(mark, [])
             if len(fates) > 1:
                 raise violated("doubled", f"{mark} stands in the log {len(fates)} times: {fates}")
-            if said == "not_applied" and fates:
+            if outcome == "not_applied" and fates:
                 raise violated("outcome", f"{mark} was refused as not applied, and is in the log: {fates}")
-            if isinstance(said, int) and [returned for _, returned in fates] != [said]:
-                raise violated("acknowledged", f"{mark} returned {said}, and the log says {fates}")
+            if isinstance(outcome, int) and [returned for _, returned in fates] != [outcome]:
+                raise violated("acknowledged", f"{mark} returned {outcome}, and the log says {fates}")
 
 
-def _said(result: Result) -> int:
+def _returned_value(result: Result) -> int:
     """-1 for a command that changed nothing."""
     return MOVE.signature.decode_result(result.body) if result.status == Status.OK else -1
 
@@ -304,9 +304,9 @@ class DriftingScenario(SavingsScenario):
         oracles.ledger = Account(drifts=True)  # type: ignore[assignment]
         return oracles
 
-    def whole(self) -> bool:
+    def is_healthy(self) -> bool:
         ledger: Any = self.oracles.ledger
-        return super().whole() and ledger.cluster_version == (LATEST_VERSION if self.upgrades_release else 2)
+        return super().is_healthy() and ledger.cluster_version == (LATEST_VERSION if self.upgrades_release else 2)
 
     def heal(self) -> None:
         super().heal()

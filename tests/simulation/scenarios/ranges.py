@@ -168,7 +168,7 @@ class RangeScenario(CoordinationScenario):
     def __init__(self, seed: int, root: Path, without: Collection[str] = ()) -> None:
         super().__init__(seed, root, without)
         for process in self.processes:
-            process.machine = lambda one: (ForgetfulKv if one.newer else ReleasedKv)(one.no_room_to_apply)
+            process.machine = lambda one: (ForgetfulKv if one.newer else ReleasedKv)(one.no_space_to_apply)
         self.keeper.after(self.world.rng.uniform(1.0, 3.0), self._upgrade_next)
 
     def _clients(self, count: int, keys: int) -> Any:
@@ -184,5 +184,5 @@ class RangeScenario(CoordinationScenario):
             older[0].start()
         self.keeper.after(self.world.rng.uniform(0.1, 1.5), self._upgrade_next)
 
-    def whole(self) -> bool:
-        return super().whole() and self.oracles.ledger.model.cluster_version == LATEST_VERSION
+    def is_healthy(self) -> bool:
+        return super().is_healthy() and self.oracles.ledger.model.cluster_version == LATEST_VERSION

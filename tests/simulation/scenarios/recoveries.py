@@ -42,7 +42,7 @@ from oarlock.wire.recovery_steps import (
 if TYPE_CHECKING:
     from oarlock.runtime.node import Node
 
-ANSWER_SECONDS = 8.0
+RESPONSE_SECONDS = 8.0
 KEY = re.compile(rb"key-\d{6}")
 
 
@@ -58,13 +58,13 @@ class Acknowledged:
         self._first: dict[str, float] = {}  # of each cluster, in order
         self._revision: dict[str, int] = {}
 
-    def add(self, key: bytes, cluster: str, revision: int, begun: float, now: float) -> None:
-        """`begun`: when the client asked. One cluster at a time, and no revision twice."""
+    def add(self, key: bytes, cluster: str, revision: int, started_at: float, now: float) -> None:
+        """`started_at`: when the client asked. One cluster at a time, and no revision twice."""
         self.keys[key] = cluster
         self._first.setdefault(cluster, now)
         order = list(self._first)
         for other in order[order.index(cluster) + 1 :]:
-            if begun > self._first[other]:
+            if started_at > self._first[other]:
                 raise violated("two clusters", f"{cluster} accepts {key!r} after {other} has begun to accept writes")
         for other in order[: order.index(cluster)]:
             if revision <= self._revision[other]:
@@ -118,7 +118,7 @@ class Recoveries:
         for process in self.processes:
             if not process.up:
                 process.start()
-        if not self.world.run(400_000, 300.0, lambda: self.world.events % 50 == 0 and self.whole()):
+        if not self.world.run(400_000, 300.0, lambda: self.world.events % 50 == 0 and self.is_healthy()):
             raise violated("liveness", f"not whole after all had healed: {self.states()}")
         self.world.reach("end: whole")
 
@@ -131,7 +131,7 @@ class Recoveries:
         self.admin.round()
         self.keeper.after(self.world.rng.uniform(0.3, 1.0), self._administer)
 
-    def whole(self) -> bool:
+    def is_healthy(self) -> bool:
         leader = self.admin.leader()
         if leader is None or leader.node is None or leader.node.driver is None:
             return False
@@ -162,12 +162,12 @@ class Recoveries:
         self.keeper.after(self.world.rng.uniform(0.02, 0.3), self._write)
 
     async def _put(self, node: Node, key: bytes, cluster: str) -> None:
-        begun = self.world.now
+        started_at = self.world.now
         try:
             done = await node.propose(encode_put(key, b"value"))
         except RequestError:
             return
-        self._check(lambda: self.oracle.add(key, cluster, done.revision, begun, self.world.now))
+        self._check(lambda: self.oracle.add(key, cluster, done.revision, started_at, self.world.now))
 
     def _check(self, oracle: Callable[[], None]) -> None:
         """In a task of a member, where nobody would hear of what is raised."""
@@ -259,16 +259,16 @@ class Recoveries:
 
         async def drive(steps: RecoverySteps[Any]) -> Any:
             nonlocal left
-            said: AdminReply = None
+            reply: AdminReply = None
             while True:
                 try:
-                    call = steps.send(said)
+                    call = steps.send(reply)
                 except StopIteration as end:
                     return end.value
                 left -= 1
                 if left < 0:
                     raise BrokenOffError
-                said = await self._ask(call, here)
+                reply = await self._ask(call, here)
 
         try:
             found = await drive(collect_statuses(urls))
@@ -288,8 +288,8 @@ class Recoveries:
                         await drive(cancel(request_id, lost[0], urls, self._gone(here)))
                     return
                 everybody = await drive(freeze(request_id, lost[0], urls))
-                judgement = everybody.decide(self._gone(here), start_over=self._may_start_over(lost[0]))
-                if not judgement.can_proceed:
+                decision = everybody.decide(self._gone(here), start_over=self._may_start_over(lost[0]))
+                if not decision.can_proceed:
                     self.world.reach("a recovery was not allowed")
                     return
                 done = await drive(recover(request_id, lost[0], everybody))
@@ -333,21 +333,21 @@ class Recoveries:
         process = next((p for p in self.processes if p.peer_url == call.url), None)
         if process is None or process.node is None or not self._reaches(person, process):
             return AdminFailure("", "it cannot be reached")
-        node, answer = process.node, self.keeper.create_future()
+        node, response = process.node, self.keeper.create_future()
 
         async def serve() -> None:
             try:
-                said = await self._serve(process, node, call)
+                reply = await self._serve(process, node, call)
             except RequestError as e:
-                said = AdminFailure(e.code, e.message)
-            if not answer.done() and (self.ended or self.world.rng.random() > 0.03):
-                self.keeper.after(0.001, lambda: answer.done() or answer.set_result(said))
+                reply = AdminFailure(e.code, e.message)
+            if not response.done() and (self.ended or self.world.rng.random() > 0.03):
+                self.keeper.after(0.001, lambda: response.done() or response.set_result(reply))
 
         process.loop.create_task(serve())
         try:
-            async with asyncio.timeout(ANSWER_SECONDS):
-                said: AdminReply = await answer
-                return said
+            async with asyncio.timeout(RESPONSE_SECONDS):
+                reply: AdminReply = await response
+                return reply
         except TimeoutError:
             return AdminFailure("", "no answer")
 
@@ -363,9 +363,9 @@ class Recoveries:
             case "/admin/freeze":
                 frozen = await node.freeze(body.request_id, body.cluster_id, body.survivor)
                 self.world.reach("a member was frozen")
-                answer = frozen_response(node.node_id, node.cluster_id, frozen)
-                self._ids.update(m.id for c in answer.configurations for m in (*c.voters, *c.learners, *c.outgoing))
-                return answer
+                response = frozen_response(node.node_id, node.cluster_id, frozen)
+                self._ids.update(m.id for c in response.configurations for m in (*c.voters, *c.learners, *c.outgoing))
+                return response
             case "/admin/unfreeze":
                 await node.unfreeze(body.request_id)
                 self.world.reach("a member was woken")

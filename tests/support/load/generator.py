@@ -35,10 +35,10 @@ from tests.support.load.history_checker import (
     Seen,
     Verdict,
     Write,
-    judge,
+    check_history,
     longest_gap,
 )
-from tests.support.load.http_client import Answer, LoadClient, Lost, NotSent, Trust
+from tests.support.load.http_client import LoadClient, Lost, NotSent, Response, Trust
 
 STEADY_RATE = 100.0  # acknowledgements a second before a disturbance, or its pause could not be measured
 STEADY_WINDOW_SECONDS = 3.0
@@ -166,9 +166,11 @@ class Load:
                     final[member][key] = seen
         return final
 
-    def judge(self, final: Mapping[str, Mapping[str, Seen]], elected: Iterable[tuple[int, str]] = ()) -> Verdict:
+    def check_history(
+        self, final: Mapping[str, Mapping[str, Seen]], elected: Iterable[tuple[int, str]] = ()
+    ) -> Verdict:
         failures = {"failed reads": self.read_failures.total()}
-        return judge(self.history, final, self.disturbances, elected, failures)
+        return check_history(self.history, final, self.disturbances, elected, failures)
 
     def record(self) -> None:
         """For the figures of a long run, if this is one (tools/ci/long.py)."""
@@ -212,14 +214,14 @@ class Load:
         begin = time.monotonic()
         version, revision, why = 0, 0, ""
         try:
-            answer = await http.request("PUT", f"{endpoint}/v1/kv/{key}", value, condition)
+            response = await http.request("PUT", f"{endpoint}/v1/kv/{key}", value, condition)
         except NotSent as error:
             outcome, why = Outcome.REFUSED, str(error)
         except Lost as error:
             outcome, why = Outcome.UNKNOWN, str(error)
         else:
-            outcome, version, revision = read_answer(answer)
-            why = "" if outcome is Outcome.ACKNOWLEDGED else code_of(answer)
+            outcome, version, revision = classify_response(response)
+            why = "" if outcome is Outcome.ACKNOWLEDGED else code_of(response)
         end = time.monotonic()
         self.history.append(Write(writer.client, key, number, base, begin, end, outcome, version, revision, why))
         match outcome:
@@ -252,38 +254,38 @@ class Load:
     async def _read(self, http: LoadClient, member: str, url: str, key: str, own: bool = False) -> Seen | None:
         begin = time.monotonic()
         try:
-            answer = await http.request("GET", f"{url}/v1/kv/{key}")
+            response = await http.request("GET", f"{url}/v1/kv/{key}")
         except (NotSent, Lost) as error:
             self.read_failures[str(error)] += 1
             return None
-        if answer.status_code == 404 and answer.json().get("code") == "key_not_found":
+        if response.status_code == 404 and response.json().get("code") == "key_not_found":
             seen = ABSENT
-        elif answer.status_code == 200:
-            revision = int(answer.headers["etag"].strip('"'))
-            seen = Seen(_number(answer.content), int(answer.headers["oarlock-version"]), revision)
+        elif response.status_code == 200:
+            revision = int(response.headers["etag"].strip('"'))
+            seen = Seen(_number(response.content), int(response.headers["oarlock-version"]), revision)
         else:
-            self.read_failures[str(answer.status_code)] += 1
+            self.read_failures[str(response.status_code)] += 1
             return None
         self.history.append(Read(member, key, begin, time.monotonic(), seen, own))
         return seen
 
 
-def code_of(answer: Answer) -> str:
+def code_of(response: Response) -> str:
     """Status and problem code, for a person who asks why."""
     try:
-        return f"{answer.status_code} {answer.json()['code']}"
+        return f"{response.status_code} {response.json()['code']}"
     except (ValueError, KeyError, TypeError):
-        return f"{answer.status_code} {answer.text[:80]!r}"
+        return f"{response.status_code} {response.text[:80]!r}"
 
 
-def read_answer(answer: Answer) -> tuple[Outcome, int, int]:
+def classify_response(response: Response) -> tuple[Outcome, int, int]:
     """What the answer to a write says: (outcome, version, revision). An answer without a valid word is unknown."""
     try:
-        body = answer.json()
-        if answer.status_code in (200, 201):
+        body = response.json()
+        if response.status_code in (200, 201):
             return Outcome.ACKNOWLEDGED, body["version"], body["revision"]
         if body["outcome"] == "not_applied":
-            refused = Outcome.PRECONDITION if answer.status_code == 412 else Outcome.REFUSED
+            refused = Outcome.PRECONDITION if response.status_code == 412 else Outcome.REFUSED
             return refused, 0, 0
     except (ValueError, KeyError, TypeError):
         pass

@@ -144,7 +144,7 @@ class _Key:
         self.read(states[first], first)
 
 
-def judge_keys(history: Sequence[Write | Read], final: Mapping[str, Mapping[str, Seen]]) -> list[Violation]:
+def check_keys(history: Sequence[Write | Read], final: Mapping[str, Mapping[str, Seen]]) -> list[Violation]:
     """Lost, doubled, promised away or foreign: each key's writes in order, ended by what every member says of it.
 
     `history` has each writer's operations in the order in which it did them; `final` maps members to keys to states.
@@ -162,7 +162,7 @@ def judge_keys(history: Sequence[Write | Read], final: Mapping[str, Mapping[str,
     return found
 
 
-def judge_reads(history: Sequence[Write | Read]) -> list[Violation]:
+def check_reads(history: Sequence[Write | Read]) -> list[Violation]:
     """A linearizable read is never older than an acknowledgement, or another such read, that ended before it began."""
     found: list[Violation] = []
     known: dict[str, list[tuple[float, int]]] = defaultdict(list)
@@ -185,7 +185,7 @@ def judge_reads(history: Sequence[Write | Read]) -> list[Violation]:
     return found
 
 
-def judge_revisions(history: Sequence[Write | Read]) -> list[Violation]:
+def check_revisions(history: Sequence[Write | Read]) -> list[Violation]:
     """Every acknowledged write has a revision of its own, above those acknowledged before it began."""
     found: list[Violation] = []
     acks = [op for op in history if isinstance(op, Write) and op.outcome is Outcome.ACKNOWLEDGED]
@@ -203,7 +203,7 @@ def judge_revisions(history: Sequence[Write | Read]) -> list[Violation]:
     return found
 
 
-def judge_leaders(elected: Iterable[tuple[int, str]]) -> list[Violation]:
+def check_leaders(elected: Iterable[tuple[int, str]]) -> list[Violation]:
     """One leader a term (paper, figure 3). `elected` are (term, node id): of no-op entries, and of logs."""
     leaders: dict[int, set[str]] = defaultdict(set)
     for term, member in elected:
@@ -247,11 +247,11 @@ class Verdict:
         """Raises AssertionError with the first violations, or if there was nothing to judge."""
         assert self.counts.get("acknowledged", 0) > 0, "no write was acknowledged: nothing was judged"
         assert self.counts.get("reads", 0) > 0, "no read was answered: nothing was judged"
-        told = "\n".join(f"{v.kind}: {v.key} {v.detail}" for v in self.violations[:20])
-        assert not self.violations, f"{len(self.violations)} violations\n{told}"
+        details = "\n".join(f"{v.kind}: {v.key} {v.detail}" for v in self.violations[:20])
+        assert not self.violations, f"{len(self.violations)} violations\n{details}"
 
 
-def judge(
+def check_history(
     history: Sequence[Write | Read],
     final: Mapping[str, Mapping[str, Seen]],
     disturbances: Sequence[Disturbance] = (),
@@ -262,9 +262,9 @@ def judge(
     outcomes = Counter(op.outcome.value for op in history if isinstance(op, Write))
     reads = {"reads": sum(isinstance(op, Read) for op in history)}
     violations = (
-        *judge_keys(history, final),
-        *judge_reads(history),
-        *judge_revisions(history),
-        *judge_leaders(elected),
+        *check_keys(history, final),
+        *check_reads(history),
+        *check_revisions(history),
+        *check_leaders(elected),
     )
     return Verdict(violations, tuple(disturbances), {**outcomes, **reads, **(counts or {})})

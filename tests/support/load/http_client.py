@@ -29,7 +29,7 @@ class Lost(Exception):
     """The request was sent, and no whole answer came in time."""
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     status_code: int
     headers: dict[str, str]  # names in lower case
     content: bytes
@@ -44,7 +44,7 @@ class Answer(NamedTuple):
 
 class _Connection(asyncio.Protocol):
     def __init__(self) -> None:
-        self.answer: asyncio.Future[Answer] | None = None
+        self.response: asyncio.Future[Response] | None = None
         self.transport: asyncio.Transport
         self._begin()
 
@@ -75,17 +75,17 @@ class _Connection(asyncio.Protocol):
     def on_message_complete(self) -> None:
         if not self._parser.should_keep_alive():
             self.transport.close()
-        self._end(Answer(self._parser.get_status_code(), self._headers, self._body))
+        self._end(Response(self._parser.get_status_code(), self._headers, self._body))
         self._begin()
 
-    def _end(self, said: Answer | Lost) -> None:
-        waiting, self.answer = self.answer, None
+    def _end(self, result: Response | Lost) -> None:
+        waiting, self.response = self.response, None
         if waiting is None or waiting.done():
             return
-        if isinstance(said, Lost):
-            waiting.set_exception(said)
+        if isinstance(result, Lost):
+            waiting.set_exception(result)
         else:
-            waiting.set_result(said)
+            waiting.set_result(result)
 
 
 class LoadClient:
@@ -93,7 +93,7 @@ class LoadClient:
 
     def __init__(self, seconds: float, trust: Trust | None = None) -> None:
         self._seconds, self._trust = seconds, trust
-        self._place, self._connection = ("", 0), _Connection()
+        self._address, self._connection = ("", 0), _Connection()
 
     async def __aenter__(self) -> Self:
         return self
@@ -105,42 +105,42 @@ class LoadClient:
 
     async def request(
         self, method: str, url: str, content: bytes = b"", headers: dict[str, str] | None = None
-    ) -> Answer:
+    ) -> Response:
         """Raises NotSent and Lost."""
         parts = urlsplit(url)
-        place = parts.hostname or "", parts.port or 80
-        if place != self._place or self._connection.transport.is_closing():
-            await self._connect(place, self._trust if parts.scheme == "https" else None)
+        address = parts.hostname or "", parts.port or 80
+        if address != self._address or self._connection.transport.is_closing():
+            await self._connect(address, self._trust if parts.scheme == "https" else None)
         lines = [
             f"{method} {parts.path or '/'}{'?' if parts.query else ''}{parts.query} HTTP/1.1",
             f"host: {parts.netloc}",
         ]
         lines += [f"content-length: {len(content)}", *(f"{name}: {value}" for name, value in (headers or {}).items())]
         connection = self._connection
-        connection.answer = answer = asyncio.get_running_loop().create_future()
+        connection.response = response = asyncio.get_running_loop().create_future()
         connection.transport.write("\r\n".join([*lines, "", ""]).encode("latin-1") + content)
         try:
             async with asyncio.timeout(self._seconds):
-                return await answer
+                return await response
         except TimeoutError:
             raise Lost("timeout") from None
         finally:
-            if not answer.done() or answer.cancelled() or answer.exception() is not None:
+            if not response.done() or response.cancelled() or response.exception() is not None:
                 self._close()
 
-    async def _connect(self, place: tuple[str, int], trust: Trust | None) -> None:
+    async def _connect(self, address: tuple[str, int], trust: Trust | None) -> None:
         self._close()
         context, host = trust() if trust else (None, None)
         try:
             async with asyncio.timeout(CONNECT_SECONDS):
                 _, self._connection = await asyncio.get_running_loop().create_connection(
-                    _Connection, *place, ssl=context, server_hostname=host
+                    _Connection, *address, ssl=context, server_hostname=host
                 )
         except (OSError, TimeoutError) as error:
             raise NotSent(type(error).__name__) from None
-        self._place = place
+        self._address = address
 
     def _close(self) -> None:
-        if self._place != ("", 0):
+        if self._address != ("", 0):
             self._connection.transport.abort()
-            self._place = ("", 0)
+            self._address = ("", 0)

@@ -27,7 +27,7 @@ MAX_REMEMBERED = 1_000_000  # of (operations done, state): some 200 bytes each
 _ASK_EVERY = 4096  # steps between two looks at the budget of seconds
 
 
-class Answer(StrEnum):
+class Decision(StrEnum):
     YES = "yes"
     NO = "no"
     UNKNOWN = "unknown"
@@ -60,7 +60,7 @@ def linearizable(
     initial: State,
     most_steps: int = MAX_STEPS,
     enough: Callable[[], bool] = _never,
-) -> Answer:
+) -> Decision:
     """Whether some order of the operations, true to their times, is one that `step` allows from `initial` on.
 
     `step` is pure; states are hashable and immutable. UNKNOWN after `most_steps` steps, or once `enough` says True.
@@ -76,7 +76,7 @@ def linearizable(
         number = line.operation[at]
         if line.is_call[at]:
             if steps >= most_steps or len(remembered) > MAX_REMEMBERED or (steps % _ASK_EVERY == 0 and enough()):
-                return Answer.UNKNOWN
+                return Decision.UNKNOWN
             steps += 1
             waits = behind[number] & ~done  # for an equal one
             after = ILLEGAL if waits else step(state, operations[number].what)
@@ -91,14 +91,14 @@ def linearizable(
             continue
         # A return of an operation that has no place yet: it should have been taken before here.
         if operations[number].end == math.inf:
-            return Answer.YES  # only operations without an answer are left, and they may never have happened
+            return Decision.YES  # only operations without an answer are left, and they may never have happened
         if not taken:
-            return Answer.NO
+            return Decision.NO
         at, state = taken.pop()
         done ^= 1 << line.operation[at]
         line.put_back(at)
         at = line.next[at]
-    return Answer.YES
+    return Decision.YES
 
 
 def _behind_equals(operations: Sequence[Operation[What]]) -> list[int]:
@@ -179,14 +179,14 @@ def load_step(state: Known, op: Write | Read) -> Known | Verdict:
                 return state
             return state._replace(never=state.never | {base.revision})
         case Outcome.ACKNOWLEDGED:
-            sound = state.is_at(base) and op.version == base.version + 1 and op.revision > base.revision
-            return Known(op.number, op.version, op.revision) if sound else ILLEGAL
+            valid = state.is_at(base) and op.version == base.version + 1 and op.revision > base.revision
+            return Known(op.number, op.version, op.revision) if valid else ILLEGAL
         case Outcome.UNKNOWN:  # where its base does not hold it changes nothing, like one that never happened
             return Known(op.number, base.version + 1, None, base.revision) if state.is_at(base) else ILLEGAL
     raise ValueError(f"{op.outcome} does not belong into a history")
 
 
-def check_load(writes: Sequence[Write], reads: Sequence[Read], seconds: float = 10) -> dict[str, Answer]:
+def check_load(writes: Sequence[Write], reads: Sequence[Read], seconds: float = 10) -> dict[str, Decision]:
     """Each key's history, judged within `seconds` a key. A refused write did not happen, and must not be seen.
 
     In a long run let keys take turns: a key's history should have some thousands of operations at most.

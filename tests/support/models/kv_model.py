@@ -61,7 +61,7 @@ class Model:
     def apply(self, command: Any, term: int = 1) -> tuple[int, int, bytes]:
         """Status, revision, body."""
         self.changes = []
-        status, body = self._answer(command, term)
+        status, body = self._result_of(command, term)
         used = {item.lease for item in self.now.values()}
         self.leases = {n: lease for n, lease in self.leases.items() if n in used or not lease[1]}
         self.revision += bool(self.changes)
@@ -74,7 +74,7 @@ class Model:
             if key.startswith(name + b"/") and b"/" not in key[len(name) + 1 :]
         )
 
-    def _answer(self, command: Any, term: int) -> tuple[int, bytes]:
+    def _result_of(self, command: Any, term: int) -> tuple[int, bytes]:
         now = self.now
         match command:
             case Begin() | RangeTxn() if self.cluster_version < 4:
@@ -106,7 +106,7 @@ class Model:
             case Fenced(name, token, payload):
                 if not self.queue(name) or self.queue(name)[0].token != token:
                     return Status.STALE_FENCE, b""
-                return self._answer(decode_operation(payload), term)
+                return self._result_of(decode_operation(payload), term)
             case GrantLease(lease, ttl_ms):
                 if lease in self.leases:
                     return Status.LEASE_EXISTS, b""
@@ -134,11 +134,11 @@ class Model:
                     self._put(b"%s/%x" % (name, lease), value, lease)
                 return Status.OK, pack_number(lease)
             case Leave(name, token, revision, waits):
-                places = self.queue(name)
-                keys = [b"%s/%x" % (name, place.lease) for place in places if place.token == token]
+                waiters = self.queue(name)
+                keys = [b"%s/%x" % (name, waiter.lease) for waiter in waiters if waiter.token == token]
                 if not keys or revision not in (0, now[keys[0]].mod_revision):
                     return Status.STALE_FENCE, b""
-                if waits and places[0].token == token:
+                if waits and waiters[0].token == token:
                     return Status.HELD, b""
                 self._delete(keys[0])
                 return Status.OK, b""
@@ -242,15 +242,15 @@ class Model:
                 i for k, i in self.now.items() if k == compare.key or (compare.prefix and k.startswith(compare.key))
             ]
         if compare.target == Target.VALUE:
-            said: list[Any] = [item.value for item in found]
-            if not said:
+            values: list[Any] = [item.value for item in found]
+            if not values:
                 return False
         else:
             name = Target(compare.target).name.lower()
-            said = [getattr(item, name) for item in found] or [0]
+            values = [getattr(item, name) for item in found] or [0]
             if isinstance(compare, RangeCompare):
-                said = [int.from_bytes(number.to_bytes(8), signed=True) for number in said]
-        return all(TESTS[compare.operator](one, compare.operand) for one in said)
+                values = [int.from_bytes(number.to_bytes(8), signed=True) for number in values]
+        return all(TESTS[compare.operator](one, compare.operand) for one in values)
 
     def _grant(self, lease: int, ttl_ms: int, *, alone: bool) -> None:
         self.order += 1

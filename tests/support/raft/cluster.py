@@ -149,7 +149,7 @@ class CoreCluster:
         self.cut: list[tuple[NodeId, NodeId]] = []
         self.witness = Witness()
         self.digests: dict[int, str] = {}
-        self.answered: dict[tuple[NodeId, int], int] = {}
+        self.completed_reads: dict[tuple[NodeId, int], int] = {}
         self.asked: dict[tuple[NodeId, int], int] = {}
         self.counts: Counter[str] = Counter()
         self.trace: list[str] | None = None
@@ -295,7 +295,7 @@ class CoreCluster:
         node.to_apply.extend(ready.committed)
         node.log_reads.extend(ready.log_reads)
         for read in ready.reads:
-            self.answer(node.id, read.context, read.index)
+            self.complete_read(node.id, read.context, read.index)
         if ready.fetch is not None:
             node.fetching = ready.fetch
 
@@ -306,7 +306,7 @@ class CoreCluster:
         frame = node.frames.popleft()
         node.disk.write(frame)
         if frame.promises and self.trace is not None:
-            self.trace.extend(f"{short(m.sender)} -> {short(m.to)}  {say(m)}" for m in frame.promises)
+            self.trace.extend(f"{short(m.sender)} -> {short(m.to)}  {describe_message(m)}" for m in frame.promises)
         for message in frame.promises:
             self.post(message)
         self.input(node, lambda core: core.persisted(frame.token, self.now))
@@ -399,11 +399,11 @@ class CoreCluster:
         self.asked[key] = max(self.witness.committed, default=0)
         self.input(self.nodes[key[0]], lambda core: core.read(context, self.now))
 
-    def answer(self, id: NodeId, context: int, index: int) -> None:
+    def complete_read(self, id: NodeId, context: int, index: int) -> None:
         """A read is never older than what was committed anywhere when it was asked."""
         key = (id, context)
-        assert key not in self.answered, "a read is answered once"
-        self.answered[key] = index
+        assert key not in self.completed_reads, "a read is answered once"
+        self.completed_reads[key] = index
         if index >= 0:
             self.counts["read on the leader" if self.nodes[id].core.role is Role.LEADER else "read on a follower"] += 1
             if index < self.asked[key]:
@@ -462,7 +462,7 @@ def names(of: tuple[Member, ...]) -> str:
     return "".join(short(one.id) + ("*" if one.promote else "") for one in of)
 
 
-def say_configuration(of: Configuration) -> str:
+def describe_configuration(of: Configuration) -> str:
     parts = [f"voters {names(of.voters)}"]
     if of.outgoing:
         parts.append(f"outgoing {names(of.outgoing)}")
@@ -473,16 +473,16 @@ def say_configuration(of: Configuration) -> str:
     return ", ".join(parts)
 
 
-def say_entry(entry: Entry) -> str:
-    place = f"{entry.term}.{entry.index}"
+def describe_entry(entry: Entry) -> str:
+    position = f"{entry.term}.{entry.index}"
     if entry.kind == EntryKind.NOOP:
-        return f"{place} noop"
+        return f"{position} noop"
     if entry.kind == EntryKind.CONFIGURATION:
-        return f"{place} ({say_configuration(placed_of(entry).configuration)})"
-    return f"{place} {entry.data.decode()!r}"
+        return f"{position} ({describe_configuration(placed_of(entry).configuration)})"
+    return f"{position} {entry.data.decode()!r}"
 
 
-def say(message: RaftMessage) -> str:
+def describe_message(message: RaftMessage) -> str:
     head = f"{type(message).__name__} term {message.term}"
     match message:
         case PreVote() | Vote():
@@ -491,7 +491,7 @@ def say(message: RaftMessage) -> str:
         case PreVoteReply() | VoteReply():
             return f"{head}, {'granted' if message.granted else 'refused'}"
         case Append():
-            entries = "; ".join(map(say_entry, message.entries))
+            entries = "; ".join(map(describe_entry, message.entries))
             return f"{head}, after {message.prev_term}.{message.prev_index}, commit {message.commit}, [{entries}]"
         case AppendReply():
             if message.accepted:
@@ -510,9 +510,9 @@ def describe(id: NodeId, ready: Ready) -> list[str]:
     if ready.token is not None:
         state = ready.hard_state
         lines.append(f"{me} persists term {state.term}, vote {short(state.vote) or '-'}")
-        lines += [f"{me}          {say_entry(entry)}" for entry in ready.entries]
-    lines += [f"{me} -> {short(message.to)}  {say(message)}" for message in ready.messages]
-    lines += [f"{me} applies {say_entry(entry)}" for entry in ready.committed]
+        lines += [f"{me}          {describe_entry(entry)}" for entry in ready.entries]
+    lines += [f"{me} -> {short(message.to)}  {describe_message(message)}" for message in ready.messages]
+    lines += [f"{me} applies {describe_entry(entry)}" for entry in ready.committed]
     lines += [f"{me} may answer read {read.context} at {read.index}" for read in ready.reads]
     if ready.suspect_snapshot is not None:
         lines.append(f"{me} doubts its snapshot {ready.suspect_snapshot.term}.{ready.suspect_snapshot.index}")

@@ -58,12 +58,12 @@ def check_basic(core: Core, checked: CoreSummary | None = None) -> None:
     _check_role(core, state)
 
 
-def _check_log(core: Core, whole: list[Entry], known: int) -> None:
+def _check_log(core: Core, full_log: list[Entry], known: int) -> None:
     """Of the first `known` entries, the first and the last stand for all."""
     log = core._state.log
-    entries, indices = whole, list(range(log.first_index, log.first_index + len(whole)))
+    entries, indices = full_log, list(range(log.first_index, log.first_index + len(full_log)))
     if known > 2:
-        entries, indices = whole[:1] + whole[known - 1 :], indices[:1] + indices[known - 1 :]
+        entries, indices = full_log[:1] + full_log[known - 1 :], indices[:1] + indices[known - 1 :]
     terms = [log.start_term, *[entry.term for entry in entries]]
     if entries:  # a snapshot that was fetched may be of a later term than this core has heard of
         terms.append(core.term)
@@ -71,7 +71,7 @@ def _check_log(core: Core, whole: list[Entry], known: int) -> None:
     _require([entry.index for entry in entries] == indices, "indices are contiguous", core)
     _require(terms == sorted(terms), "terms never decrease, nor pass the current one", core)
     _require(times == sorted(times), "cluster time never goes back", core)
-    placed = [entry for entry in whole if entry.kind == CONFIGURATION]
+    placed = [entry for entry in full_log if entry.kind == CONFIGURATION]
     if placed:
         _require(placed_of(placed[-1]) == core.placed, "the last configuration of the log is in force", core)
     else:

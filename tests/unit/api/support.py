@@ -15,14 +15,14 @@ async def status(member: RunningMember) -> StatusResponse:
     return StatusResponse.model_validate_json((await member.peer.get("/admin/status")).content)
 
 
-def code(answer: httpx.Response) -> tuple[int, str]:
-    return answer.status_code, answer.json()["code"]
+def code(response: httpx.Response) -> tuple[int, str]:
+    return response.status_code, response.json()["code"]
 
 
 async def issued(member: RunningMember, name: str, **rights: Any) -> str:
-    answer = await member.peer.post("/admin/tokens", json={"name": name, **rights})
-    assert answer.status_code == 201, answer.text
-    token: str = answer.json()["token"]
+    response = await member.peer.post("/admin/tokens", json={"name": name, **rights})
+    assert response.status_code == 201, response.text
+    token: str = response.json()["token"]
     return token
 
 

@@ -20,11 +20,11 @@ NEW = {"id": "m2-0123456789abcdef", "peer_url": "http://127.0.0.1:1", "client_ur
 async def test_idle_member_reports_its_state_and_is_not_ready(tmp_path: Path) -> None:
     """Rule 16: an Idle member has no cluster, and guesses none."""
     async with running_member(tmp_path / "data", bootstrap=False) as member:
-        answer = await status(member)
-        assert (answer.state, answer.cluster_id, answer.leader) == ("Idle", None, None)
-        assert answer.configuration is None
-        assert (answer.name, answer.node_id) == ("m1", f"m1-{answer.incarnation}")
-        assert (answer.peer_url, answer.client_url) == ("http://127.0.0.1:1", "http://127.0.0.1:2")
+        response = await status(member)
+        assert (response.state, response.cluster_id, response.leader) == ("Idle", None, None)
+        assert response.configuration is None
+        assert (response.name, response.node_id) == ("m1", f"m1-{response.incarnation}")
+        assert (response.peer_url, response.client_url) == ("http://127.0.0.1:1", "http://127.0.0.1:2")
         assert (await member.ops.get("/healthz/startup")).status_code == 200
         assert (await member.ops.get("/healthz/live")).status_code == 200
         assert (await member.ops.get("/healthz/ready")).status_code == 503
@@ -48,10 +48,10 @@ async def test_bootstrap_is_idempotent_and_rejects_a_different_request_with_409(
 async def test_writes_wait_for_min_voters(tmp_path: Path) -> None:
     """The latch of bootstrap: 503 not_applied, and not ready, until the configuration has had so many voters."""
     async with running_member(tmp_path / "data", min_voters=3) as member:
-        answer = await member.client.put("/v1/kv/a", content=b"")
-        assert code(answer) == (503, "awaiting_members")
-        assert answer.json()["outcome"] == "not_applied"
-        assert int(answer.headers["retry-after"]) >= 1
+        response = await member.client.put("/v1/kv/a", content=b"")
+        assert code(response) == (503, "awaiting_members")
+        assert response.json()["outcome"] == "not_applied"
+        assert int(response.headers["retry-after"]) >= 1
         assert (await member.ops.get("/healthz/ready")).status_code == 503
         assert (await status(member)).configuration.min_voters == 3  # type: ignore[union-attr]
         assert (await member.client.get("/v1/kv/a")).status_code == 404
@@ -67,11 +67,11 @@ async def test_configuration_change_requires_the_latest_configuration_id(tmp_pat
         assert code(await member.peer.put("/admin/configuration", json=stale)) == (412, "precondition_failed")
         moved = [{**me[0], "client_url": "http://127.0.0.1:3"}]
         change = {"voters": moved, "learners": [], "if_config": now.id}
-        answer = await member.peer.put("/admin/configuration", json=change)
-        assert answer.status_code == 200, answer.text
+        response = await member.peer.put("/admin/configuration", json=change)
+        assert response.status_code == 200, response.text
         after = (await status(member)).configuration
         assert after is not None
-        assert (after.id, after.committed) == (answer.json()["id"], True)
+        assert (after.id, after.committed) == (response.json()["id"], True)
         assert after.voters[0].client_url == "http://127.0.0.1:3"
         assert code(await member.peer.put("/admin/configuration", json=change)) == (412, "precondition_failed")
 
@@ -81,9 +81,9 @@ async def test_unreachable_new_member_is_not_added_to_the_configuration(tmp_path
         now = (await status(member)).configuration
         assert now is not None
         change = {"voters": [m.model_dump() for m in now.voters], "learners": [NEW], "if_config": now.id}
-        answer = await member.peer.put("/admin/configuration", json=change)
-        assert code(answer) == (409, "member_unreachable")
-        assert answer.json()["outcome"] == "not_applied"
+        response = await member.peer.put("/admin/configuration", json=change)
+        assert code(response) == (409, "member_unreachable")
+        assert response.json()["outcome"] == "not_applied"
         assert (await status(member)).configuration == now
 
 
@@ -98,13 +98,13 @@ async def test_leader_only_requests_return_421_on_a_non_leader(tmp_path: Path) -
     """An Idle member leads nothing, and knows nobody who does."""
     async with running_member(tmp_path / "data", bootstrap=False) as member:
         change = {"voters": [NEW], "learners": [], "if_config": "1.1"}
-        for answer in (
+        for response in (
             await member.peer.put("/admin/configuration", json=change),
             await member.peer.post("/admin/transfer", json={"target": NEW["id"]}),
         ):
-            assert code(answer) == (421, "not_leader")
-            assert answer.json()["leader"] in ("", None)
-            assert answer.json()["outcome"] == "not_applied"
+            assert code(response) == (421, "not_leader")
+            assert response.json()["leader"] in ("", None)
+            assert response.json()["outcome"] == "not_applied"
 
 
 async def test_barrier_index_advances_after_a_write(tmp_path: Path) -> None:
@@ -118,9 +118,9 @@ async def test_barrier_index_advances_after_a_write(tmp_path: Path) -> None:
 
 async def test_barrier_without_a_leader_fails_as_not_applied(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data", bootstrap=False) as member:
-        answer = await member.peer.get("/admin/barrier?timeout_seconds=0.2")
-        assert answer.status_code in (503, 504)
-        assert answer.json()["outcome"] == "not_applied"
+        response = await member.peer.get("/admin/barrier?timeout_seconds=0.2")
+        assert response.status_code in (503, 504)
+        assert response.json()["outcome"] == "not_applied"
 
 
 async def test_snapshot_is_taken_and_served_with_its_digest(tmp_path: Path) -> None:
@@ -157,16 +157,16 @@ async def test_failure_of_the_first_snapshot_is_reported_in_the_status(tmp_path:
     """There is none yet to hang the failure on; until one is taken the log only grows."""
     async with running_member(tmp_path / "data") as member:
         assert (await status(member)).snapshot is None
-        place = member.node.directory.snapshots
-        shutil.rmtree(place)
-        place.write_bytes(b"")  # a file where the directory was
+        directory = member.node.directory.snapshots
+        shutil.rmtree(directory)
+        directory.write_bytes(b"")  # a file where the directory was
         assert code(await member.peer.post("/admin/snapshot"))[1] == "snapshot_failed"
-        told = (await status(member)).snapshot
-        assert told is not None
-        assert told.index == 0
-        assert told.failure
-        place.unlink()
-        place.mkdir()
+        snapshot = (await status(member)).snapshot
+        assert snapshot is not None
+        assert snapshot.index == 0
+        assert snapshot.failure
+        directory.unlink()
+        directory.mkdir()
         assert (await member.peer.post("/admin/snapshot")).status_code == 200
         taken = (await status(member)).snapshot
         assert taken is not None
@@ -188,23 +188,23 @@ async def test_reset_of_an_idle_member_quarantines_its_data(tmp_path: Path) -> N
     async with running_member(tmp_path / "data", bootstrap=False) as member:
         old = member.node.node_id
         request = {"request_id": "r", "node_id": old}
-        answer = await member.peer.post("/admin/reset", json=request)
-        assert answer.status_code == 200, answer.text
-        assert answer.json()["node_id"] == member.node.node_id != old
-        assert (tmp_path / "data" / answer.json()["quarantine"]).is_dir()
+        response = await member.peer.post("/admin/reset", json=request)
+        assert response.status_code == 200, response.text
+        assert response.json()["node_id"] == member.node.node_id != old
+        assert (tmp_path / "data" / response.json()["quarantine"]).is_dir()
         again = await member.peer.post("/admin/reset", json=request)
-        assert again.json() == answer.json()
+        assert again.json() == response.json()
 
 
 async def test_notes_are_kept_over_a_restart(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data") as member:
         assert (await member.peer.put("/admin/notes", json={"pod_uid": "p1", "volume_uid": "v1"})).status_code == 204
         assert (await member.peer.put("/admin/notes", json={"pod_uid": "p2"})).status_code == 204
-        answer = await status(member)
-        assert (answer.pod_uid, answer.volume_uid) == ("p2", "v1")
+        response = await status(member)
+        assert (response.pod_uid, response.volume_uid) == ("p2", "v1")
     async with running_member(tmp_path / "data", bootstrap=False) as member:
-        answer = await status(member)
-        assert (answer.pod_uid, answer.volume_uid) == ("p2", "v1")
+        response = await status(member)
+        assert (response.pod_uid, response.volume_uid) == ("p2", "v1")
 
 
 async def test_concurrent_backup_downloads_all_succeed(tmp_path: Path) -> None:
@@ -212,8 +212,8 @@ async def test_concurrent_backup_downloads_all_succeed(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data") as member:
         for value in (b"1", b"2", b"3"):
             assert (await member.client.put("/v1/kv/a", content=value)).is_success
-            answers = await asyncio.gather(*[member.peer.get("/admin/snapshot") for _ in range(4)])
-            assert [answer.status_code for answer in answers] == [200] * 4
+            responses = await asyncio.gather(*[member.peer.get("/admin/snapshot") for _ in range(4)])
+            assert [response.status_code for response in responses] == [200] * 4
 
 
 async def test_status_accepts_only_an_authenticated_get_without_parameters(tmp_path: Path) -> None:
@@ -231,9 +231,9 @@ async def test_stopping_member_rejects_requests_as_not_applied(tmp_path: Path) -
         await member.client.put("/v1/kv/a", content=b"1")
         stopping = asyncio.ensure_future(member.node.stop())
         await asyncio.sleep(0)
-        for answer in (await member.client.put("/v1/kv/a", content=b"2"), await member.client.get("/v1/kv/a")):
-            assert code(answer) == (503, "stopping")
-            assert answer.json()["outcome"] == "not_applied"
+        for response in (await member.client.put("/v1/kv/a", content=b"2"), await member.client.get("/v1/kv/a")):
+            assert code(response) == (503, "stopping")
+            assert response.json()["outcome"] == "not_applied"
         await stopping
 
 

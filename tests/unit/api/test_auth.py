@@ -116,8 +116,8 @@ async def member(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Runn
 async def tokens(member: RunningMember) -> dict[str, dict[str, str]]:
     """Headers by name."""
     assert (await member.client.get("/v1/tokens")).status_code == 409, "off: anybody could ask"
-    answer = await member.peer.post("/admin/access", json={"enabled": True})
-    assert answer.json()["token"].startswith("admin.")
+    response = await member.peer.post("/admin/access", json={"enabled": True})
+    assert response.json()["token"].startswith("admin.")
     return {name: bearer(await issued(member, name, **rights)) for name, rights in RIGHTS.items()}
 
 
@@ -152,10 +152,10 @@ async def test_each_route_requires_a_token_with_the_matching_permission(
     member: RunningMember, tokens: dict[str, dict[str, str]], call: Call
 ) -> None:
     for headers in ({}, bearer("reader.x"), bearer("nobody"), {"authorization": "Basic YTpi"}):
-        answer = await asked(member, call, headers)
-        assert answer.status_code == 401, headers
-        assert answer.headers["www-authenticate"].startswith("Bearer")
-        assert answer.headers["oarlock-member"] == member.node.node_id
+        response = await asked(member, call, headers)
+        assert response.status_code == 401, headers
+        assert response.headers["www-authenticate"].startswith("Bearer")
+        assert response.headers["oarlock-member"] == member.node.node_id
     refused = {name for name in RIGHTS if (await asked(member, call, tokens[name])).status_code == 403}
     assert refused == ANY - call.may
 
@@ -171,11 +171,11 @@ async def test_unknown_expired_and_wrong_tokens_get_identical_401_responses(
     try:
         secret = tokens["reader"]["authorization"].rpartition(".")[2]
         given = [brief, bearer("nobody.x"), bearer("reader.x"), bearer(f"writer.{secret}"), bearer(f"reader.{secret}.")]
-        answers = [await member.client.get("/v1/kv/a/x", headers=headers) for headers in given]
+        responses = [await member.client.get("/v1/kv/a/x", headers=headers) for headers in given]
     finally:
         member.node.host = host
-    assert {answer.status_code for answer in answers} == {401}
-    assert len({answer.content for answer in answers}) == 1
+    assert {response.status_code for response in responses} == {401}
+    assert len({response.content for response in responses}) == 1
 
 
 @module_loop
@@ -215,8 +215,8 @@ async def test_caller_generated_token_is_registered_by_its_hash(
     made = "mine.a-secret"
     body = {"name": "mine", "read": [""], "sha256": hashlib.sha256(made.encode()).hexdigest()}
     for _ in range(2):
-        answer = await member.client.post("/v1/tokens", json=body, headers=tokens["root"])
-        assert (answer.status_code, answer.json()["token"]) == (201, None)
+        response = await member.client.post("/v1/tokens", json=body, headers=tokens["root"])
+        assert (response.status_code, response.json()["token"]) == (201, None)
     assert (await member.client.get("/v1/kv", headers=bearer(made))).status_code == 200
     other = await member.client.post("/v1/tokens", json=body | {"read": ["b"]}, headers=tokens["root"])
     assert (other.status_code, other.json()["code"]) == (409, "token_exists")
@@ -243,9 +243,9 @@ async def test_revoking_a_token_ends_its_watches_lock_waits_and_long_polls(
     gone, root = bearer(await issued(member, "gone", read=["a/"], lock=["a/"])), tokens["root"]
     number = member.node.auth.state.tokens["gone"].number
     app = KvApp(member.node, member.limits, HttpCounts())
-    heard = Client()
+    watcher = Client()
     watching = member.node.metrics.watchers + 1
-    subscribe(app.store.watches, heard, WatchRequest(b"a/", prefix=True), caller=Caller(number, None))
+    subscribe(app.store.watches, watcher, WatchRequest(b"a/", prefix=True), caller=Caller(number, None))
     held = await member.client.post("/v1/locks/a%2Fheld", json={"ttl_seconds": 60}, headers=root)
     assert held.status_code == 201
     revision = member.node.revision
@@ -258,11 +258,11 @@ async def test_revoking_a_token_ends_its_watches_lock_waits_and_long_polls(
     assert (await member.client.delete("/v1/tokens/gone", headers=root)).status_code == 204
     await member.client.put("/v1/kv/a/w", content=b"secret", headers=root)
     await member.client.delete("/v1/locks/a%2Fheld", headers={**root, "if-match": held.headers["etag"]})
-    answers = await asyncio.wait_for(asyncio.gather(*waiting), 10)
-    assert [answer.status_code for answer in answers] == [401, 401]
-    assert heard.ended
-    assert b"secret" not in heard.data
-    assert b'"code":"unauthenticated"' in heard.data
+    responses = await asyncio.wait_for(asyncio.gather(*waiting), 10)
+    assert [response.status_code for response in responses] == [401, 401]
+    assert watcher.ended
+    assert b"secret" not in watcher.data
+    assert b'"code":"unauthenticated"' in watcher.data
 
 
 @module_loop
@@ -279,9 +279,9 @@ async def test_permission_change_ends_a_long_poll_with_a_retryable_503(
     await until(member.node, lambda: member.node.metrics.watchers > before)
     assert (await member.client.post("/v1/tokens", json=body | {"write": ["a/"]}, headers=root)).status_code == 201
     await member.client.put(url, content=b"", headers=root)
-    answer = await asyncio.wait_for(waiting, 10)
-    said = answer.json()
-    assert (answer.status_code, said["code"], said["retryable"]) == (503, "rights_changed", True)
+    response = await asyncio.wait_for(waiting, 10)
+    payload = response.json()
+    assert (response.status_code, payload["code"], payload["retryable"]) == (503, "rights_changed", True)
     assert (await member.client.put(url, content=b"", headers=bearer(secret))).status_code == 200
     shown = {one["name"]: one for one in (await member.client.get("/v1/tokens", headers=root)).json()["tokens"]}
     assert (shown["edited"]["sha256"], shown["edited"]["read"], shown["edited"]["write"]) == (
@@ -301,8 +301,8 @@ async def test_member_returns_503_until_it_applies_a_known_authentication_switch
     node.auth.record_switch(node.status().applied_index + 3)
     try:
         for path in ("/v1/kv/a/x?consistency=stale", "/v1/status"):
-            answer = await member.client.get(path, headers=root)
-            assert (answer.status_code, answer.json()["code"]) == (503, "not_ready")
+            response = await member.client.get(path, headers=root)
+            assert (response.status_code, response.json()["code"]) == (503, "not_ready")
         for _ in range(3):
             await node.propose(b"")
         assert (await member.client.get("/v1/status", headers=root)).status_code == 200
@@ -316,8 +316,8 @@ async def test_authenticated_stale_read_fails_after_long_loss_of_leader_contact(
 ) -> None:
     """A token may have been revoked meanwhile; without access rights, it answers stale reads for ever."""
     monkeypatch.setattr("oarlock.service.auth.contact_age", lambda *_: 30.1)
-    answer = await member.client.get("/v1/kv/a/x?consistency=stale", headers=tokens["root"])
-    assert (answer.status_code, answer.json()["code"]) == (503, "no_leader")
+    response = await member.client.get("/v1/kv/a/x?consistency=stale", headers=tokens["root"])
+    assert (response.status_code, response.json()["code"]) == (503, "no_leader")
 
 
 @pytest.mark.slow
@@ -327,6 +327,6 @@ async def test_enabled_authentication_is_enforced_immediately_after_a_restart(tm
         assert (await member.peer.post("/admin/access", json={"enabled": True})).status_code == 200
         await until(member.node, lambda: member.node.status().access_rights)
     async with running_member(tmp_path / "data", bootstrap=False) as member:
-        answer = await member.client.get("/v1/kv/a?consistency=stale")
-        assert answer.status_code in (401, 503)
+        response = await member.client.get("/v1/kv/a?consistency=stale")
+        assert response.status_code in (401, 503)
         assert member.node.directory.identity.access_at == member.node.auth.switched_at > 0

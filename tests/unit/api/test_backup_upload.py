@@ -44,8 +44,8 @@ async def test_bootstrap_from_a_backup_restores_the_keys_and_is_idempotent(tmp_p
         assert code(await member.peer.post("/admin/bootstrap", json={**REQUEST, "restore": None}))[0] == 409
         assert code(await send(member)) == (409, "not_idle")
         await until(member.node, lambda: member.node.leader == member.node.node_id)
-        answer = await member.client.get("/v1/kv/app/a")
-        assert (answer.text, answer.headers["etag"]) == ("one", '"4"')
+        response = await member.client.get("/v1/kv/app/a")
+        assert (response.text, response.headers["etag"]) == ("one", '"4"')
         written = await member.client.put("/v1/kv/new", content=b"1")
         assert written.json()["revision"] == first.json()["restored"]["revision"] + 1
         assert not (data / "restore").exists()
@@ -80,9 +80,9 @@ async def test_unusable_backup_is_rejected_and_the_member_stays_idle(
         other = b"no backup" * 1000
         digest = hashlib.sha256(other).hexdigest()
         assert (await send(member, other, digest)).status_code == 200
-        answer = await member.peer.post("/admin/bootstrap", json={**REQUEST, "restore": {"digest": digest}})
-        assert code(answer) == (422, "bad_backup")
-        assert "oarlock snapshot save" in answer.json()["detail"]
+        response = await member.peer.post("/admin/bootstrap", json={**REQUEST, "restore": {"digest": digest}})
+        assert code(response) == (422, "bad_backup")
+        assert "oarlock snapshot save" in response.json()["detail"]
         assert (await send(member)).status_code == 200
         absent = {**REQUEST, "restore": {"digest": DIGEST, "prefix": "none/"}}
         assert code(await member.peer.post("/admin/bootstrap", json=absent)) == (422, "bad_backup")
@@ -91,8 +91,8 @@ async def test_unusable_backup_is_rejected_and_the_member_stays_idle(
             assert code(await send(member)) == (507, "out_of_space")
         assert (await status(member)).state == "Idle"
         one = {**REQUEST, "restore": {"digest": DIGEST, "prefix": "app/"}}
-        answer = await member.peer.post("/admin/bootstrap", json=one)
-        assert answer.json()["restored"]["keys"] == 2
+        response = await member.peer.post("/admin/bootstrap", json=one)
+        assert response.json()["restored"]["keys"] == 2
 
 
 async def test_housekeeping_does_not_bootstrap_a_second_cluster_during_a_restore(
@@ -116,13 +116,13 @@ async def test_housekeeping_does_not_bootstrap_a_second_cluster_during_a_restore
 
 async def test_slow_upload_succeeds_and_an_aborted_upload_leaves_no_files(tmp_path: Path) -> None:
     head = f"PUT /admin/backups/{DIGEST} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {TOKEN}\r\n"
-    begun = f"{head}content-length: {len(BACKUP)}\r\n\r\n".encode() + BACKUP[:10_000]
+    partial = f"{head}content-length: {len(BACKUP)}\r\n\r\n".encode() + BACKUP[:10_000]
     home = tmp_path / "data" / "restore"
     async with running_member(tmp_path / "data", bootstrap=False) as member:
         port = Port()
         port.app = PeerApp(member.node, member.limits, member.counts)  # type: ignore[method-assign]
         protocol, transport = port.connect()
-        protocol.data_received(begun)
+        protocol.data_received(partial)
         await until(member.node, (home / "partial" / "state.mdb").exists)
         protocol.sweep(asyncio.get_running_loop().time() + 3600)
         protocol.data_received(BACKUP[10_000:])
@@ -130,7 +130,7 @@ async def test_slow_upload_succeeds_and_an_aborted_upload_leaves_no_files(tmp_pa
         assert transport.written.startswith(b"HTTP/1.1 200")
         assert (home / "received" / "state.mdb").read_bytes() == BACKUP
         protocol, _ = port.connect()
-        protocol.data_received(begun)
+        protocol.data_received(partial)
         await until(member.node, (home / "partial" / "state.mdb").exists)
         protocol.connection_lost(None)
         await port.settle()

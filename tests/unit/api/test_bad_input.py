@@ -41,14 +41,14 @@ async def nothing_changes(member: RunningMember) -> AsyncIterator[None]:
     assert (await member.client.get("/v1/kv/kept")).content == b"kept"
 
 
-def problem(answer: httpx.Response, status: int, code: str) -> Problem:
+def problem(response: httpx.Response, status: int, code: str) -> Problem:
     """The answer is this problem, in a sentence, and certainly without effect."""
-    assert answer.headers["content-type"] == "application/problem+json"
-    parsed = Problem.model_validate_json(answer.content)
-    assert (answer.status_code, parsed.status, parsed.code) == (status, status, code)
+    assert response.headers["content-type"] == "application/problem+json"
+    parsed = Problem.model_validate_json(response.content)
+    assert (response.status_code, parsed.status, parsed.code) == (status, status, code)
     assert parsed.outcome == "not_applied"
     assert len(parsed.detail) > 10
-    assert "Traceback" not in answer.text
+    assert "Traceback" not in response.text
     return parsed
 
 
@@ -148,8 +148,8 @@ CLIENT = [
 async def test_client_port_rejects_bad_input_with_a_problem_response(
     member: RunningMember, method: str, path: str, headers: dict[str, str], body: bytes, status: int, code: str
 ) -> None:
-    answer = await member.client.request(method, path, headers=headers, content=body)
-    problem(answer, status, code)
+    response = await member.client.request(method, path, headers=headers, content=body)
+    problem(response, status, code)
 
 
 JSON_CALLS = {  # sound, but for a number
@@ -170,8 +170,8 @@ NO_NUMBERS += [b'"', b'"\xff"', b'"\\ud800"', DEEP[:60_000], b'{"a":' * 10_000]
 async def test_invalid_json_or_an_invalid_number_is_rejected_with_400(member: RunningMember, path: str) -> None:
     for wrong in NO_NUMBERS:
         body = JSON_CALLS[path].replace(b"NUMBER", wrong)
-        answer = await member.client.post(path, content=body, headers={"content-type": "application/json"})
-        problem(answer, 400, "invalid_argument")
+        response = await member.client.post(path, content=body, headers={"content-type": "application/json"})
+        problem(response, 400, "invalid_argument")
 
 
 @pytest.mark.parametrize(
@@ -188,8 +188,8 @@ async def test_duplicate_json_key_is_rejected_with_400(
     member: RunningMember, path: str, body: bytes, name: str
 ) -> None:
     """Parsers take the last one, and the other would be gone in silence."""
-    answer = await member.client.post(path, content=body, headers={"content-type": "application/json"})
-    assert f"duplicate key '{name}'" in problem(answer, 400, "invalid_argument").detail
+    response = await member.client.post(path, content=body, headers={"content-type": "application/json"})
+    assert f"duplicate key '{name}'" in problem(response, 400, "invalid_argument").detail
 
 
 MANY = [b'{"then": [' + b",".join([b"{}"] * 500_000) + b"]}"]
@@ -199,8 +199,8 @@ MANY += [b'{"if": [{"key": "a", "version": {%s}}]}' % b",".join(b'"%x": 1' % num
 @pytest.mark.parametrize("body", MANY, ids=["objects", "members"])
 async def test_body_with_too_many_json_objects_is_rejected_before_parsing(member: RunningMember, body: bytes) -> None:
     """Rule 33: parsing it would hold up everybody, and heartbeats too."""
-    answer = await member.client.post("/v1/txn", content=body)
-    assert "too many objects and strings" in problem(answer, 400, "invalid_argument").detail
+    response = await member.client.post("/v1/txn", content=body)
+    assert "too many objects and strings" in problem(response, 400, "invalid_argument").detail
 
 
 async def test_oversized_chunked_body_is_rejected_with_413_while_it_arrives(member: RunningMember) -> None:
@@ -213,9 +213,9 @@ async def test_oversized_chunked_body_is_rejected_with_413_while_it_arrives(memb
             taken += 65536
             yield b"x" * 65536
 
-    answer = await member.client.put("/v1/kv/a", content=endless())
-    problem(answer, 413, "request_too_large")
-    assert answer.headers["connection"] == "close"
+    response = await member.client.put("/v1/kv/a", content=endless())
+    problem(response, 413, "request_too_large")
+    assert response.headers["connection"] == "close"
     assert taken <= member.limits.max_body_bytes + LINGER_BYTES + 2 * 65536
 
 
@@ -273,18 +273,18 @@ async def test_admin_api_rejects_bad_input_with_a_problem_response(
     member: RunningMember, method: str, path: str, body: bytes | dict[str, object], status: int
 ) -> None:
     content = body if isinstance(body, bytes) else json.dumps(body).encode()
-    answer = await member.peer.request(method, path, content=content, headers={"content-type": "application/json"})
-    parsed = Problem.model_validate_json(answer.content)
-    assert answer.status_code == status
-    problem(answer, status, parsed.code)
+    response = await member.peer.request(method, path, content=content, headers={"content-type": "application/json"})
+    parsed = Problem.model_validate_json(response.content)
+    assert response.status_code == status
+    problem(response, status, parsed.code)
 
 
 @pytest.mark.parametrize("given", [None, "text/plain", "application/x-www-form-urlencoded"])
 async def test_admin_body_without_a_json_content_type_is_rejected(member: RunningMember, given: str | None) -> None:
     headers = {"content-type": given} if given else {}
-    answer = await member.peer.post("/admin/transfer", content=json.dumps(TRANSFER).encode(), headers=headers)
-    problem(answer, 400, "invalid_argument")
-    assert "send Content-Type: application/json" in answer.json()["detail"]
+    response = await member.peer.post("/admin/transfer", content=json.dumps(TRANSFER).encode(), headers=headers)
+    problem(response, 400, "invalid_argument")
+    assert "send Content-Type: application/json" in response.json()["detail"]
 
 
 @pytest.mark.parametrize(
@@ -298,10 +298,10 @@ async def test_peer_port_rejects_a_missing_or_wrong_token_with_401(
     member: RunningMember, path: str, given: str | None
 ) -> None:
     headers = {"authorization": given} if given is not None else {}
-    answer = await member.stranger.get(path, headers=headers)
-    problem(answer, 401, "unauthorized")
-    assert answer.headers["www-authenticate"].startswith("Bearer")
-    assert TOKEN not in answer.text
+    response = await member.stranger.get(path, headers=headers)
+    problem(response, 401, "unauthorized")
+    assert response.headers["www-authenticate"].startswith("Bearer")
+    assert TOKEN not in response.text
 
 
 async def test_duplicate_authorization_header_is_rejected_with_401(member: RunningMember) -> None:
@@ -316,8 +316,8 @@ async def test_duplicate_authorization_header_is_rejected_with_401(member: Runni
 async def test_metrics_port_rejects_unknown_routes_and_methods(
     member: RunningMember, method: str, path: str, status: int
 ) -> None:
-    answer = await member.ops.request(method, path)
-    problem(answer, status, {404: "no_such_route", 405: "method_not_allowed"}[status])
+    response = await member.ops.request(method, path)
+    problem(response, status, {404: "no_such_route", 405: "method_not_allowed"}[status])
 
 
 async def test_an_invalid_operation_of_a_batch_is_named_by_its_position(member: RunningMember) -> None:

@@ -26,9 +26,9 @@ def http(member: RunningMember) -> httpx.AsyncClient:
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
-async def ok(answer: httpx.Response, status: int = 200) -> Any:
-    assert answer.status_code == status, answer.text
-    return answer.json() if answer.content else None
+async def ok(response: httpx.Response, status: int = 200) -> Any:
+    assert response.status_code == status, response.text
+    return response.json() if response.content else None
 
 
 async def test_revoking_a_lease_deletes_its_keys(http: httpx.AsyncClient) -> None:
@@ -40,9 +40,9 @@ async def test_revoking_a_lease_deletes_its_keys(http: httpx.AsyncClient) -> Non
     await http.put(f"/v1/kv/s/2?lease={lease}", content=b"x")
     await http.put(f"/v1/kv/s/3?lease={lease}", content=b"x")
     await http.put("/v1/kv/s/3", content=b"freed")
-    told = await ok(await http.get(f"/v1/leases/{lease}"))
-    assert (told["keys"], told["ttl_seconds"]) == (["s/1", "s/2"], 60)
-    assert 55 < told["remaining_seconds"] <= 60
+    body = await ok(await http.get(f"/v1/leases/{lease}"))
+    assert (body["keys"], body["ttl_seconds"]) == (["s/1", "s/2"], 60)
+    assert 55 < body["remaining_seconds"] <= 60
     assert {"lease": lease, "ttl_seconds": 60} in (await ok(await http.get("/v1/leases")))["leases"]
     before = int((await http.get("/v1/kv/s/3")).headers["oarlock-revision"])
     gone = await http.delete(f"/v1/leases/{lease}")
@@ -60,8 +60,8 @@ async def test_single_key_lease_is_revoked_when_the_key_is_overwritten(http: htt
 @pytest.mark.slow
 async def test_key_with_a_ttl_expires(http: httpx.AsyncClient) -> None:
     await http.put("/v1/kv/short?ttl_seconds=1", content=b"x")
-    answer = await http.get("/v1/kv/short?wait_revision=999999&wait_seconds=0")
-    assert answer.status_code == 304
+    response = await http.get("/v1/kv/short?wait_revision=999999&wait_seconds=0")
+    assert response.status_code == 304
     seen = (await http.get("/v1/kv/short")).headers["oarlock-revision"]
     assert (await http.get(f"/v1/kv/short?wait_revision={seen}&wait_seconds=5")).status_code == 404
 
@@ -71,11 +71,11 @@ async def test_retry_with_an_idempotency_key_gets_the_same_lease(http: httpx.Asy
     """Though its number is drawn by the member that was asked."""
     headers = {"idempotency-key": f"again-{path}"}
     if path.startswith("/v1/kv"):
-        answers = [await http.put(path, content=b"x", headers=headers) for _ in range(2)]
+        responses = [await http.put(path, content=b"x", headers=headers) for _ in range(2)]
     else:
-        answers = [await http.post(path, json={"ttl_seconds": 60}, headers=headers) for _ in range(2)]
-    assert answers[0].json() == answers[1].json()
-    assert answers[0].status_code == answers[1].status_code == 201
+        responses = [await http.post(path, json={"ttl_seconds": 60}, headers=headers) for _ in range(2)]
+    assert responses[0].json() == responses[1].json()
+    assert responses[0].status_code == responses[1].status_code == 201
 
 
 async def test_transaction_reads_its_own_writes_and_a_retry_returns_the_same(http: httpx.AsyncClient) -> None:
@@ -92,15 +92,15 @@ async def test_transaction_reads_its_own_writes_and_a_retry_returns_the_same(htt
         ],
     }
     headers = {"idempotency-key": "txn"}
-    told = await ok(await http.post("/v1/txn", json=body, headers=headers))
-    first, put, second, inner, listed, deleted = told["results"]
+    result = await ok(await http.post("/v1/txn", json=body, headers=headers))
+    first, put, second, inner, listed, deleted = result["results"]
     assert (first["item"]["value"], second["item"]["value"]) == ("old", "new")
     assert (put, deleted) == ({"put": "t/a", "version": 2}, {"deleted": 0})
     assert inner == {"succeeded": True, "results": [{"put": "t/b", "version": 1}]}
-    assert {item["mod_revision"] for item in listed["items"]} == {told["revision"]}
+    assert {item["mod_revision"] for item in listed["items"]} == {result["revision"]}
     assert listed["items"][1]["value_b64"] == "/w=="
     await http.put("/v1/kv/t/a", content=b"later")
-    assert await ok(await http.post("/v1/txn", json=body, headers=headers)) == told, "a repeat reads the same"
+    assert await ok(await http.post("/v1/txn", json=body, headers=headers)) == result, "a repeat reads the same"
     assert not (await ok(await http.post("/v1/txn", json=body)))["succeeded"]
 
 
@@ -232,28 +232,28 @@ async def test_stopping_member_ends_lock_waits_and_long_polls_with_an_error(
     await queue(http, "stops", 1)
     member.node.stopping = True
     try:
-        told = [(await answer).json() for answer in waiting]
+        bodies = [(await response).json() for response in waiting]
     finally:
         member.node.stopping = False
-    assert [(one["code"], one["outcome"]) for one in told] == [("stopping", "unknown"), ("stopping", "not_applied")]
+    assert [(one["code"], one["outcome"]) for one in bodies] == [("stopping", "unknown"), ("stopping", "not_applied")]
 
 
 async def test_retried_election_update_and_resignation_return_the_first_response(http: httpx.AsyncClient) -> None:
     held = await ok(await http.post("/v1/elections/r", json={"value": "one", "ttl_seconds": 60}), 201)
     mine = {"if-match": f'"{held["token"]}"'}
-    said, left = {**mine, "idempotency-key": "say"}, {**mine, "idempotency-key": "leave"}
-    first = await ok(await http.put("/v1/elections/r", json={"value": "two"}, headers=said))
+    proclaim, left = {**mine, "idempotency-key": "say"}, {**mine, "idempotency-key": "leave"}
+    first = await ok(await http.put("/v1/elections/r", json={"value": "two"}, headers=proclaim))
     assert [(await http.delete("/v1/elections/r", headers=left)).status_code for _ in range(2)] == [204, 204]
-    assert await ok(await http.put("/v1/elections/r", json={"value": "two"}, headers=said)) == first
+    assert await ok(await http.put("/v1/elections/r", json={"value": "two"}, headers=proclaim)) == first
     assert (await http.delete("/v1/elections/r", headers=mine)).json()["code"] == "stale_fence"
 
 
 async def test_batch_is_deduplicated_by_its_full_idempotency_key(http: httpx.AsyncClient) -> None:
     for number, key in enumerate((f"{'k' * 254}1", f"{'k' * 254}2")):
         body = {"operations": [{"put": f"long/{number}", "value": "x"}]}
-        answers = [await ok(await http.post("/v1/batch", json=body, headers={"idempotency-key": key})) for _ in "12"]
-        assert answers[0] == answers[1]
-        assert answers[0]["results"][0]["version"] == 1
+        responses = [await ok(await http.post("/v1/batch", json=body, headers={"idempotency-key": key})) for _ in "12"]
+        assert responses[0] == responses[1]
+        assert responses[0]["results"][0]["version"] == 1
     old = {"idempotency-key": "01890a5d-ac96-774b-bcce-b302099a8057"}
     (late,) = (await ok(await http.post("/v1/batch", json=body, headers=old)))["results"]
     assert late["code"] == "idempotency_expired"
@@ -275,11 +275,11 @@ async def test_out_of_range_revision_or_fencing_token_is_rejected_with_400(http:
 async def test_waiter_whose_lease_was_revoked_does_not_get_the_lock(http: httpx.AsyncClient) -> None:
     first = await ok(await http.post("/v1/locks/p", json={"ttl_seconds": 60}), 201)
     waiting = asyncio.create_task(http.post("/v1/locks/p", json={"ttl_seconds": 60, "wait_seconds": 30}))
-    (place,) = (await queue(http, "p", 1))["queue"]
-    await http.delete(f"/v1/leases/{place['lease']}")
+    (waiter,) = (await queue(http, "p", 1))["queue"]
+    await http.delete(f"/v1/leases/{waiter['lease']}")
     await http.delete("/v1/locks/p", headers={"if-match": f'"{first["token"]}"'})
-    answer = await waiting
-    assert (answer.status_code, answer.json()["code"]) == (409, "place_lost")
+    response = await waiting
+    assert (response.status_code, response.json()["code"]) == (409, "place_lost")
     assert (await ok(await http.get("/v1/locks/p")))["holder"] is None
 
 
@@ -300,8 +300,8 @@ async def test_election_leader_can_campaign_update_its_value_and_resign(http: ht
     leader = await ok(await http.post("/v1/elections/e", json=asked), 201)
     assert (await http.post("/v1/elections/e", json=asked)).json()["value"] == "one"
     mine = {"if-match": f'"{leader["token"]}"'}
-    said = await ok(await http.put("/v1/elections/e", json={"value": "two"}, headers=mine))
-    assert said == await ok(await http.get("/v1/elections/e")) == {**leader, "value": "two"}
+    proclaimed = await ok(await http.put("/v1/elections/e", json={"value": "two"}, headers=mine))
+    assert proclaimed == await ok(await http.get("/v1/elections/e")) == {**leader, "value": "two"}
     other = {"if-match": f'"{leader["token"] + 1}"'}
     assert (await http.put("/v1/elections/e", json={"value": "x"}, headers=other)).status_code == 412
     assert (await http.delete("/v1/elections/e", headers=mine)).status_code == 204
@@ -313,12 +313,12 @@ async def test_new_features_return_503_until_every_member_is_upgraded(
 ) -> None:
     monkeypatch.setattr("oarlock.machine.environment.Environment.cluster_version", 1)
     assert (await http.put("/v1/kv/plain", content=b"x")).status_code == 201
-    for answer in (
+    for response in (
         await http.post("/v1/leases", json={"ttl_seconds": 5}),
         await http.put("/v1/kv/plain", content=b"x", headers={"if-match": "*"}),
         await http.post("/v1/txn", json={}),
         await http.post("/v1/locks/x", json={"ttl_seconds": 5}),
         await http.get("/v1/watch?prefix="),
     ):
-        assert (answer.status_code, answer.json()["code"]) == (503, "version_not_in_force")
-        assert "every member must run version 0.2 first" in answer.json()["detail"]
+        assert (response.status_code, response.json()["code"]) == (503, "version_not_in_force")
+        assert "every member must run version 0.2 first" in response.json()["detail"]

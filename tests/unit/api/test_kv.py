@@ -48,12 +48,12 @@ async def test_get_returns_the_raw_bytes_with_revision_headers(member: RunningMe
 
 
 async def test_every_response_identifies_the_member_leader_and_term(member: RunningMember) -> None:
-    for answer in (await member.client.get("/v1/kv/absent"), await member.client.put("/v1/kv/headers", content=b"")):
-        assert answer.headers["oarlock-member"] == member.node.node_id
-        assert answer.headers["oarlock-leader"] == member.node.node_id
-        assert answer.headers["oarlock-term"] == str(member.node.term)
-        assert int(answer.headers["oarlock-revision"]) <= member.node.revision
-        assert answer.headers["x-request-id"]
+    for response in (await member.client.get("/v1/kv/absent"), await member.client.put("/v1/kv/headers", content=b"")):
+        assert response.headers["oarlock-member"] == member.node.node_id
+        assert response.headers["oarlock-leader"] == member.node.node_id
+        assert response.headers["oarlock-term"] == str(member.node.term)
+        assert int(response.headers["oarlock-revision"]) <= member.node.revision
+        assert response.headers["x-request-id"]
 
 
 async def test_request_id_is_echoed_only_if_it_is_well_formed(member: RunningMember) -> None:
@@ -96,10 +96,10 @@ async def test_rejected_request_leaves_no_reference_cycles(
 
 
 async def test_absent_key_is_404(member: RunningMember) -> None:
-    answer = await member.client.get("/v1/kv/absent")
-    assert answer.status_code == 404
-    assert answer.json()["code"] == "key_not_found"
-    assert answer.headers["content-type"] == "application/problem+json"
+    response = await member.client.get("/v1/kv/absent")
+    assert response.status_code == 404
+    assert response.json()["code"] == "key_not_found"
+    assert response.headers["content-type"] == "application/problem+json"
 
 
 async def test_head_has_the_headers_and_the_length_but_no_body(member: RunningMember) -> None:
@@ -112,8 +112,8 @@ async def test_head_has_the_headers_and_the_length_but_no_body(member: RunningMe
 async def test_get_with_a_matching_if_none_match_returns_304(member: RunningMember) -> None:
     etag = (await member.client.put("/v1/kv/cached", content=b"x")).headers["etag"]
     for header in (etag, f"W/{etag}", f'"1", {etag}', "*"):
-        answer = await member.client.get("/v1/kv/cached", headers={"if-none-match": header})
-        assert (answer.status_code, answer.content, answer.headers["etag"]) == (304, b"", etag)
+        response = await member.client.get("/v1/kv/cached", headers={"if-none-match": header})
+        assert (response.status_code, response.content, response.headers["etag"]) == (304, b"", etag)
     assert (await member.client.get("/v1/kv/cached", headers={"if-none-match": '"999999"'})).status_code == 200
 
 
@@ -139,8 +139,8 @@ async def test_create_only_put_returns_412_if_the_key_exists(member: RunningMemb
 
 
 async def test_compare_and_set_of_an_absent_key_returns_412_with_revision_zero(member: RunningMember) -> None:
-    answer = await member.client.put("/v1/kv/nothing", content=b"", headers={"if-match": '"1"'})
-    assert (answer.status_code, answer.json()["current_mod_revision"]) == (412, 0)
+    response = await member.client.put("/v1/kv/nothing", content=b"", headers={"if-match": '"1"'})
+    assert (response.status_code, response.json()["current_mod_revision"]) == (412, 0)
 
 
 async def test_delete_removes_the_key_and_honors_if_match_and_idempotent(member: RunningMember) -> None:
@@ -203,11 +203,11 @@ async def test_expired_idempotency_key_returns_409_with_unknown_outcome(
     says by how much."""
     made_ms, driver = 0x01890A5DAC96, member.node.driver
     monkeypatch.setattr(driver, "host", replace(driver.host, wall_ms=lambda: made_ms + seconds * 1000))
-    answer = await member.client.put(
+    response = await member.client.put(
         "/v1/kv/expired", content=b"", headers={"idempotency-key": "01890a5d-ac96-774b-bcce-b302099a8057"}
     )
-    assert answer.status_code == 409
-    problem = answer.json()
+    assert response.status_code == 409
+    problem = response.json()
     assert (problem["code"], problem["outcome"]) == ("idempotency_expired", "unknown")
     assert problem["key_age_seconds"] == seconds
     assert f"created {age} ago" in problem["detail"]
@@ -237,8 +237,8 @@ async def test_key_may_contain_arbitrary_bytes(member: RunningMember, key: bytes
     assert (await member.client.get(f"/v1/kv?key_b64={encoded}")).content == key
     assert (await member.client.head(f"/v1/kv/?key_b64={encoded}")).status_code == 200
     assert (await member.client.get(f"/v1/kv/{escaped}")).content == key
-    answer = put.json()
-    assert answer.get("key", "").encode() == key or base64.b64decode(answer["key_b64"]) == key
+    response = put.json()
+    assert response.get("key", "").encode() == key or base64.b64decode(response["key_b64"]) == key
     assert (await member.client.delete(f"/v1/kv?key_b64={encoded}")).status_code == 204
 
 
@@ -274,8 +274,8 @@ async def test_leader_serves_a_request_with_redirect_true_itself(member: Running
 
 
 async def test_concurrent_writes_each_get_their_own_revision(member: RunningMember) -> None:
-    answers = await asyncio.gather(*[member.client.put(f"/v1/kv/many/{i}", content=b"") for i in range(100)])
-    revisions = [a.json()["revision"] for a in answers]
+    responses = await asyncio.gather(*[member.client.put(f"/v1/kv/many/{i}", content=b"") for i in range(100)])
+    revisions = [a.json()["revision"] for a in responses]
     assert len(set(revisions)) == 100
 
 

@@ -23,7 +23,7 @@ def test_startup_does_not_import_fastapi() -> None:
 async def test_app_is_loaded_once_and_a_failed_load_is_retried() -> None:
     loads = 0
 
-    async def answer(scope: Scope, receive: Receive, send: Send) -> None:
+    async def handle(scope: Scope, receive: Receive, send: Send) -> None:
         await respond(send, 200, [], b"here")
 
     def load() -> App:
@@ -31,7 +31,7 @@ async def test_app_is_loaded_once_and_a_failed_load_is_retried() -> None:
         loads += 1
         if loads == 1:
             raise OSError("no file to spare")
-        return answer
+        return handle
 
     async with httpx.AsyncClient(transport=httpx.ASGITransport(LazyApp(load)), base_url="http://member") as client:  # type: ignore[arg-type]
         with pytest.raises(OSError, match="no file to spare"):

@@ -79,22 +79,22 @@ async def test_stream_gives_every_key_across_pages(member: RunningMember) -> Non
     futures = [member.node.propose(_put(b"many/%05d" % i)) for i in range(MANY)]
     for future in futures:
         await future
-    answer = await member.client.get("/v1/kv?prefix=many/&keys_only=true", headers=NDJSON)
-    assert answer.headers["content-type"] == "application/x-ndjson"
-    keys = [json.loads(line)["key"] for line in answer.text.splitlines()]
+    response = await member.client.get("/v1/kv?prefix=many/&keys_only=true", headers=NDJSON)
+    assert response.headers["content-type"] == "application/x-ndjson"
+    keys = [json.loads(line)["key"] for line in response.text.splitlines()]
     assert keys == [f"many/{i:05}" for i in range(MANY)]
     counted = (await member.client.get("/v1/kv?prefix=many/&count_only=true")).json()
     assert counted["count"] == MANY
 
 
 async def test_stream_stops_at_its_limit(member: RunningMember) -> None:
-    answer = await member.client.get("/v1/kv?prefix=a/&limit=2", headers=NDJSON)
-    assert [json.loads(line)["key"] for line in answer.text.splitlines()] == ["a/1", "a/2"]
+    response = await member.client.get("/v1/kv?prefix=a/&limit=2", headers=NDJSON)
+    assert [json.loads(line)["key"] for line in response.text.splitlines()] == ["a/1", "a/2"]
 
 
 async def test_stream_without_matching_keys_is_empty(member: RunningMember) -> None:
-    answer = await member.client.get("/v1/kv?prefix=nothing/", headers=NDJSON)
-    assert (answer.status_code, answer.content) == (200, b"")
+    response = await member.client.get("/v1/kv?prefix=nothing/", headers=NDJSON)
+    assert (response.status_code, response.content) == (200, b"")
 
 
 @pytest.mark.parametrize("accept", ["application/json", "application/x-ndjson"])
@@ -102,13 +102,13 @@ async def test_stream_without_matching_keys_is_empty(member: RunningMember) -> N
 async def test_head_has_the_headers_of_the_list(member: RunningMember, query: str, accept: str) -> None:
     """But for its length, which only the body tells."""
     url, headers = f"/v1/kv?{query}", {"accept": accept, "x-request-id": "r"}
-    whole = await member.client.get(url, headers=headers)
+    complete = await member.client.get(url, headers=headers)
     head = await member.client.head(url, headers=headers)
-    assert (head.status_code, head.content) == (whole.status_code, b"")
-    told = dict(whole.headers)
-    if whole.is_success:
-        told.pop("content-length", None)
-    assert dict(head.headers) == told
+    assert (head.status_code, head.content) == (complete.status_code, b"")
+    expected_headers = dict(complete.headers)
+    if complete.is_success:
+        expected_headers.pop("content-length", None)
+    assert dict(head.headers) == expected_headers
     assert "link" in head.headers or "limit=2" not in query or accept != "application/json"
 
 
@@ -136,8 +136,8 @@ async def test_head_of_a_count_or_stream_does_not_scan_keys(
 async def test_list_with_invalid_parameters_is_rejected(
     member: RunningMember, query: str, status: int, code: str
 ) -> None:
-    answer = await member.client.get(f"/v1/kv?{query}")
-    assert (answer.status_code, answer.json()["code"]) == (status, code)
+    response = await member.client.get(f"/v1/kv?{query}")
+    assert (response.status_code, response.json()["code"]) == (status, code)
 
 
 async def test_compacted_page_returns_410_with_the_compaction_revision(member: RunningMember) -> None:
@@ -147,8 +147,12 @@ async def test_compacted_page_returns_410_with_the_compaction_revision(member: R
     page = (await member.client.get("/v1/kv?prefix=a/&limit=1")).json()
     floor = (await member.client.put("/v1/kv/a/1", content=b"later")).json()["revision"]
     await member.node.propose(encode_compact(floor))
-    answer = await member.client.get(page["next"])
-    assert (answer.status_code, answer.json()["code"], answer.json()["compact_revision"]) == (410, "compacted", floor)
+    response = await member.client.get(page["next"])
+    assert (response.status_code, response.json()["code"], response.json()["compact_revision"]) == (
+        410,
+        "compacted",
+        floor,
+    )
     one = await member.client.get(f"/v1/kv/a/1?revision={page['revision']}")
     assert one.status_code == 410
 

@@ -26,31 +26,37 @@ async def member(tmp_path: Path) -> AsyncIterator[RunningMember]:
         yield running
 
 
-def said(answer: httpx.Response) -> tuple[int, Any]:
-    body = answer.json()
-    return answer.status_code, body.get("code") or (body["result"], body["revision"])
+def outcome_of(response: httpx.Response) -> tuple[int, Any]:
+    body = response.json()
+    return response.status_code, body.get("code") or (body["result"], body["revision"])
 
 
 async def test_commands_and_queries_return_their_result_and_revision(member: RunningMember) -> None:
     client = member.client
-    assert said(await client.post("/v1/commands/add", json={"name": "a"})) == (200, (1, 1))
+    assert outcome_of(await client.post("/v1/commands/add", json={"name": "a"})) == (200, (1, 1))
     form = await client.post("/v1/commands/add", content=b' {"name":"a","amount":4} ', headers={"content-type": "x/y"})
-    assert said(form) == (200, (5, 2))
-    assert said(await client.get("/v1/queries/sum?name=a")) == (200, (5, 2))
-    assert said(await client.get("/v1/queries/sum?name=a&least=9&consistency=stale&min_revision=2")) == (200, (9, 2))
-    assert said(await client.post("/v1/queries/sum", json={"name": "b"})) == (200, (None, 2))
+    assert outcome_of(form) == (200, (5, 2))
+    assert outcome_of(await client.get("/v1/queries/sum?name=a")) == (200, (5, 2))
+    assert outcome_of(await client.get("/v1/queries/sum?name=a&least=9&consistency=stale&min_revision=2")) == (
+        200,
+        (9, 2),
+    )
+    assert outcome_of(await client.post("/v1/queries/sum", json={"name": "b"})) == (200, (None, 2))
     assert member.counts.requests[("POST /v1/commands/add", 200)] == 2
 
 
 @pytest.mark.slow
 async def test_a_command_that_fails_changes_nothing(member: RunningMember) -> None:
-    answer = await member.client.post("/v1/commands/add", json={"name": "a", "amount": 7})
-    assert said(answer) == (500, "machine_error")
-    assert answer.json()["outcome"] == "not_applied"
-    assert "ZeroDivisionError" in answer.json()["detail"]
-    assert said(await member.client.post("/v1/commands/add", json={"name": "a", "amount": 13})) == (409, "unlucky")
-    assert said(await member.client.get("/v1/queries/sum?name=a")) == (200, (None, 0))
-    assert said(await member.client.get("/v1/queries/sum?name=wrong")) == (500, "machine_error")
+    response = await member.client.post("/v1/commands/add", json={"name": "a", "amount": 7})
+    assert outcome_of(response) == (500, "machine_error")
+    assert response.json()["outcome"] == "not_applied"
+    assert "ZeroDivisionError" in response.json()["detail"]
+    assert outcome_of(await member.client.post("/v1/commands/add", json={"name": "a", "amount": 13})) == (
+        409,
+        "unlucky",
+    )
+    assert outcome_of(await member.client.get("/v1/queries/sum?name=a")) == (200, (None, 0))
+    assert outcome_of(await member.client.get("/v1/queries/sum?name=wrong")) == (500, "machine_error")
 
 
 @pytest.mark.slow
@@ -76,9 +82,9 @@ async def test_a_command_that_fails_changes_nothing(member: RunningMember) -> No
 async def test_error_for_an_invalid_call_names_the_cause(
     member: RunningMember, method: str, path: str, body: bytes, expected: tuple[int, str], names: str
 ) -> None:
-    answer = await member.client.request(method, path, content=body)
-    assert said(answer) == expected
-    assert names in answer.json()["detail"]
+    response = await member.client.request(method, path, content=body)
+    assert outcome_of(response) == expected
+    assert names in response.json()["detail"]
 
 
 @pytest.mark.slow
@@ -91,9 +97,9 @@ async def test_key_value_command_names_the_state_machine_instead_of_the_port(mem
 async def test_cross_origin_command_is_rejected_with_403(member: RunningMember) -> None:
     body = {"name": "a"}
     foreign = await member.client.post("/v1/commands/add", json=body, headers={"origin": "http://elsewhere"})
-    assert said(foreign) == (403, "foreign_origin")
+    assert outcome_of(foreign) == (403, "foreign_origin")
     own = await member.client.post("/v1/commands/add", json=body, headers={"origin": "http://member"})
-    assert said(own) == (200, (1, 1))
+    assert outcome_of(own) == (200, (1, 1))
 
 
 async def test_retry_returns_the_complete_first_result(member: RunningMember) -> None:
@@ -101,12 +107,12 @@ async def test_retry_returns_the_complete_first_result(member: RunningMember) ->
         return await member.client.post("/v1/commands/large", json={"size": size}, headers={"idempotency-key": key})
 
     first = await large(60_000, "k1")
-    assert said(first) == (200, ("x" * 60_000, 1))
+    assert outcome_of(first) == (200, ("x" * 60_000, 1))
     assert (await large(60_000, "k1")).json() == first.json()
-    assert said(await large(1, "k1")) == (422, "idempotency_key_reused")
-    assert said(await large(70_000, "k2")) == (409, "result_too_large")
-    assert said(await member.client.get("/v1/queries/sum?name=large")) == (200, (60_000, 1))
-    assert said(await member.client.post("/v1/commands/large", json={"size": 70_000}))[0] == 200
+    assert outcome_of(await large(1, "k1")) == (422, "idempotency_key_reused")
+    assert outcome_of(await large(70_000, "k2")) == (409, "result_too_large")
+    assert outcome_of(await member.client.get("/v1/queries/sum?name=large")) == (200, (60_000, 1))
+    assert outcome_of(await member.client.post("/v1/commands/large", json={"size": 70_000}))[0] == 200
 
 
 async def test_openapi_has_commands_and_queries_with_their_types(member: RunningMember) -> None:
@@ -129,8 +135,8 @@ async def test_commands_are_counted_by_name(member: RunningMember) -> None:
 
 async def test_token_may_call_only_the_commands_and_queries_it_lists(member: RunningMember) -> None:
     """Rights are beside the machine, so that a user's machine has them too."""
-    answer = await member.peer.post("/admin/access", json={"enabled": True})
-    assert answer.status_code == 200, answer.text
+    response = await member.peer.post("/admin/access", json={"enabled": True})
+    assert response.status_code == 200, response.text
     for name, calls in (("adds", ["add"]), ("all", ["*"]), ("none", [])):
         made = await member.peer.post("/admin/tokens", json={"name": name, "call": calls})
         headers = {"authorization": f"Bearer {made.json()['token']}"}

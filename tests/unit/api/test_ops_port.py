@@ -56,11 +56,11 @@ NAMES = {
 
 async def scrape(member: RunningMember) -> tuple[dict[str, str], dict[str, float]]:
     """(type by name, value by sample with its labels)."""
-    answer = await member.ops.get("/metrics")
-    assert answer.status_code == 200
-    assert answer.headers["content-type"].startswith("text/plain")
+    response = await member.ops.get("/metrics")
+    assert response.status_code == 200
+    assert response.headers["content-type"].startswith("text/plain")
     kinds, values = {}, {}
-    for family in text_string_to_metric_families(answer.text):
+    for family in text_string_to_metric_families(response.text):
         name = family.name + ("_total" if family.type == "counter" else "")
         assert name not in kinds, f"{name} is exposed twice"
         kinds[name] = family.type

@@ -71,9 +71,9 @@ async def test_list_uses_the_state_installed_after_its_read_round(member: Runnin
 @pytest.mark.usefixtures("after_the_read_round")
 async def test_barrier_returns_index_and_term_from_the_same_state(member: RunningMember) -> None:
     term = member.node.term
-    answer = (await member.peer.get("/admin/barrier")).json()
+    response = (await member.peer.get("/admin/barrier")).json()
     assert member.node.driver is not None
-    assert answer == {"index": member.node.environment.applied.index, "term": term + 1}
+    assert response == {"index": member.node.environment.applied.index, "term": term + 1}
 
 
 class Asked:
@@ -102,7 +102,7 @@ class Asked:
         self.status = message.get("status", self.status)
         self.body += message.get("body", b"")
 
-    async def answer(self) -> bytes:
+    async def response(self) -> bytes:
         async with asyncio.timeout(20):
             await self.app(self.scope, self.receive, self.send)
         assert self.received == 1, "there was one page only"
@@ -119,7 +119,7 @@ def short_pages(member: RunningMember, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("short_pages")
 async def test_stream_continues_at_its_revision_in_the_new_state(member: RunningMember, newer: Any) -> None:
     asked = Asked(member, "/v1/kv", newer, accept=NDJSON)
-    items = [json.loads(line) for line in (await asked.answer()).splitlines()]
+    items = [json.loads(line) for line in (await asked.response()).splitlines()]
     assert [(item.get("key"), item.get("value")) for item in items] == [(key.decode(), "old") for key in KEYS]
 
 
@@ -141,7 +141,7 @@ async def test_stream_reports_its_own_revision_if_the_store_changes_before_its_f
 async def test_count_continues_at_its_revision_in_the_new_state(member: RunningMember, newer: Any) -> None:
     revision = member.node.revision
     asked = Asked(member, "/v1/kv?count_only=true", newer)
-    assert json.loads(await asked.answer()) == {"count": len(KEYS), "revision": revision}
+    assert json.loads(await asked.response()) == {"count": len(KEYS), "revision": revision}
 
 
 @pytest.mark.usefixtures("short_pages")
@@ -150,7 +150,7 @@ async def test_removed_member_ends_a_stream_with_an_error(member: RunningMember)
         member.node.participation.removed = True
 
     asked = Asked(member, "/v1/kv", removed, accept=NDJSON)
-    lines = (await asked.answer()).splitlines()
+    lines = (await asked.response()).splitlines()
     assert len(lines) == 11
     assert json.loads(lines[-1])["code"] == "removed"
 
@@ -160,5 +160,5 @@ async def test_removed_member_ends_a_stream_with_an_error(member: RunningMember)
 async def test_scan_stops_when_the_client_disconnects(member: RunningMember, path: str, accept: bytes) -> None:
     """Rule 33: else who asks and leaves would keep a processor busy."""
     asked = Asked(member, path, lambda: True, accept=accept)
-    assert (await asked.answer()).count(b"\n") == (10 if accept else 0)
+    assert (await asked.response()).count(b"\n") == (10 if accept else 0)
     assert asked.counts.requests == {("GET /v1/kv", CLIENT_CLOSED): 1}

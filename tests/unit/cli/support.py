@@ -103,7 +103,7 @@ def _status(configuration: ConfigurationModel, **changes: Any) -> str:
     return json.dumps(body | changes)
 
 
-def says(state: str, role: str = "follower") -> httpx.Response:
+def status_response(state: str, role: str = "follower") -> httpx.Response:
     return httpx.Response(200, text=_status(now([ONE]), state=state, role=role, leader=None))
 
 

@@ -52,7 +52,7 @@ def test_inspect_explains_why_a_file_is_not_a_valid_backup(tmp_path: Path, backu
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("upload", "keys", "code", "says"),
+    ("upload", "keys", "code", "message"),
     [
         (200, 3, 0, ""),
         (200, 2, UNKNOWN, "content does not match the backup"),
@@ -60,9 +60,9 @@ def test_inspect_explains_why_a_file_is_not_a_valid_backup(tmp_path: Path, backu
     ],
 )
 def test_bootstrap_verifies_the_restored_data_against_the_backup(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, backup: str, upload: int, keys: int, code: int, says: str
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, backup: str, upload: int, keys: int, code: int, message: str
 ) -> None:
-    def answer(request: httpx.Request) -> httpx.Response:
+    def respond(request: httpx.Request) -> httpx.Response:
         if request.url.path == "/admin/status":
             return httpx.Response(200, json=IDLE)
         if request.method == "PUT":
@@ -74,11 +74,11 @@ def test_bootstrap_verifies_the_restored_data_against_the_backup(
         return httpx.Response(200, json={"cluster_id": "prod+1", "node_id": NODE, "restored": restored})
 
     (tmp_path / "token").write_text("secret")
-    transport = httpx.MockTransport(answer)
+    transport = httpx.MockTransport(respond)
     monkeypatch.setattr(client, "http_client", lambda *_: httpx.Client(transport=transport))
     done = run("cluster", "bootstrap", "--from", backup, "--token-file", str(tmp_path / "token"))
     assert done.exit_code == code, done.stderr
-    assert says in done.stderr
+    assert message in done.stderr
     assert run("cluster", "bootstrap", "--prefix", "a", "--token-file", "token").exit_code == USAGE
 
 

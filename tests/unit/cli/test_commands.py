@@ -170,7 +170,7 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str, bytes]]:
     """What reaches a member: method, path and body. It takes every write, and has no key."""
     seen: list[tuple[str, str, bytes]] = []
 
-    def answer(request: httpx.Request) -> httpx.Response:
+    def respond(request: httpx.Request) -> httpx.Response:
         seen.append((request.method, request.url.path, request.content))
         headers = {"oarlock-member": "m1-0123456789abcdef"}
         if request.method == "PUT":
@@ -179,7 +179,7 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str, bytes]]:
         return httpx.Response(404, headers=headers, json={**problem, "title": "Not Found", "retryable": False})
 
     monkeypatch.setattr(
-        "oarlock.client.pools.Pools.borrow", lambda _: httpx.Client(transport=httpx.MockTransport(answer))
+        "oarlock.client.pools.Pools.borrow", lambda _: httpx.Client(transport=httpx.MockTransport(respond))
     )
     return seen
 

@@ -6,7 +6,7 @@ import json
 
 import httpx
 import pytest
-from tests.unit.cli.support import ONE, TWO, says
+from tests.unit.cli.support import ONE, TWO, status_response
 from typer.testing import CliRunner
 
 from oarlock.cli.app import build_app
@@ -32,7 +32,7 @@ def run(monkeypatch, tmp_path):
 
 
 def status(state: str = "Participating", role: str = "leader", **fields: object) -> httpx.Response:
-    return httpx.Response(200, json=json.loads(says(state, role).content) | {"cluster_id": "c"} | fields)
+    return httpx.Response(200, json=json.loads(status_response(state, role).content) | {"cluster_id": "c"} | fields)
 
 
 @pytest.mark.slow

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import httpx
 import pytest
-from tests.unit.cli.support import URLS, Members, done, mocked, problem, says
+from tests.unit.cli.support import URLS, Members, done, mocked, problem, status_response
 
 from oarlock.admin.client import AdminClient
 from oarlock.cli.output import UNKNOWN, exit_code
@@ -47,7 +47,7 @@ def test_single_endpoint_is_not_probed() -> None:
 
 @pytest.mark.parametrize("seconds", [1.0, 3.0, 30.0])
 def test_silent_peer_is_waited_for_once_and_briefly(seconds: float) -> None:
-    members = SilentFirst(says("Participating", "leader"))
+    members = SilentFirst(status_response("Participating", "leader"))
     admin = AdminClient(URLS, members.client, seconds)
     assert [admin.leader()[0] for _ in range(3)] == ["http://b"] * 3
     assert members.waited == [min(1.0, seconds / 3)]

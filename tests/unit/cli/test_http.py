@@ -54,13 +54,13 @@ def test_write_without_idempotency_key_is_sent_once_with_unknown_outcome() -> No
 
 
 def test_write_with_an_idempotency_key_is_retried_until_it_succeeds() -> None:
-    answers = [httpx.ReadError("broken"), problem(504, "timeout", "unknown"), done()]
+    responses = [httpx.ReadError("broken"), problem(504, "timeout", "unknown"), done()]
 
     def handler(request: httpx.Request) -> httpx.Response:
-        answer = answers.pop(0)
-        if isinstance(answer, Exception):
-            raise answer
-        return answer
+        response = responses.pop(0)
+        if isinstance(response, Exception):
+            raise response
+        return response
 
     members = Members(handler)
     assert members.endpoints.write("PUT", "/v1/kv/a", headers={"idempotency-key": "k"}).status_code == 200
@@ -84,8 +84,8 @@ def test_read_is_retried_on_every_member() -> None:
 
 @pytest.mark.parametrize("code", ["removed", "idle", "not_ready", "stopping", "no_leader"])
 def test_write_that_was_not_applied_is_retried_on_the_next_member(code: str) -> None:
-    answers = {"a": problem(503, code, "not_applied"), "b": done(201)}
-    members = Members(lambda request: answers[request.url.host])
+    responses = {"a": problem(503, code, "not_applied"), "b": done(201)}
+    members = Members(lambda request: responses[request.url.host])
     assert members.endpoints.write("PUT", "/v1/kv/a").status_code == 201
     assert members.seen == ["PUT a", "PUT b"]
 
@@ -99,7 +99,7 @@ def test_write_that_every_member_rejects_is_tried_once_per_member() -> None:
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         problem(503, "forward_broken", "unknown"),
         problem(504, "timeout", "unknown"),
@@ -108,23 +108,23 @@ def test_write_that_every_member_rejects_is_tried_once_per_member() -> None:
         problem(503, "final", "not_applied", retryable=False),
     ],
 )
-def test_write_is_not_retried_elsewhere_if_that_is_unsafe_or_pointless(answer: httpx.Response) -> None:
+def test_write_is_not_retried_elsewhere_if_that_is_unsafe_or_pointless(response: httpx.Response) -> None:
     """Rule 8: after an outcome that is not known for certain, no second member is asked."""
-    members = Members(lambda request: answer)
-    assert members.endpoints.write("PUT", "/v1/kv/a") is answer
+    members = Members(lambda request: response)
+    assert members.endpoints.write("PUT", "/v1/kv/a") is response
     assert members.seen == ["PUT a"]
 
 
 @pytest.mark.parametrize("first", [httpx.ReadError("broken"), problem(504, "timeout", "unknown")])
 def test_rejection_after_an_unknown_outcome_leaves_the_outcome_unknown(first: httpx.Response | Exception) -> None:
     """Rule 8: the second attempt was not applied, the first one may have been."""
-    answers = [first]
+    responses = [first]
 
     def handler(request: httpx.Request) -> httpx.Response:
-        answer = answers.pop() if answers else problem(503, "no_leader", "not_applied")
-        if isinstance(answer, Exception):
-            raise answer
-        return answer
+        response = responses.pop() if responses else problem(503, "no_leader", "not_applied")
+        if isinstance(response, Exception):
+            raise response
+        return response
 
     with pytest.raises(CallError, match="may have been applied") as error:
         Members(handler).endpoints.write("PUT", "/v1/kv/a", headers={"idempotency-key": "k"})
@@ -145,19 +145,21 @@ NO_MEMBER = [
 ]
 
 
-@pytest.mark.parametrize(("answer", "code", "sentence"), OTHER_PORT)
-def test_wrong_port_is_reported_without_a_retry(answer: httpx.Response, code: int, sentence: str) -> None:
+@pytest.mark.parametrize(("response", "code", "sentence"), OTHER_PORT)
+def test_wrong_port_is_reported_without_a_retry(response: httpx.Response, code: int, sentence: str) -> None:
     for ask in (lambda m: m.endpoints.read("/v1/kv/a"), lambda m: m.endpoints.write("PUT", "/v1/kv/a")):
-        members = Members(lambda request: answer)
+        members = Members(lambda request: response)
         with pytest.raises(CallError, match=sentence) as error:
             ask(members)
         assert (exit_code(error.value), len(members.seen)) == (code, 1)
 
 
-@pytest.mark.parametrize(("answer", "sentence"), NO_MEMBER)
-def test_non_member_server_is_reported_and_the_write_outcome_is_unknown(answer: httpx.Response, sentence: str) -> None:
+@pytest.mark.parametrize(("response", "sentence"), NO_MEMBER)
+def test_non_member_server_is_reported_and_the_write_outcome_is_unknown(
+    response: httpx.Response, sentence: str
+) -> None:
     """Rule 8: what stands before a member, and hides its answer, may have passed the write on."""
-    members = Members(lambda request: answer)
+    members = Members(lambda request: response)
     with pytest.raises(CallError, match=f"http://a did not respond like an Oarlock member.*{sentence}") as error:
         members.endpoints.write("PUT", "/v1/kv/a")
     assert (exit_code(error.value), members.seen) == (UNKNOWN, ["PUT a"])
@@ -167,13 +169,13 @@ def test_https_url_for_a_plaintext_member_is_reported() -> None:
     """Asked of a real socket: how a failed handshake looks is the libraries' affair."""
     with socket.create_server(("127.0.0.1", 0)) as server:
 
-        def answer() -> None:
+        def respond() -> None:
             connection, _ = server.accept()
             with connection:
                 connection.recv(1000)
                 connection.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")
 
-        thread = threading.Thread(target=answer)
+        thread = threading.Thread(target=respond)
         thread.start()
         url = f"https://127.0.0.1:{server.getsockname()[1]}"
         with pytest.raises(WrongEndpoint, match=f"{url} cannot be reached.*This port does not use TLS; use http://"):
@@ -191,8 +193,8 @@ def test_http_url_for_a_tls_member_is_reported(monkeypatch: pytest.MonkeyPatch) 
 
 def test_wrong_port_after_an_unknown_outcome_leaves_the_outcome_unknown() -> None:
     """Rule 8."""
-    answers = {"a": problem(504, "timeout", "unknown"), "b": OTHER_PORT[0][0]}
-    members = Members(lambda request: answers[request.url.host])
+    responses = {"a": problem(504, "timeout", "unknown"), "b": OTHER_PORT[0][0]}
+    members = Members(lambda request: responses[request.url.host])
     with pytest.raises(CallError, match="may have been applied") as error:
         members.endpoints.write("PUT", "/v1/kv/a", headers={"idempotency-key": "k"})
     assert exit_code(error.value) == UNKNOWN

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.unit.cli.support import says
+from tests.unit.cli.support import status_response
 from typer.testing import CliRunner
 
 from oarlock.cli.app import build_app
@@ -17,7 +17,7 @@ def test_defragment_distinguishes_an_old_member_from_a_wrong_port(
 ) -> None:
     def respond(request: httpx.Request) -> httpx.Response:
         if peer_port and request.url.path == "/admin/status":
-            return says("Participating")
+            return status_response("Participating")
         return httpx.Response(404, json={"code": "no_such_route", "detail": "?", "outcome": "not_applied"})
 
     token = tmp_path / "token"

@@ -8,7 +8,7 @@ from typing import Any
 
 import httpx
 import pytest
-from tests.unit.cli.support import FOUR, ONE, THREE, TWO, _status, member, now, says
+from tests.unit.cli.support import FOUR, ONE, THREE, TWO, _status, member, now, status_response
 
 from oarlock.admin import client as admin_client
 from oarlock.admin.client import AdminClient, after_change
@@ -57,18 +57,18 @@ def test_replacement_is_one_change_and_keeps_the_number_of_voters() -> None:
     assert swap_member(TWO.id, FOUR)(now([ONE, THREE, FOUR])) is None
 
 
-def asking(answers: dict[str, httpx.Response | type[Exception]], **options: Any) -> AdminClient:
+def asking(responses: dict[str, httpx.Response | type[Exception]], **options: Any) -> AdminClient:
     """Members by their host's names. Without any that may still find a leader, nothing is waited for."""
 
-    def answer(request: httpx.Request) -> httpx.Response:
-        found = answers[request.url.host]
+    def respond(request: httpx.Request) -> httpx.Response:
+        found = responses[request.url.host]
         if isinstance(found, httpx.Response):
             return found
         raise found("refused")
 
-    client = httpx.Client(transport=httpx.MockTransport(answer))
+    client = httpx.Client(transport=httpx.MockTransport(respond))
     return AdminClient(
-        [f"http://{name}" for name in answers], client, timeout_seconds=1e6, token_file=Path("/etc/token"), **options
+        [f"http://{name}" for name in responses], client, timeout_seconds=1e6, token_file=Path("/etc/token"), **options
     )
 
 
@@ -77,7 +77,7 @@ NO_ROUTE = httpx.Response(404, json={"code": "no_such_route", "detail": "a sente
 
 
 @pytest.mark.parametrize(
-    ("answers", "sentence"),
+    ("responses", "sentence"),
     [
         ({"a": UNAUTHORIZED}, "http://a rejected the token in /etc/token"),
         ({"a": httpx.ConnectError, "b": UNAUTHORIZED}, "http://b rejected the token in /etc/token"),
@@ -85,37 +85,37 @@ NO_ROUTE = httpx.Response(404, json={"code": "no_such_route", "detail": "a sente
         ({"a": httpx.Response(200, html="<html>")}, "http://a did not respond like an Oarlock member"),
         ({"a": httpx.Response(200, json={"ok": True})}, "http://a did not respond like an Oarlock member"),
         (
-            {"a": says("Idle"), "b": says("Idle")},
+            {"a": status_response("Idle"), "b": status_response("Idle")},
             "http://a is Idle and does not belong to a cluster yet: create one with `oarlock cluster bootstrap`",
         ),
-        ({"a": says("Removed"), "b": says("Idle")}, "no leader is known at http://a"),
+        ({"a": status_response("Removed"), "b": status_response("Idle")}, "no leader is known at http://a"),
     ],
 )
 def test_permanent_error_is_reported_without_waiting_for_a_leader(
-    answers: dict[str, httpx.Response | type[Exception]], sentence: str, monkeypatch: pytest.MonkeyPatch
+    responses: dict[str, httpx.Response | type[Exception]], sentence: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(AdminClient, "pause", lambda self: pytest.fail("it waits"))
     with pytest.raises(CallError, match=sentence):
-        asking(answers).leader()
+        asking(responses).leader()
 
 
 @pytest.mark.parametrize(
-    "answers",
+    "responses",
     [
-        {"a": says("Isolated"), "b": UNAUTHORIZED},  # an election goes on
-        {"a": httpx.ConnectError, "b": says("Idle")},  # the one that is in a cluster starts again
+        {"a": status_response("Isolated"), "b": UNAUTHORIZED},  # an election goes on
+        {"a": httpx.ConnectError, "b": status_response("Idle")},  # the one that is in a cluster starts again
     ],
 )
 def test_client_waits_while_a_leader_may_still_be_elected(
-    answers: dict[str, httpx.Response | type[Exception]],
+    responses: dict[str, httpx.Response | type[Exception]],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(admin_client, "SILENT_SECONDS", -1.0)
     notes: list[str] = []
-    admin = asking(answers, on_waiting=notes.append)
+    admin = asking(responses, on_waiting=notes.append)
 
     def pause(self: AdminClient) -> bool:
-        answers["a"] = says("Participating", "leader")
+        responses["a"] = status_response("Participating", "leader")
         return True
 
     monkeypatch.setattr(AdminClient, "pause", pause)
@@ -135,8 +135,8 @@ def test_failure_after_a_change_reports_the_change_and_an_unknown_outcome() -> N
 class MockLeader:
     """One leader behind a mock transport, whose answers to a change are given in turn."""
 
-    def __init__(self, *answers: tuple[int, dict[str, Any]]) -> None:
-        self.answers = list(answers)
+    def __init__(self, *responses: tuple[int, dict[str, Any]]) -> None:
+        self.responses = list(responses)
         self.requests: list[dict[str, Any]] = []
         self.configuration = now([ONE])
         client = httpx.Client(transport=httpx.MockTransport(self._handle))
@@ -146,7 +146,7 @@ class MockLeader:
         if request.method == "GET":
             return httpx.Response(200, text=_status(self.configuration))
         self.requests.append(json.loads(request.content))
-        status, body = self.answers.pop(0)
+        status, body = self.responses.pop(0)
         if status == 0:
             raise httpx.ReadTimeout("slow", request=request)
         return httpx.Response(status, json=body)
@@ -184,16 +184,16 @@ def test_other_rejections_are_not_retried() -> None:
 
 
 def test_not_caught_up_is_retried_only_if_requested() -> None:
-    answers = [(425, refusal("not_caught_up")), (200, {"id": "2.9"})]
-    assert MockLeader(*answers).admin.change(add_learners([FOUR]), wait_on=("not_caught_up",))
+    responses = [(425, refusal("not_caught_up")), (200, {"id": "2.9"})]
+    assert MockLeader(*responses).admin.change(add_learners([FOUR]), wait_on=("not_caught_up",))
     with pytest.raises(CallError, match="not_caught_up"):
-        MockLeader(*answers).admin.change(add_learners([FOUR]))
+        MockLeader(*responses).admin.change(add_learners([FOUR]))
 
 
 def test_change_with_an_unknown_outcome_is_never_retried() -> None:
     """Rule 8."""
-    for answer in ((504, refusal("timeout", "unknown")), (0, {})):
-        cluster = MockLeader(answer)
+    for response in ((504, refusal("timeout", "unknown")), (0, {})):
+        cluster = MockLeader(response)
         with pytest.raises(CallError) as error:
             cluster.admin.change(add_learners([FOUR]))
         assert exit_code(error.value) == UNKNOWN

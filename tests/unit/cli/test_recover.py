@@ -22,19 +22,19 @@ BODIES = {"freeze": FreezeRequest, "unfreeze": UnfreezeRequest, "recover": Recov
 def admin_of(models: dict[str, Model], *, old: str = "") -> AdminClient:
     """`old`: the name of a member of a version that cannot be frozen."""
 
-    def answer(request: httpx.Request) -> httpx.Response:
+    def respond(request: httpx.Request) -> httpx.Response:
         url, what = f"{request.url.scheme}://{request.url.host}:1", request.url.path.rpartition("/")[2]
         model = models[url]
         if not model.up:
             raise httpx.ConnectError("connection refused")
         if model.name == old:
             return httpx.Response(404, json={"code": "no_such_route", "detail": "?", "outcome": "not_applied"})
-        said = model.serve(AdminCall(url, request.url.path, BODIES[what](**json.loads(request.content)), None))
-        if isinstance(said, AdminFailure):
-            return httpx.Response(409, json={"code": said.code, "detail": said.why, "outcome": "not_applied"})
-        return httpx.Response(204) if said is None else httpx.Response(200, text=said.model_dump_json())
+        reply = model.serve(AdminCall(url, request.url.path, BODIES[what](**json.loads(request.content)), None))
+        if isinstance(reply, AdminFailure):
+            return httpx.Response(409, json={"code": reply.code, "detail": reply.why, "outcome": "not_applied"})
+        return httpx.Response(204) if reply is None else httpx.Response(200, text=reply.model_dump_json())
 
-    return AdminClient([*models], httpx.Client(transport=httpx.MockTransport(answer)), 5.0)
+    return AdminClient([*models], httpx.Client(transport=httpx.MockTransport(respond)), 5.0)
 
 
 def test_error_names_the_member_that_blocks_recovery_and_the_remedy() -> None:

@@ -34,7 +34,7 @@ class Members:
         self.state = intact_backup()
         self.chunks: Chunks = lambda: iter([self.state[:1000], self.state[1000:]])
 
-    def answer(self, request: httpx.Request) -> httpx.Response:
+    def respond(self, request: httpx.Request) -> httpx.Response:
         if request.url.path == "/v1/status":
             return httpx.Response(200, json=self.status)
         self.timeout_seconds = request.extensions["timeout"]["read"]
@@ -50,7 +50,7 @@ class Members:
 @pytest.fixture
 def members(monkeypatch: pytest.MonkeyPatch) -> Members:
     made = Members()
-    transport = httpx.MockTransport(made.answer)
+    transport = httpx.MockTransport(made.respond)
     monkeypatch.setattr("oarlock.client.pools.Pools.borrow", lambda _: httpx.Client(transport=transport))
     return made
 

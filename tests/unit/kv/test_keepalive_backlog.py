@@ -60,9 +60,9 @@ class Heavy:
         await until(self._node, lambda: core.term > term and core.noop_committed)
 
     async def assert_waits(self, asked: asyncio.Future[Result]) -> None:
-        keeping, core = self._node.active_driver()._leader_requests, self._node.active_driver().core
+        requests, core = self._node.active_driver()._leader_requests, self._node.active_driver().core
         await until(
-            self._node, lambda: asked.done() or (keeping.deferred and keeping._previewed_index == core.commit_index)
+            self._node, lambda: asked.done() or (requests.deferred and requests._previewed_index == core.commit_index)
         )
         assert not asked.done()
 

@@ -54,8 +54,8 @@ class Leader:
 
     @property
     def lives(self) -> bool:
-        answer = self.ask(TimeLeft(LEASE))
-        return answer is None or answer.status == Status.OK
+        response = self.ask(TimeLeft(LEASE))
+        return response is None or response.status == Status.OK
 
 
 @pytest.fixture
@@ -89,10 +89,10 @@ def test_keepalive_restarts_the_ttl(driver: Driver) -> None:
 def test_time_left_returns_the_ttl_and_the_remaining_time(driver: Driver) -> None:
     leader = Leader(driver, 5)
     leader.wait(2)
-    answer = leader.ask(TimeLeft(LEASE))
-    assert answer is not None
-    whole, left = numbers_of(answer.body)
-    assert whole == 5000
+    response = leader.ask(TimeLeft(LEASE))
+    assert response is not None
+    ttl, left = numbers_of(response.body)
+    assert ttl == 5000
     assert 2800 < left < 3300
 
 

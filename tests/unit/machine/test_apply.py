@@ -253,7 +253,7 @@ def test_apply_deterministic_under_hash_seeds(tmp_path: Path) -> None:
         "    out += d.commands(put, Command(put, f'key-{n % 11}', bytes(16)), encode_delete(b'k%d' % (n % 4)))\n"
         "print(hash('x'), out, d.environment.state_hash, sep='\\n')\n"
     )
-    answers = []
+    responses = []
     for seed in ("0", "1", "4242"):
         ran = subprocess.run(
             [sys.executable, "-c", script, str(tmp_path / f"{seed}.mdb")],
@@ -263,9 +263,9 @@ def test_apply_deterministic_under_hash_seeds(tmp_path: Path) -> None:
             text=True,
             check=True,
         )
-        answers.append(ran.stdout.splitlines())
-    assert len({seed for seed, *_ in answers}) == 3  # the seeds do differ
-    assert answers[0][1:] == answers[1][1:] == answers[2][1:]
+        responses.append(ran.stdout.splitlines())
+    assert len({seed for seed, *_ in responses}) == 3  # the seeds do differ
+    assert responses[0][1:] == responses[1][1:] == responses[2][1:]
 
 
 def test_a_replay_gives_the_same_state(kv: Driver, tmp_path: Path) -> None:

@@ -316,16 +316,16 @@ def test_copy_on_a_full_disk_fails_and_leaves_no_file(kv: Driver, tmp_path: Path
     kv.environment.copy_to(tmp_path / "copy.mdb")
 
 
-@pytest.mark.parametrize("room", [4096, 20_000])
-def test_creating_a_state_on_a_full_disk_raises_out_of_space(tmp_path: Path, room: int) -> None:
+@pytest.mark.parametrize("free_bytes", [4096, 20_000])
+def test_creating_a_state_on_a_full_disk_raises_out_of_space(tmp_path: Path, free_bytes: int) -> None:
     """For its lock file, or for itself; and the lock file has all its room when it is mapped, else a write to it would
     end the process by SIGBUS."""
     small = tmp_path / "small"
-    small.write_bytes(bytes(room))
+    small.write_bytes(bytes(free_bytes))
     lock = tmp_path / "state.mdb-lock"
     with disk_full(small), pytest.raises(StateOutOfSpace):
         Environment.open(tmp_path / "state.mdb", KvMachine())
-    assert (lock.stat().st_blocks > 0) == (room > 4096)
+    assert (lock.stat().st_blocks > 0) == (free_bytes > 4096)
     Environment.open(tmp_path / "state.mdb", KvMachine()).close()
     assert lock.stat().st_blocks * 512 >= lock.stat().st_size >= 8192
 

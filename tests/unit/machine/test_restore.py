@@ -142,7 +142,7 @@ def test_prefix_restore_includes_the_leases_and_locks_of_the_prefix(kv: Driver, 
     with new.environment.reader() as trees:
         assert [item.key for item in list_page(trees).items] == [b"app/kept", b"app/lock/8", b"app/lock/9"]
         assert [keys_of(trees, lease, 9) for lease in (7, 8, 9)] == [[b"app/kept"], [b"app/lock/8"], [b"app/lock/9"]]
-        assert [place.lease for place in queue_of(trees, b"app/lock", 9)] == [8, 9]
+        assert [waiter.lease for waiter in queue_of(trees, b"app/lock", 9)] == [8, 9]
         assert queue_of(trees, b"other/lock") == []
     assert new.environment.idempotency_records == 0, "what they answer for is not there"
     with pytest.raises(CannotRestore, match="begins with 'none/'"):
@@ -186,8 +186,8 @@ def test_restore_keeps_authentication_enabled_and_drops_tokens_unless_asked(
     assert access.on
     assert access.switched_at <= new.environment.applied.index
     assert (access.find(b"web.s3cret", 0) is not None) == keep_tokens
-    answer = new.command(Command(encode_put(b"a", b"1"), by=web))
-    assert answer.status == (Status.CREATED if keep_tokens else Status.UNAUTHORIZED)
+    response = new.command(Command(encode_put(b"a", b"1"), by=web))
+    assert response.status == (Status.CREATED if keep_tokens else Status.UNAUTHORIZED)
     again = change(new, IssueToken("other", digest_of(b"other.s3cret"), Permissions()))
     assert int.from_bytes(again.body, "big") > web
 
@@ -257,22 +257,22 @@ def test_a_backup_of_the_first_release_is_restored(tmp_path: Path, opened: list[
 def test_damaged_or_foreign_backup_is_rejected_and_left_unchanged(kv: Driver) -> None:
     kv.command(encode_put(b"a", bytes(9000)))
     path = saved(kv)
-    whole = path.read_bytes()
-    value, pages = whole.index(bytes(8000)), whole.index(b"revisions\0") + 34  # of that tree; see MDB_db in mdb.c
+    original = path.read_bytes()
+    value, pages = original.index(bytes(8000)), original.index(b"revisions\0") + 34  # of that tree; see MDB_db in mdb.c
     spoilt = {
-        "damaged .*pages": whole[:pages] + b"\xff" + whole[pages + 1 :],
+        "damaged .*pages": original[:pages] + b"\xff" + original[pages + 1 :],
         "compressed; decompress it with `gunzip`": OLD.read_bytes(),
         "not an Oarlock snapshot": b"a text\n" * 5000,
         "not an Oarlock snapshot, or it is truncated": b"",
-        "damaged": whole[:-4096],
-        "damaged .*'a'": whole[:value] + b"x" + whole[value + 1 :],
+        "damaged": original[:-4096],
+        "damaged .*'a'": original[:value] + b"x" + original[value + 1 :],
     }
     for why, data in spoilt.items():
         path.write_bytes(data)
         with pytest.raises(WrongState, match=why):
             restored(path)
         assert path.read_bytes() == data
-    path.write_bytes(whole)
+    path.write_bytes(original)
     with pytest.raises(WrongState, match="belongs to the state machine 'kv'"):
         restore(path, CounterMachine(), NEW, wall_seconds=NOW)
     kv.environment.close()

@@ -39,8 +39,8 @@ def test_handshake_round_trips() -> None:
 
 def test_known_addresses_are_omitted_if_the_handshake_would_be_too_long() -> None:
     known = {f"m-{n:016x}": "10.0.0.9" for n in range(9)}
-    told = make_handshake(ME, "b-02", HandshakeKind.CONTROL, known)
-    assert decode_handshake(encode_handshake(told)).known == known
+    handshake = make_handshake(ME, "b-02", HandshakeKind.CONTROL, known)
+    assert decode_handshake(encode_handshake(handshake)).known == known
     many = {f"m-{n:0250}": "10.0.0.9" for n in range(20)}
     assert decode_handshake(encode_handshake(make_handshake(ME, "b-02", HandshakeKind.CONTROL, many))) == HELLO
 
@@ -130,8 +130,8 @@ def test_every_handshake_result_has_an_http_status() -> None:
 
 
 def rejection(status: int, code: str, node_id: str = "b-02", cluster_id: str = "cluster.nonce") -> HandshakeRejected:
-    answer = Handshake(1, cluster_id, node_id, "http://b:1", "", "a-01", 1, HandshakeKind.HELLO)
-    return HandshakeRejected(status, code, "", answer)
+    response = Handshake(1, cluster_id, node_id, "http://b:1", "", "a-01", 1, HandshakeKind.HELLO)
+    return HandshakeRejected(status, code, "", response)
 
 
 def test_removal_is_accepted_only_from_a_member_of_the_same_cluster() -> None:

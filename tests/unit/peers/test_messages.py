@@ -46,7 +46,7 @@ def test_only_commands_travel_on_the_data_stream() -> None:
 
 def test_message_tags_are_stable() -> None:
     tags = {type(message).__name__: msgspec.msgpack.decode(encode_message(message))[0] for message in EXAMPLES}
-    assert tags == {name: place for place, name in enumerate(EXAMPLE_IDS, start=1)}
+    assert tags == {name: position for position, name in enumerate(EXAMPLE_IDS, start=1)}
 
 
 @given(junk=st.binary(max_size=200))
@@ -61,15 +61,15 @@ def test_random_bytes_decode_to_a_message_or_raise_undecodable(junk: bytes) -> N
 
 @given(
     message=st.sampled_from(EXAMPLES),
-    place=st.integers(0, 6),
+    position=st.integers(0, 6),
     value=st.one_of(st.none(), st.integers(-(2**63), 2**64 - 1), st.text(max_size=5), st.floats(), st.just([[]])),
 )
 def test_message_with_one_wrong_field_decodes_or_raises_undecodable(
-    message: PeerMessage, place: int, value: object
+    message: PeerMessage, position: int, value: object
 ) -> None:
     """F7: the same, close to a valid message: a field of another type, or a number beyond all sense."""
     fields = msgspec.msgpack.decode(encode_message(message))
-    fields[place % len(fields)] = value
+    fields[position % len(fields)] = value
     try:
         decoded = decode_message(msgspec.msgpack.encode(fields))
     except Undecodable:

@@ -9,7 +9,7 @@ OTHER = "cd" * 32
 
 
 @pytest.mark.parametrize(
-    ("range_header", "answer"),
+    ("range_header", "response"),
     [
         (None, RangeResponse(200, 0, 100)),
         ("bytes=0-9", RangeResponse(206, 0, 10, partial=True)),
@@ -28,9 +28,9 @@ OTHER = "cd" * 32
         ("", RangeResponse(416)),
     ],
 )
-def test_range_header_selects_the_expected_bytes(range_header: str | None, answer: RangeResponse) -> None:
-    assert evaluate_range(100, DIGEST, None, range_header) == answer
-    assert evaluate_range(100, DIGEST, f'"{DIGEST}"', range_header) == answer
+def test_range_header_selects_the_expected_bytes(range_header: str | None, response: RangeResponse) -> None:
+    assert evaluate_range(100, DIGEST, None, range_header) == response
+    assert evaluate_range(100, DIGEST, f'"{DIGEST}"', range_header) == response
 
 
 @pytest.mark.parametrize("if_match", [f'"{OTHER}"', DIGEST, "", f'W/"{DIGEST}"'])

@@ -255,7 +255,7 @@ def test_disk_hang_steps_down() -> None:
     solo.pull()
     for _ in range(9):
         solo.now += 0.1
-        hear(solo)
+        receive_heartbeat_replies(solo)
     assert solo.core.role is Role.LEADER
     solo.now += 0.11
     solo.core.tick(solo.now)
@@ -281,13 +281,13 @@ def test_slow_disk_that_makes_progress_does_not_cause_a_step_down() -> None:
     for _ in range(3):
         solo.now += 0.9
         solo.persist()
-        hear(solo)
+        receive_heartbeat_replies(solo)
         assert solo.core.role is Role.LEADER
     solo.now += 0.9
-    hear(solo)
+    receive_heartbeat_replies(solo)
     assert solo.core.role is Role.LEADER
     solo.now += 0.11
-    hear(solo)
+    receive_heartbeat_replies(solo)
     assert solo.core.role is Role.FOLLOWER
 
 
@@ -313,7 +313,7 @@ def test_unpersisted_entries_on_a_slow_leader_disk_are_bounded() -> None:
     solo.core.propose(b"x", solo.now)
 
 
-def hear(solo: Solo) -> None:
+def receive_heartbeat_replies(solo: Solo) -> None:
     for peer in "bc":
         solo.give(HeartbeatReply, peer, 2, 0)
     solo.core.tick(solo.now)

@@ -151,19 +151,19 @@ def test_precandidate_clears_leader_and_votes() -> None:
 
 
 @pytest.mark.parametrize(
-    ("message", "answer"),
+    ("message", "response"),
     [
         ((Append, 1, 1, 1, ()), AppendReply),
         ((Heartbeat, 1, 7), HeartbeatReply),
         ((SnapshotOffer, snapshot_meta(9, 1)), AppendReply),
     ],
 )
-def test_stale_leader_steps_down_on_a_reply_with_a_higher_term(message: tuple, answer: type) -> None:
+def test_stale_leader_steps_down_on_a_reply_with_a_higher_term(message: tuple, response: type) -> None:
     """E10: a leader of an old term hears of the newer one from whoever has it, and gives way."""
     kind, *fields = message
     stuck = Solo(term=5)
     (reply,) = stuck.step(kind, "b", 2, *fields)
-    assert isinstance(reply, answer)
+    assert isinstance(reply, response)
     assert reply.term == 5
     leader = Solo("b")
     leader.lead("c")

@@ -165,7 +165,7 @@ def test_cluster_finds_a_stale_read() -> None:
     id = node_id("a")
     cluster.asked[id, 1] = 2
     with pytest.raises(InvariantViolated, match="after 2 was committed"):
-        cluster.answer(id, 1, 1)
+        cluster.complete_read(id, 1, 1)
 
 
 def test_pre_candidate_and_follower_are_checked_too() -> None:

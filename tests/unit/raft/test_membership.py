@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from tests.support.raft.cluster import CoreCluster, configuration, member, members, node_id, say_configuration
+from tests.support.raft.cluster import CoreCluster, configuration, describe_configuration, member, members, node_id
 from tests.support.raft.single_node import Solo, change_entry, command, only, snapshot_meta
 
 from oarlock.raft import membership
@@ -37,7 +37,7 @@ def leading(voters: str = "abc", learners: str = "", quorum: str = "b") -> Solo:
 
 
 def placed(solo: Solo) -> str:
-    return say_configuration(solo.core.placed.configuration)
+    return describe_configuration(solo.core.placed.configuration)
 
 
 # -- the steps, as pure functions --------------------------------------------------------------------------------------
@@ -47,10 +47,12 @@ def test_voter_change_is_joint_and_dropped_members_become_tombstones() -> None:
     """Rules 12, 14, 15: a change of voters is joint, any other one entry; who is dropped becomes a tombstone."""
     old = configuration("abc", "d", tombstones="z")
     joint = first_step(old, members("abe"), members("c"))
-    assert say_configuration(joint) == "voters abe, outgoing abc, learners c, tombstones zd"
-    assert say_configuration(last_step(joint)) == "voters abe, learners c, tombstones zd"
-    assert say_configuration(last_step(first_step(old, members("de"), ()))) == "voters de, tombstones zabc"
-    assert say_configuration(first_step(old, members("cba"), members("e"))) == "voters cba, learners e, tombstones zd"
+    assert describe_configuration(joint) == "voters abe, outgoing abc, learners c, tombstones zd"
+    assert describe_configuration(last_step(joint)) == "voters abe, learners c, tombstones zd"
+    assert describe_configuration(last_step(first_step(old, members("de"), ()))) == "voters de, tombstones zabc"
+    assert (
+        describe_configuration(first_step(old, members("cba"), members("e"))) == "voters cba, learners e, tombstones zd"
+    )
 
 
 def test_promotion_clears_the_promote_flag_and_min_voters_permanently() -> None:
@@ -464,7 +466,7 @@ def test_concurrent_changes_end_in_the_same_configuration_on_all_members() -> No
     with pytest.raises(ConfigurationRefused):
         cluster.change("a", "abc", "d")
     cluster.run(1)
-    assert say_configuration(leader.committed_placed.configuration) == "voters abd, tombstones c"
+    assert describe_configuration(leader.committed_placed.configuration) == "voters abd, tombstones c"
     for name in "bd":
         assert cluster[name].committed_placed == leader.committed_placed
 
@@ -611,7 +613,7 @@ def test_member_outside_an_uncommitted_configuration_may_campaign() -> None:
         cluster.restart(node_id(name))
     cluster.run(6)
     assert cluster["b"].role is Role.LEADER
-    assert say_configuration(cluster["b"].committed_placed.configuration) == "voters b, tombstones a"
+    assert describe_configuration(cluster["b"].committed_placed.configuration) == "voters b, tombstones a"
 
 
 # -- promotion ---------------------------------------------------------------------------------------------------------
@@ -643,7 +645,7 @@ def test_promotion_survives_a_change_of_leader() -> None:
     cluster.run(0.3)
     cluster.change("a", "abc", "f", "de")
     cluster.run(1)
-    assert "learners fd*e*" in say_configuration(cluster["a"].placed.configuration)
+    assert "learners fd*e*" in describe_configuration(cluster["a"].placed.configuration)
     cluster.crash(node_id("a"))
     cluster.run(4)
     cluster.restart(node_id("d"))
@@ -651,7 +653,7 @@ def test_promotion_survives_a_change_of_leader() -> None:
     leader = cluster.leader()
     assert leader is not None
     assert leader.node_id != node_id("a")
-    assert say_configuration(leader.committed_placed.configuration) == "voters abcde, learners f"
+    assert describe_configuration(leader.committed_placed.configuration) == "voters abcde, learners f"
     kinds = [entry for entry in leader.entries(1, leader.last_index) if entry.kind == EntryKind.CONFIGURATION]
     assert len(kinds) == 4, "first, learners, joint, final"
 
@@ -673,4 +675,4 @@ def test_cluster_goes_from_three_to_five_to_one_to_three() -> None:
     leader = cluster.leader()
     assert leader is not None
     assert leader.node_id == node_id("e")
-    assert say_configuration(leader.committed_placed.configuration) == "voters efg, tombstones abcd"
+    assert describe_configuration(leader.committed_placed.configuration) == "voters efg, tombstones abcd"

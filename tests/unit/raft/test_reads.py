@@ -24,7 +24,7 @@ def number_of(messages: list) -> int:
     return only(messages, Heartbeat)[-1].round
 
 
-def answer(solo: Solo, peer: str, number: int) -> list:
+def reply_to_heartbeat(solo: Solo, peer: str, number: int) -> list:
     return solo.step(HeartbeatReply, peer, solo.core.term, number)
 
 
@@ -41,7 +41,7 @@ def test_read_index_waits_for_term_commit() -> None:
     assert (solo.reads, only(out, ReadIndexReply)) == ([], [])
     out = solo.accept("b")
     assert solo.reads == [], "and the round begins only then"
-    out += answer(solo, "b", number_of(out))
+    out += reply_to_heartbeat(solo, "b", number_of(out))
     assert solo.reads == [(1, 4)]
     assert [(m.context, m.index) for m in only(out, ReadIndexReply)] == [(8, 4)]
 
@@ -73,17 +73,17 @@ def test_read_joins_the_next_round() -> None:
     assert first > early
     solo.core.read(2, solo.now)
     assert only(solo.take(), Heartbeat) == [], "one round in flight, one forming"
-    answer(solo, "b", early)
+    reply_to_heartbeat(solo, "b", early)
     assert solo.reads == []
     solo.core.propose(b"x", solo.now)
     solo.take()
     solo.accept("b")
-    second = number_of(answer(solo, "b", first))
+    second = number_of(reply_to_heartbeat(solo, "b", first))
     assert solo.reads == [(1, 2)], "the commit index of when its round started"
     assert second > first
-    answer(solo, "b", first)
+    reply_to_heartbeat(solo, "b", first)
     assert solo.reads == [(1, 2)]
-    answer(solo, "b", second)
+    reply_to_heartbeat(solo, "b", second)
     assert solo.reads == [(1, 2), (2, 3)]
 
 
@@ -96,7 +96,7 @@ def test_read_retry_uses_new_context() -> None:
     for _ in range(3):
         numbers.append(number_of(solo.tick(0.1)))
     assert numbers == sorted(set(numbers))
-    answer(solo, "c", numbers[2])
+    reply_to_heartbeat(solo, "c", numbers[2])
     assert solo.reads == [(1, 2)]
 
 
@@ -107,10 +107,10 @@ def test_read_quorum_counts_only_the_current_voters() -> None:
     solo.beat("b", "c", "d", "e")
     solo.core.read(1, solo.now)
     number = number_of(solo.take())
-    answer(solo, "b", number)
-    answer(solo, "e", number)
+    reply_to_heartbeat(solo, "b", number)
+    reply_to_heartbeat(solo, "e", number)
     assert solo.reads == []
-    answer(solo, "c", number)
+    reply_to_heartbeat(solo, "c", number)
     assert solo.reads == [(1, 2)]
 
     solo = Solo(voters="abc")
@@ -122,9 +122,9 @@ def test_read_quorum_counts_only_the_current_voters() -> None:
     assert solo.core.placed.configuration == configuration("bc", tombstones="a")
     solo.core.read(1, solo.now)
     number = number_of(solo.take())
-    answer(solo, "b", number)
+    reply_to_heartbeat(solo, "b", number)
     assert solo.reads == [], "itself and b are one of two"
-    answer(solo, "c", number)
+    reply_to_heartbeat(solo, "c", number)
     assert solo.reads == [(1, 3)]
 
 
@@ -148,7 +148,7 @@ def test_follower_reads_through_its_leader() -> None:
     cluster.settle()
     cluster.read("b", 7)
     cluster.settle()
-    assert cluster.answered == {(node_id("b"), 7): index}
+    assert cluster.completed_reads == {(node_id("b"), 7): index}
 
 
 def test_follower_reads_fail_when_the_leader_changes_or_is_lost() -> None:
@@ -226,7 +226,7 @@ def test_deposed_leader_never_confirms_a_read() -> None:
     cluster.nodes[node_id("a")].up = True
     cluster.cut.clear()
     cluster.run(1)
-    assert cluster.answered[node_id("a"), 1] == -1
+    assert cluster.completed_reads[node_id("a"), 1] == -1
 
 
 def test_append_replies_do_not_confirm_reads() -> None:

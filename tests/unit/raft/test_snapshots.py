@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 import pytest
-from tests.support.raft.cluster import CoreCluster, configuration, node_id, say_configuration
+from tests.support.raft.cluster import CoreCluster, configuration, describe_configuration, node_id
 from tests.support.raft.single_node import Solo, change_entry, command, only, snapshot_meta
 
 from oarlock.raft.errors import LocalError
@@ -116,9 +116,9 @@ def test_earlier_persist_token_does_not_make_an_install_durable() -> None:
 def test_snapshot_resets_effective_membership() -> None:
     """S3: an appended configuration that the snapshot's place purges is not in force any more."""
     solo = Solo(entries=[change_entry(1, 1, ABC), change_entry(2, 1, configuration("a", outgoing="abc"))])
-    assert say_configuration(solo.core.placed.configuration) == "voters a, outgoing abc"
+    assert describe_configuration(solo.core.placed.configuration) == "voters a, outgoing abc"
     assert solo.core.install(snapshot_meta(6, 2, configuration("abd"), 5), solo.now)
-    assert say_configuration(solo.core.placed.configuration) == "voters abd"
+    assert describe_configuration(solo.core.placed.configuration) == "voters abd"
     assert solo.core.placed.id == "1.5"
 
 

@@ -78,11 +78,13 @@ async def test_space_planning_uses_the_compressed_size_of_the_older_snapshot(tmp
         await keep_house(member)
         monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: 0)
         rooms = []
-        monkeypatch.setattr(schedule, "next_step", lambda room, **_: rooms.append(room) or schedule.SpaceAction.NOTHING)
+        monkeypatch.setattr(
+            schedule, "next_step", lambda space, **_: rooms.append(space) or schedule.SpaceAction.NOTHING
+        )
         monkeypatch.setattr(Wal, "releasable_bytes", lambda *_: 0)
         await keep_house(member)
         (file,) = tmp_path.glob("snapshots/*/*.zst")
-        assert [room.free + room.older for room in rooms] == [file.stat().st_size]
+        assert [space.free + space.older for space in rooms] == [file.stat().st_size]
         assert member.node.status().storage.free_bytes == 0
 
 

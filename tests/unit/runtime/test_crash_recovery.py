@@ -25,7 +25,7 @@ from oarlock.runtime.startup.crash_recovery import StartupState, copy_state, new
 from oarlock.storage.checkpoint_record import COPIES, RecordFiles, read_checkpoint
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
-from oarlock.storage.errors import OutOfSpace as NoRoom
+from oarlock.storage.errors import OutOfSpace as NoSpace
 from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.frame import Frame
 from oarlock.storage.identity import BootstrapRecord, RestoreRecord
@@ -145,11 +145,11 @@ def test_untrusted_state_is_deleted_if_the_wal_is_out_of_space(
     state = home.state(entries(1, 7))
 
     def full(*_: object, **__: object) -> None:
-        raise NoRoom("full")
+        raise NoSpace("full")
 
     with monkeypatch.context() as patch:
         patch.setattr(Wal, "open", full)
-        with pytest.raises(NoRoom):
+        with pytest.raises(NoSpace):
             home.restart(clean=clean)
     assert state.exists() == clean
     assert home.directory is not None
@@ -163,12 +163,12 @@ def test_failed_start_closes_the_files_it_opened(home: Home, monkeypatch: pytest
     meta = home.snapshot(entries(1, 8))
 
     def full(*_: object) -> None:
-        raise NoRoom("full")
+        raise NoSpace("full")
 
     kept = []  # so that nothing is closed because nobody holds it any more
     with monkeypatch.context() as patch:
         patch.setattr(Wal, "append", full)
-        with pytest.raises(NoRoom) as raised:
+        with pytest.raises(NoSpace) as raised:
             home.restart()
         kept.append(raised)
         assert [link for link in os.listdir("/dev/fd") if "state-" in _target(link)] == []
@@ -431,11 +431,11 @@ def test_full_log_gets_only_the_space_that_can_be_rebuilt(
     before = path.stat().st_size
 
     def full(*_: object, **__: object) -> None:
-        raise NoRoom("full")
+        raise NoSpace("full")
 
     with monkeypatch.context() as patch:
         patch.setattr(Wal, "open", full)
-        with pytest.raises(NoRoom):
+        with pytest.raises(NoSpace):
             home.restart()
     assert path.exists() != has_snapshot
     assert has_snapshot or path.stat().st_size < before

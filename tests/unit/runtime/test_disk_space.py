@@ -26,8 +26,8 @@ def step(
     free: int, copy: int, newest: int, older: int, *, due: bool = False, accepts_puts: bool = False
 ) -> SpaceAction:
     """In MiB; the bound is 64, and a snapshot is worth its while from 16 on."""
-    room = SpaceFigures(free * MB, copy * MB, newest * MB, older * MB)
-    return next_step(room, due=due, accepts_puts=accepts_puts, min_gain_bytes=16 * MB, low_space_bytes=64 * MB)
+    space = SpaceFigures(free * MB, copy * MB, newest * MB, older * MB)
+    return next_step(space, due=due, accepts_puts=accepts_puts, min_gain_bytes=16 * MB, low_space_bytes=64 * MB)
 
 
 def test_with_ample_space_a_snapshot_is_taken_only_when_due() -> None:

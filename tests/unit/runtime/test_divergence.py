@@ -208,8 +208,8 @@ def test_member_that_a_majority_contradicts_is_notified_and_stops() -> None:
         cluster.run(3.0)
     assert "hash is z, the majority's is x" in str(caught.value)
     assert cluster[leader].reports.finding.outliers.keys() == {node_id(odd)}
-    told = [m for m in cluster.sent if isinstance(m, Diverged)]
-    assert {m.to for m in told} == {node_id(odd)}
+    notices = [m for m in cluster.sent if isinstance(m, Diverged)]
+    assert {m.to for m in notices} == {node_id(odd)}
 
 
 def test_a_leader_that_a_majority_contradicts_stops() -> None:
@@ -242,13 +242,13 @@ def test_hash_of_a_long_silent_voter_does_not_count() -> None:
     note(cluster, leader, "x")
     index = member.applied_index
 
-    def tell(name: str, state_hash: str, at: float) -> None:
+    def report(name: str, state_hash: str, at: float) -> None:
         member.receive(Report(node_id(name), node_id(leader), False, ((index, state_hash),), 0), at)
 
-    tell(silent, "x", now)
-    tell(odd, "z", now + REPORT_VALID_SECONDS + 1)
+    report(silent, "x", now)
+    report(odd, "z", now + REPORT_VALID_SECONDS + 1)
     assert member.reports.finding == DivergenceFinding({node_id(odd): index}, {})
-    tell(silent, "x", now + REPORT_VALID_SECONDS + 1)
+    report(silent, "x", now + REPORT_VALID_SECONDS + 1)
     assert member.reports.finding.outliers.keys() == {node_id(odd)}
 
 

@@ -62,7 +62,7 @@ def test_overwritten_proposal_fails_only_once_its_replacement_is_committed() -> 
     cluster.submit(cluster.elect(), b"more")
     cluster.settle()
     assert refused(cluster, b"lost-2") == ("superseded", "not_applied", 503)
-    cluster.judge()
+    cluster.check_outcomes()
 
 
 def test_truncation_alone_does_not_fail_a_proposal() -> None:
@@ -86,7 +86,7 @@ def test_truncation_alone_does_not_fail_a_proposal() -> None:
     cluster.heal()
     cluster.settle()
     assert refused(cluster, b"lost-1")[:2] == ("superseded", "not_applied")
-    cluster.judge()
+    cluster.check_outcomes()
 
 
 def test_proposal_committed_by_the_next_leader_returns_its_result() -> None:
@@ -103,7 +103,7 @@ def test_proposal_committed_by_the_next_leader_returns_its_result() -> None:
     cluster.heal()
     cluster.settle()
     assert cluster.results[b"survivor"].body == b"survivor"
-    cluster.judge()
+    cluster.check_outcomes()
 
 
 def test_timeout_reported_as_unknown() -> None:
@@ -128,7 +128,7 @@ def test_timeout_reported_as_unknown() -> None:
     cluster.submit(old, b"again")
     cluster.run(1.0)
     assert b"again" in cluster.results
-    cluster.judge()
+    cluster.check_outcomes()
 
 
 def test_apply_lag_backpressure() -> None:
@@ -176,7 +176,7 @@ def test_proposal_covered_by_an_installed_snapshot_has_unknown_outcome() -> None
     assert refused(cluster, b"outside") == ("snapshot_installed", "unknown", 504)
     assert [p for p in cluster.payloads() if p in (b"inside", b"outside")] == [b"inside"]
     assert cluster[old].writes.in_flight_bytes == 0
-    cluster.judge()
+    cluster.check_outcomes()
 
 
 def test_stop_fails_every_pending_request_with_the_correct_outcome() -> None:
@@ -221,7 +221,7 @@ def test_a_write_without_a_leader_waits_as_long_as_most_elections_take() -> None
     cluster.run(5.0)
     assert (b"soon" in cluster.results) != (b"soon" in cluster.rejections)
     cluster.settle()
-    cluster.judge()
+    cluster.check_outcomes()
 
 
 # -- forwarding ----------------------------------------------------------------------------------------------------
@@ -396,7 +396,7 @@ def test_forward_held_during_a_transfer_is_returned_and_sent_to_the_new_leader()
     ids = [node_id(one) for one in (asker, leader, name)]
     assert sorted(hops) == sorted([(ids[0], ids[1]), (ids[1], ids[2]), (ids[0], ids[2])])
     assert cluster[leader].writes.in_flight_bytes == cluster[asker].writes.in_flight_bytes == 0
-    cluster.judge()
+    cluster.check_outcomes()
 
 
 def test_forward_that_reaches_a_former_leader_is_retried_on_the_new_leader() -> None:
@@ -423,7 +423,7 @@ def test_forward_that_reaches_a_former_leader_is_retried_on_the_new_leader() -> 
     cluster.run(0.5)
     assert cluster.results[b"late"].body == b"late"
     cluster.settle()
-    cluster.judge()
+    cluster.check_outcomes()
 
 
 def test_repeatedly_returned_forward_times_out_with_no_leader() -> None:
@@ -514,7 +514,7 @@ def test_write_that_a_stopping_leader_rejects_goes_to_the_next_leader() -> None:
     cluster[leader].core.transfer(node_id(name), cluster.now)
     cluster.run(1.0)
     assert b"x" in cluster.results
-    cluster.judge()
+    cluster.check_outcomes()
 
 
 def test_write_that_a_stopping_leader_rejects_fails_without_a_next_leader() -> None:
@@ -538,7 +538,7 @@ def test_writes_wait_during_a_leadership_transfer() -> None:
     cluster.run(1.0)
     assert cluster.leads(name)
     assert b"x" in cluster.results
-    cluster.judge()
+    cluster.check_outcomes()
 
 
 def test_transfer_blocks_then_times_out() -> None:
@@ -641,7 +641,7 @@ def test_uncommitted_bound_without_quorum() -> None:
     }
     cluster.heal()
     cluster.settle()
-    cluster.judge()
+    cluster.check_outcomes()
 
 
 def test_the_table_of_peers_is_bounded() -> None:
@@ -689,7 +689,7 @@ def test_enospc_is_not_permanent() -> None:
     cluster.submit(leader, b"room")
     cluster.run(0.5)
     assert b"room" in cluster.results
-    cluster.judge()
+    cluster.check_outcomes()
 
 
 def test_puts_are_rejected_while_a_live_member_has_outgrown_its_map() -> None:
@@ -711,7 +711,7 @@ def test_puts_are_rejected_while_a_live_member_has_outgrown_its_map() -> None:
     cluster.submit(leader, b"without it")
     cluster.run(0.5)
     assert b"without it" in cluster.results
-    cluster.judge()
+    cluster.check_outcomes()
 
 
 def test_single_member_rejects_puts_when_its_own_disk_is_low() -> None:
@@ -740,7 +740,7 @@ def test_disk_hang_steps_down() -> None:
     assert b"during" in cluster.results  # it was on a majority of disks
     cluster.heal()
     cluster.settle()
-    cluster.judge()
+    cluster.check_outcomes()
 
 
 # -- the latch and the version -------------------------------------------------------------------------------------
@@ -987,10 +987,10 @@ def test_pending_batch_is_proposed_when_the_previous_entry_is_applied() -> None:
     last = member.core.last_index
     cluster.submit(leader, b"first")
     member.writes.submit(Command(b"second"), None, cluster.now)
-    began = cluster.now
+    started_at = cluster.now
     while member.core.last_index < last + 2:
         cluster.run(0.0002)
-    assert cluster.now - began < member.limits.batch_delay_seconds + 0.001
+    assert cluster.now - started_at < member.limits.batch_delay_seconds + 0.001
 
 
 def test_leader_only_request_waits_for_a_read_round() -> None:

@@ -326,7 +326,7 @@ async def test_newer_offer_supersedes_a_fetch_and_a_failed_fetch_is_reported(ben
     async def failing(_: Path, pace: object) -> None:
         raise OSError("no")
 
-    async def whole(path: Path, pace: object) -> None:
+    async def write_file(path: Path, pace: object) -> None:
         await asyncio.to_thread(path.write_bytes, b"file")
 
     async def settled() -> None:
@@ -336,7 +336,7 @@ async def test_newer_offer_supersedes_a_fetch_and_a_failed_fetch_is_reported(ben
 
     bench.snapshots.fetch("leader", offer, hanging)
     await asyncio.sleep(0)
-    bench.snapshots.fetch("leader", newer, whole)
+    bench.snapshots.fetch("leader", newer, write_file)
     await settled()
     assert (bench.driver.fetched, bench.driver.refused) == ([60], [])
     assert bench.snapshots.file_for(newer.digest) is not None

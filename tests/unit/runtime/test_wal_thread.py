@@ -41,7 +41,7 @@ class Bench:
         self.reports: list[list[int]] = []
         self.failures: list[BaseException] = []
         self.space: list[bool] = []
-        self.heard = asyncio.Event()
+        self.notified = asyncio.Event()
         self.files.fail = self.fail
         self.thread = WalThread(self.wal, asyncio.get_running_loop(), self.durable, self.failed, self.spaced)
         self.full = False
@@ -60,15 +60,15 @@ class Bench:
 
     def durable(self, durable: Durable) -> None:
         self.reports.append([s.token.sequence for s in durable.submissions])
-        self.heard.set()
+        self.notified.set()
 
     def failed(self, error: BaseException) -> None:
         self.failures.append(error)
-        self.heard.set()
+        self.notified.set()
 
     def spaced(self, full: bool) -> None:
         self.space.append(full)
-        self.heard.set()
+        self.notified.set()
 
     async def begin_a_write(self) -> None:
         """Of the first submission; it waits until the gate is opened."""
@@ -81,8 +81,8 @@ class Bench:
     async def until(self, true: Any) -> None:
         async with asyncio.timeout(PATIENCE):
             while not true():
-                self.heard.clear()
-                await self.heard.wait()
+                self.notified.clear()
+                await self.notified.wait()
 
 
 async def test_frames_queued_during_a_write_share_one_group_commit() -> None:

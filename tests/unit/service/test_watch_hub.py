@@ -55,8 +55,8 @@ async def test_watch_filters_by_key_and_event_type_and_includes_previous_values(
     gone, _ = await watch(member, hub, b"a", puts=False)
     await write(member, encode_put(b"ab", b"x"), encode_put(b"a", b"1"), encode_put(b"a", b"2"))
     await write(member, encode(Txn((), (DeleteKeys(b"a", prefix=True),))))
-    told = [event for message in one.messages for event in message.get("events", ())]
-    assert [(e["type"], e["key"], e.get("prev", {}).get("value")) for e in told] == [
+    events = [event for message in one.messages for event in message.get("events", ())]
+    assert [(e["type"], e["key"], e.get("prev", {}).get("value")) for e in events] == [
         *(("put", "a", None), ("put", "a", "1"), ("delete", "a", "2")),
     ]
     assert [[e["key"] for e in m["events"]] for m in gone.messages if "events" in m] == [["a", "ab"]]
@@ -122,19 +122,19 @@ async def test_delivery_to_many_watchers_is_spread_over_loop_iterations(
     hub = WatchHub(member.node)
     clients = [(await watch(member, hub, b"a" if n % 2 else b""))[0] for n in range(20)]
 
-    def told() -> int:
+    def delivered() -> int:
         return sum(len(client.revisions) for client in clients)
 
     await asyncio.gather(*[member.node.propose(encode_put(b"a", value)) for value in (b"1", b"2")])
-    assert told() < 20
-    while (before := told()) < 40:
+    assert delivered() < 20
+    while (before := delivered()) < 40:
         hub._on_tick()
         await asyncio.sleep(0)
-        assert told() - before <= 4
+        assert delivered() - before <= 4
     for client in clients:
         assert client.revisions == [1, 2]
-        said = [message["revision"] for message in client.messages]
-        assert said == sorted(said), "progress goes back behind a change"
+        revisions = [message["revision"] for message in client.messages]
+        assert revisions == sorted(revisions), "progress goes back behind a change"
 
 
 async def test_new_watcher_works_after_the_last_one_left_during_a_large_revision(
@@ -159,8 +159,8 @@ async def test_watcher_overtaken_by_compaction_gets_a_compacted_error(member: Ru
     client, _ = await watch(member, hub)
     client.paused = True
     await write(member, *[encode_put(b"a", b"%d" % n) for n in range(5)])
-    answer = await member.client.post("/v1/compact", json={"revision": 4})
-    assert answer.status_code == 200
+    response = await member.client.post("/v1/compact", json={"revision": 4})
+    assert response.status_code == 200
     assert member.node.driver is not None
     while member.node.maintain():  # noqa: ASYNC110
         await asyncio.sleep(0)
@@ -181,8 +181,8 @@ async def test_watch_continues_after_a_snapshot_install(member: RunningMember, t
     client, _ = await watch(member, hub)
     await write(member, encode_put(b"a", b"1"))
     install(member.node, tmp_path / "other.mdb", encode_put(b"b", b"2"), encode_put(b"c", b"3"))
-    for told in member.node.on_applied:
-        told()
+    for callback in member.node.on_applied:
+        callback()
     await settled()
     assert client.revisions == [1, 2, 3]
 

@@ -67,9 +67,9 @@ def test_second_process_cannot_open_a_directory_in_use(tmp_path: Path) -> None:
         "except Exception as error: print(type(error).__name__, error)"
     )
     command = [sys.executable, "-c", program, str(tmp_path / "data")]
-    answer = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout
-    assert answer.startswith("DirectoryInUse")
-    assert "in use by another process" in answer
+    response = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout
+    assert response.startswith("DirectoryInUse")
+    assert "in use by another process" in response
     directory.close()
     assert subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout == ""
 
@@ -168,10 +168,10 @@ def test_unfinished_restore_uses_a_format_that_older_versions_reject() -> None:
     """Version 0.1 reads format 1, knows of no backup, and would finish the bootstrap with an empty log."""
     plan = BootstrapRecord("r", "c", 1, restored=RestoreRecord(("digest", "", False), 1, 1, "hash"))
     for done in (False, True):
-        begun = msgspec.structs.replace(plan, done=done)
-        data = encode_identity(Identity(name="a", node_id="a-0123456789abcdef", cluster_id="c+1", bootstrap=begun))
+        started = msgspec.structs.replace(plan, done=done)
+        data = encode_identity(Identity(name="a", node_id="a-0123456789abcdef", cluster_id="c+1", bootstrap=started))
         assert json.loads(data.splitlines()[0])["format"] == (1 if done else 2)
-        assert decode_identity(data).bootstrap == begun
+        assert decode_identity(data).bootstrap == started
 
 
 def test_quarantine_moves_all_data_and_assigns_a_new_node_id(disk: SimulatedFiles) -> None:

@@ -30,8 +30,8 @@ NONCE = bytes(range(16))
 
 def encoded(one: Frame, offset: int = 64, *, nonce: bytes = NONCE, keeps_tail: bool = False) -> bytes:
     payload = encode_payload(one)
-    place = LogPosition(3, offset)
-    header, _ = encode_header(nonce, place, ORIGIN, LogPosition(2, 640), 7, one, keeps_tail, payload)
+    position = LogPosition(3, offset)
+    header, _ = encode_header(nonce, position, ORIGIN, LogPosition(2, 640), 7, one, keeps_tail, payload)
     return (header + payload).ljust(frame_bytes(len(payload)), b"\0")
 
 
@@ -72,14 +72,14 @@ def test_frame_is_valid_only_at_its_own_segment_offset_and_nonce() -> None:
 
 def test_every_flipped_bit_is_detected() -> None:
     one = frame(3, entries(1, 2, 3, b"payload"), vote="a", marker=meta(1, 1))
-    whole = bytearray(bytes(64) + encoded(one))
+    buffer = bytearray(bytes(64) + encoded(one))
     used = 64 + 92 + len(encode_payload(one))
     for position in range(64 * 8, used * 8):
-        whole[position // 8] ^= 1 << position % 8
-        data = bytes(whole)
+        buffer[position // 8] ^= 1 << position % 8
+        data = bytes(buffer)
         header = decode_header(data, 64, 3, NONCE)
         assert header is None or decode_frame(data, header) is None
-        whole[position // 8] ^= 1 << position % 8
+        buffer[position // 8] ^= 1 << position % 8
     assert decode_segment_header(encode_segment_header(9, NONCE), 9) == NONCE
 
 
@@ -99,12 +99,12 @@ def test_outline_agrees_with_a_full_replay() -> None:
             else:
                 first = rng.randint(floor, last) + 1 if last > floor else last + 1
                 one = frame(term, entries(first, first + rng.randrange(4), term))
-            whole = {x.index: x.term for x in replay.entries}
+            terms = {x.index: x.term for x in replay.entries}
             if replay.marker is not None:
-                whole[replay.marker.index] = replay.marker.term
+                terms[replay.marker.index] = replay.marker.term
             keeps = outline.copy().add(one)
             if one.marker is not None:
-                assert keeps == (whole.get(one.marker.index) == one.marker.term)
+                assert keeps == (terms.get(one.marker.index) == one.marker.term)
                 kept, dropped = kept + keeps, dropped + (not keeps)
             outline.add(one)
             replay.add(one, keeps)

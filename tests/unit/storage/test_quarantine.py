@@ -53,7 +53,7 @@ def test_the_data_of_a_removed_member_is_deleted(disk: SimulatedFiles) -> None:
 
 
 @pytest.mark.parametrize(
-    "told",
+    "arguments",
     [
         {"why": QuarantineCause.CORRUPT},
         {"why": QuarantineCause.STALE},
@@ -64,8 +64,8 @@ def test_the_data_of_a_removed_member_is_deleted(disk: SimulatedFiles) -> None:
     ],
     ids=str,
 )
-def test_quarantine_that_may_be_the_only_correct_copy_is_kept(disk: SimulatedFiles, told: dict) -> None:
-    stays(disk, set_aside(disk, **told))
+def test_quarantine_that_may_be_the_only_correct_copy_is_kept(disk: SimulatedFiles, arguments: dict) -> None:
+    stays(disk, set_aside(disk, **arguments))
 
 
 def stays(disk: SimulatedFiles, directory: DataDirectory) -> None:

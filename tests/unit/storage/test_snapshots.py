@@ -29,7 +29,7 @@ def disk() -> SimulatedFiles:
     return SimulatedFiles(random.Random(5))
 
 
-def places(store: SnapshotStore) -> list[tuple[int, int]]:
+def positions(store: SnapshotStore) -> list[tuple[int, int]]:
     return [(one.term, one.index) for one in store.metas()]
 
 
@@ -60,9 +60,9 @@ def test_latest_snapshot_numeric_order(disk: SimulatedFiles) -> None:
     store = SnapshotStore(DIRECTORY, disk)
     publish(store, disk, 1000, 9)
     publish(store, disk, 2000, 10)
-    assert places(store) == [(9, 1000), (10, 2000)]
+    assert positions(store) == [(9, 1000), (10, 2000)]
     publish(store, disk, 900, 9)
-    assert places(store) == [(9, 1000), (10, 2000)]
+    assert positions(store) == [(9, 1000), (10, 2000)]
 
 
 def test_two_newest_and_all_pinned_snapshots_are_kept(disk: SimulatedFiles) -> None:
@@ -73,12 +73,12 @@ def test_two_newest_and_all_pinned_snapshots_are_kept(disk: SimulatedFiles) -> N
     store.pin(pinned)
     for index in (20, 30, 40):
         publish(store, disk, index)
-    assert places(store) == [(1, 10), (1, 30), (1, 40)]
+    assert positions(store) == [(1, 10), (1, 30), (1, 40)]
     store.unpin(pinned)
     assert store.prune() == []
     store.unpin(pinned)
     assert store.prune() == [pinned]
-    assert places(store) == [(1, 30), (1, 40)]
+    assert positions(store) == [(1, 30), (1, 40)]
 
 
 def test_newest_snapshot_is_never_pruned(disk: SimulatedFiles) -> None:
@@ -150,7 +150,7 @@ def test_corrupt_snapshot_not_installed(disk: SimulatedFiles) -> None:
     store.mark_damaged(newer)
     assert (store.metas(), store.damaged()) == ([older], ["damaged-1-20"])
     publish(store, disk, 30)
-    assert places(store) == [(1, 10), (1, 30)]
+    assert positions(store) == [(1, 10), (1, 30)]
     assert store.damaged() == []
 
 

@@ -751,6 +751,6 @@ def test_log_dump_shows_overwritten_frames_and_frames_after_damage(disk: Simulat
 
 def test_entries_keep_every_field(disk: SimulatedFiles) -> None:
     wal, _ = open_wal(disk)
-    whole = Frame(HardState(7, "n-0123456789abcdef", 0), (entry(1, 7, bytes(range(256)), kind=99),), None)
-    wal.append([whole])
-    assert open_wal(disk)[1].entries == whole.entries
+    complete = Frame(HardState(7, "n-0123456789abcdef", 0), (entry(1, 7, bytes(range(256)), kind=99),), None)
+    wal.append([complete])
+    assert open_wal(disk)[1].entries == complete.entries

@@ -52,7 +52,7 @@ def test_audit_passes_if_every_permission_is_used_and_none_is_denied(tmp_path: P
     """An answer of 404 or 429 used the right; an apply that made the object used `create` too."""
     found = read(tmp_path, *EVERYTHING)
     assert (found.requests, found.refusals, found.unused) == (4, (), ())
-    assert found.sound
+    assert found.passed
 
 
 def test_unused_permission_is_detected(tmp_path: Path) -> None:
@@ -72,12 +72,12 @@ def test_denied_request_is_reported_once_and_does_not_count_as_a_use(tmp_path: P
     found = read(tmp_path, refused, refused, *EVERYTHING[1:])
     assert found.refusals == ('get pods default/x: pods "x" is forbidden',)
     assert found.unused == (Right("", "pods", "get"),)
-    assert not found.sound
+    assert not found.passed
 
 
 def test_admission_denial_is_not_a_missing_permission(tmp_path: Path) -> None:
     ending = event("patch", "statefulsets", group="apps", code=403, decision="allow", message="is being terminated")
-    assert read(tmp_path, *EVERYTHING, ending).sound
+    assert read(tmp_path, *EVERYTHING, ending).passed
 
 
 def test_denial_after_the_binding_was_deleted_is_not_a_missing_permission(tmp_path: Path) -> None:
@@ -86,21 +86,21 @@ def test_denial_after_the_binding_was_deleted_is_not_a_missing_permission(tmp_pa
 
     def binding(verb: str, name: str = "oarlock-operator", code: int = 200) -> str:
         where = {"resource": "clusterrolebindings", "apiGroup": "rbac.authorization.k8s.io", "name": name}
-        told = {"verb": verb, "user": {"username": person}, "objectRef": where, "responseStatus": {"code": code}}
-        return json.dumps(told) + "\n"
+        record = {"verb": verb, "user": {"username": person}, "objectRef": where, "responseStatus": {"code": code}}
+        return json.dumps(record) + "\n"
 
-    assert read(tmp_path, *EVERYTHING, binding("delete"), refused).sound
-    assert not read(tmp_path, *EVERYTHING, refused, binding("delete")).sound
-    assert not read(tmp_path, *EVERYTHING, binding("delete"), binding("create", code=201), refused).sound
-    assert not read(tmp_path, *EVERYTHING, binding("delete", "another"), refused).sound
-    assert not read(tmp_path, *EVERYTHING, binding("delete", code=404), refused).sound
+    assert read(tmp_path, *EVERYTHING, binding("delete"), refused).passed
+    assert not read(tmp_path, *EVERYTHING, refused, binding("delete")).passed
+    assert not read(tmp_path, *EVERYTHING, binding("delete"), binding("create", code=201), refused).passed
+    assert not read(tmp_path, *EVERYTHING, binding("delete", "another"), refused).passed
+    assert not read(tmp_path, *EVERYTHING, binding("delete", code=404), refused).passed
 
 
 def test_requests_of_other_service_accounts_are_ignored(tmp_path: Path) -> None:
     other = "system:serviceaccount:default:default"
     found = read(tmp_path, event("get", "pods", user=other), event("get", "nodes", user=other, code=403))
     assert (found.requests, found.refusals) == (0, ())
-    assert not found.sound
+    assert not found.passed
     assert read(tmp_path, event("get", "pods", user=other), accounts=[other]).requests == 1
 
 

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import httpx
 import pytest
-from tests.support.load.generator import read_answer
+from tests.support.load.generator import classify_response
 from tests.support.load.history_checker import (
     ABSENT,
     Outcome,
     Read,
     Seen,
     Write,
-    judge,
-    judge_keys,
-    judge_leaders,
-    judge_reads,
-    judge_revisions,
+    check_history,
+    check_keys,
+    check_leaders,
+    check_reads,
+    check_revisions,
     longest_gap,
 )
 
@@ -35,7 +35,7 @@ def own(seen: Seen) -> Read:
 
 
 def kinds(history: list[Write | Read], *final: Seen) -> list[str]:
-    return [v.kind for v in judge_keys(history, {f"m{n}": {K: seen} for n, seen in enumerate(final)})]
+    return [v.kind for v in check_keys(history, {f"m{n}": {K: seen} for n, seen in enumerate(final)})]
 
 
 ONE, TWO = Seen(1, 1, 10), Seen(2, 2, 20)
@@ -63,10 +63,10 @@ def test_write_applied_twice_is_detected() -> None:
 
 
 def test_an_unknown_write_may_have_happened_once_or_never() -> None:
-    lost_answer = not_ack(2, ONE, Outcome.UNKNOWN)
-    assert kinds([FIRST, lost_answer], ONE) == []
-    assert kinds([FIRST, lost_answer], TWO) == []
-    assert kinds([FIRST, lost_answer], Seen(2, 3, 21)) == ["doubled", "doubled"]
+    lost_response = not_ack(2, ONE, Outcome.UNKNOWN)
+    assert kinds([FIRST, lost_response], ONE) == []
+    assert kinds([FIRST, lost_response], TWO) == []
+    assert kinds([FIRST, lost_response], Seen(2, 3, 21)) == ["doubled", "doubled"]
 
 
 def test_an_unknown_write_is_decided_by_the_next_one() -> None:
@@ -108,28 +108,28 @@ def test_members_with_different_final_states_are_detected() -> None:
 def test_stale_read_is_detected() -> None:
     early, late = ack(1, ABSENT, ONE, 0.0, 1.0), ack(2, ONE, TWO, 2.0, 3.0)
     fresh = [Read("m", K, 2.5, 2.6, ONE), Read("m", K, 3.5, 3.6, TWO)]
-    assert judge_reads([early, late, *fresh]) == []
-    assert [v.kind for v in judge_reads([early, late, Read("m", K, 3.5, 3.6, ONE)])] == ["stale read"]
+    assert check_reads([early, late, *fresh]) == []
+    assert [v.kind for v in check_reads([early, late, Read("m", K, 3.5, 3.6, ONE)])] == ["stale read"]
 
 
 def test_non_monotonic_reads_are_detected() -> None:
     """The write's answer is lost, but one read has seen it: a later one may not see the state before."""
     reads = [Read("a", K, 1.0, 2.0, TWO), Read("b", K, 2.5, 3.0, ONE)]
-    assert [v.kind for v in judge_reads([FIRST, *reads])] == ["stale read"]
+    assert [v.kind for v in check_reads([FIRST, *reads])] == ["stale read"]
 
 
 def test_duplicate_or_out_of_order_revision_is_detected() -> None:
     a = ack(1, ABSENT, Seen(1, 1, 10), 0.0, 1.0)
-    assert judge_revisions([a, ack(1, ABSENT, Seen(1, 1, 11), 2.0, 3.0, "l")]) == []
-    same = judge_revisions([a, ack(1, ABSENT, Seen(1, 1, 10), 0.5, 1.5, "l")])
+    assert check_revisions([a, ack(1, ABSENT, Seen(1, 1, 11), 2.0, 3.0, "l")]) == []
+    same = check_revisions([a, ack(1, ABSENT, Seen(1, 1, 10), 0.5, 1.5, "l")])
     assert [v.kind for v in same] == ["revision twice"]
-    back = judge_revisions([a, ack(1, ABSENT, Seen(1, 1, 9), 2.0, 3.0, "l")])
+    back = check_revisions([a, ack(1, ABSENT, Seen(1, 1, 9), 2.0, 3.0, "l")])
     assert [v.kind for v in back] == ["revision went back"]
 
 
 def test_two_leaders_in_one_term_are_detected() -> None:
-    assert judge_leaders([(1, "a"), (2, "b"), (2, "b")]) == []
-    assert [v.kind for v in judge_leaders([(1, "a"), (2, "b"), (2, "c")])] == ["two leaders"]
+    assert check_leaders([(1, "a"), (2, "b"), (2, "b")]) == []
+    assert [v.kind for v in check_leaders([(1, "a"), (2, "b"), (2, "c")])] == ["two leaders"]
 
 
 @pytest.mark.parametrize(
@@ -150,12 +150,12 @@ def test_longest_gap_overlaps_the_disturbance(times: list[float], gap: float) ->
 def test_an_empty_run_does_not_pass() -> None:
     final = {"m": {K: ONE}}
     with pytest.raises(AssertionError, match="no write was acknowledged"):
-        judge([], final).check()
+        check_history([], final).check()
     with pytest.raises(AssertionError, match="no read was answered"):
-        judge([FIRST], final).check()
-    judge([FIRST, Read("m", K, 1.0, 2.0, ONE)], final).check()
+        check_history([FIRST], final).check()
+    check_history([FIRST, Read("m", K, 1.0, 2.0, ONE)], final).check()
     with pytest.raises(AssertionError, match="1 violations"):
-        judge([FIRST, Read("m", K, 1.0, 2.0, ONE)], final, elected=[(1, "a"), (1, "b")]).check()
+        check_history([FIRST, Read("m", K, 1.0, 2.0, ONE)], final, elected=[(1, "a"), (1, "b")]).check()
 
 
 @pytest.mark.parametrize(
@@ -172,5 +172,5 @@ def test_an_empty_run_does_not_pass() -> None:
     ],
 )
 def test_response_without_a_valid_outcome_is_classified_as_unknown(status: int, body: object, outcome: Outcome) -> None:
-    answer = httpx.Response(status, text="<html>") if body is None else httpx.Response(status, json=body)
-    assert read_answer(answer)[0] is outcome
+    response = httpx.Response(status, text="<html>") if body is None else httpx.Response(status, json=body)
+    assert classify_response(response)[0] is outcome

@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from tests.support.load import linearizability
 from tests.support.load.history_checker import ABSENT, Outcome, Read, Seen, Write
-from tests.support.load.linearizability import ILLEGAL, Answer, Known, Operation, check_load, linearizable
+from tests.support.load.linearizability import ILLEGAL, Decision, Known, Operation, check_load, linearizable
 
 K = "k"
 ONE, TWO, THREE = Seen(1, 1, 10), Seen(2, 2, 20), Seen(3, 3, 30)
@@ -34,22 +34,22 @@ def sees(seen: Seen, begin: float, end: float) -> Read:
     return Read("m", K, begin, end, seen)
 
 
-def answer(*history: Write | Read) -> Answer:
+def decide(*history: Write | Read) -> Decision:
     writes = [op for op in history if isinstance(op, Write)]
     return check_load(writes, [op for op in history if isinstance(op, Read)])[K]
 
 
 FIRST, SECOND = ack(ABSENT, ONE, 0, 1), ack(ONE, TWO, 2, 3)
-LOST_ANSWER = no_ack(2, ONE, 2, 3, Outcome.UNKNOWN)
+LOST_RESPONSE = no_ack(2, ONE, 2, 3, Outcome.UNKNOWN)
 VALID = {
     "in order": [sees(ABSENT, -2, -1), FIRST, sees(ONE, 1.5, 1.6), SECOND, sees(TWO, 4, 5)],
     "reads while it is written": [FIRST, SECOND, sees(ONE, 2.1, 2.9), sees(TWO, 2.1, 2.9)],
     "a moment is shared": [FIRST, ack(ONE, TWO, 1, 2), sees(ONE, 2, 3)],
-    "a lost answer, applied": [FIRST, LOST_ANSWER, sees(TWO, 4, 5)],
-    "a lost answer, applied late": [FIRST, LOST_ANSWER, sees(ONE, 4, 5), sees(TWO, 6, 7)],
-    "a lost answer, never applied": [FIRST, LOST_ANSWER, ack(ONE, Seen(3, 2, 30), 4, 5), sees(Seen(3, 2, 30), 6, 7)],
-    "two lost answers": [FIRST, LOST_ANSWER, no_ack(3, ONE, 4, 5, Outcome.UNKNOWN), sees(Seen(3, 2, 30), 6, 7)],
-    "a lost answer makes another's 412": [FIRST, LOST_ANSWER, no_ack(3, ONE, 4, 5, Outcome.PRECONDITION)],
+    "a lost answer, applied": [FIRST, LOST_RESPONSE, sees(TWO, 4, 5)],
+    "a lost answer, applied late": [FIRST, LOST_RESPONSE, sees(ONE, 4, 5), sees(TWO, 6, 7)],
+    "a lost answer, never applied": [FIRST, LOST_RESPONSE, ack(ONE, Seen(3, 2, 30), 4, 5), sees(Seen(3, 2, 30), 6, 7)],
+    "two lost answers": [FIRST, LOST_RESPONSE, no_ack(3, ONE, 4, 5, Outcome.UNKNOWN), sees(Seen(3, 2, 30), 6, 7)],
+    "a lost answer makes another's 412": [FIRST, LOST_RESPONSE, no_ack(3, ONE, 4, 5, Outcome.PRECONDITION)],
     "of two writers one wins": [FIRST, SECOND, no_ack(5, ONE, 2, 3, Outcome.PRECONDITION)],
     "refused": [FIRST, no_ack(2, ONE, 2, 3, Outcome.REFUSED), sees(ONE, 4, 5)],
 }
@@ -60,10 +60,10 @@ INVALID = {
     "a lost write under a later one": [FIRST, SECOND, ack(ONE, Seen(3, 2, 30), 4, 5)],
     "a doubled write": [FIRST, SECOND, sees(Seen(2, 3, 21), 4, 5)],
     "a write doubled under a later one": [FIRST, ack(ONE, Seen(2, 3, 20), 2, 3)],
-    "a lost answer, applied twice": [FIRST, LOST_ANSWER, sees(TWO, 4, 5), sees(Seen(2, 3, 21), 6, 7)],
-    "a lost answer with two revisions": [FIRST, LOST_ANSWER, sees(TWO, 4, 5), sees(Seen(2, 2, 21), 6, 7)],
-    "a lost answer that was read and is gone": [FIRST, LOST_ANSWER, sees(TWO, 4, 5), sees(ONE, 6, 7)],
-    "a lost answer that went back": [FIRST, LOST_ANSWER, sees(Seen(2, 2, 9), 4, 5)],
+    "a lost answer, applied twice": [FIRST, LOST_RESPONSE, sees(TWO, 4, 5), sees(Seen(2, 3, 21), 6, 7)],
+    "a lost answer with two revisions": [FIRST, LOST_RESPONSE, sees(TWO, 4, 5), sees(Seen(2, 2, 21), 6, 7)],
+    "a lost answer that was read and is gone": [FIRST, LOST_RESPONSE, sees(TWO, 4, 5), sees(ONE, 6, 7)],
+    "a lost answer that went back": [FIRST, LOST_RESPONSE, sees(Seen(2, 2, 9), 4, 5)],
     "a read from the future": [FIRST, sees(TWO, 1.2, 1.5), SECOND],
     "swapped values": [FIRST, SECOND, sees(Seen(1, 2, 20), 4, 5)],
     "a compare-and-set that succeeded twice": [FIRST, SECOND, ack(ONE, Seen(3, 2, 30), 2, 3, 1)],
@@ -72,7 +72,7 @@ INVALID = {
     "412 though its base held": [FIRST, no_ack(2, ONE, 2, 3, Outcome.PRECONDITION)],
     "412 on what is then read": [
         FIRST,
-        LOST_ANSWER,
+        LOST_RESPONSE,
         no_ack(3, ONE, 4, 4.4, Outcome.PRECONDITION),  # so the lost answer's write had been applied by then
         no_ack(4, TWO, 4.5, 5, Outcome.PRECONDITION),
         sees(TWO, 6, 7),
@@ -85,18 +85,18 @@ INVALID = {
 @pytest.mark.parametrize("history", VALID.values(), ids=VALID)
 def test_a_valid_history_passes(history: list[Write | Read]) -> None:
     for order in (history, history[::-1]):
-        assert answer(*order) is Answer.YES
+        assert decide(*order) is Decision.YES
 
 
 @pytest.mark.parametrize("history", INVALID.values(), ids=INVALID)
 def test_invalid_history_is_detected(history: list[Write | Read]) -> None:
     for order in (history, history[::-1]):
-        assert answer(*order) is Answer.NO
+        assert decide(*order) is Decision.NO
 
 
 def test_violation_is_reported_only_for_the_affected_key() -> None:
     other = [op._replace(key="other") for op in (FIRST, SECOND)]
-    assert check_load([FIRST, SECOND, *other], [sees(ONE, 4, 5)]) == {K: Answer.NO, "other": Answer.YES}
+    assert check_load([FIRST, SECOND, *other], [sees(ONE, 4, 5)]) == {K: Decision.NO, "other": Decision.YES}
 
 
 # --- every order, tried out
@@ -113,15 +113,15 @@ def orders(operations: list[Operation]) -> Iterator[tuple[Operation, ...]]:
                     yield order
 
 
-def by_brute_force(operations: list[Operation], every_step: Callable, initial: object) -> Answer:
+def by_brute_force(operations: list[Operation], every_step: Callable, initial: object) -> Decision:
     """`every_step` gives all states that an operation may lead to."""
     for order in orders(operations):
         states = {initial}
         for one in order:
             states = {after for state in states for after in every_step(state, one.what)}
         if states:
-            return Answer.YES
-    return Answer.NO
+            return Decision.YES
+    return Decision.NO
 
 
 def register(state: int, what: tuple[str, int, int]):
@@ -160,7 +160,7 @@ registers = {
 @pytest.mark.slow
 @pytest.mark.parametrize("shape", registers)
 def test_checker_agrees_with_brute_force_on_register_histories(shape: str) -> None:
-    answers: Counter[Answer] = Counter()
+    decisions: Counter[Decision] = Counter()
 
     @settings(max_examples=800, deadline=None, suppress_health_check=list(HealthCheck))
     @given(registers[shape])
@@ -170,10 +170,10 @@ def test_checker_agrees_with_brute_force_on_register_histories(shape: str) -> No
 
         expected = by_brute_force(operations, every, 0)
         assert linearizable(operations, register, 0, 10_000) is expected
-        answers[expected] += 1
+        decisions[expected] += 1
 
     compare()
-    assert min(answers[Answer.YES], answers[Answer.NO]) > 100, answers
+    assert min(decisions[Decision.YES], decisions[Decision.NO]) > 100, decisions
 
 
 def a_load(rng: random.Random) -> list[Write | Read]:
@@ -231,14 +231,14 @@ def concrete_steps(revisions: list[float]) -> Callable:
             return []
         if op.outcome is Outcome.UNKNOWN:
             return [Seen(op.number, state.version + 1, r) for r in revisions if r > state.revision]
-        sound = op.version == state.version + 1 and op.revision > state.revision
-        return [Seen(op.number, op.version, op.revision)] if sound else []
+        valid = op.version == state.version + 1 and op.revision > state.revision
+        return [Seen(op.number, op.version, op.revision)] if valid else []
 
     return steps
 
 
-def compare_loads(seeds: int) -> Counter[Answer]:
-    answers: Counter[Answer] = Counter()
+def compare_loads(seeds: int) -> Counter[Decision]:
+    decisions: Counter[Decision] = Counter()
     for seed in range(seeds):
         history = a_load(random.Random(seed))
         seen = [op.seen if isinstance(op, Read) else op.base for op in history]
@@ -249,16 +249,16 @@ def compare_loads(seeds: int) -> Counter[Answer]:
             for op in history
         ]
         expected = by_brute_force(operations, concrete_steps(revisions), ABSENT)
-        assert answer(*history) is expected, f"seed {seed}: {history}"
-        answers[expected] += 1
-    return answers
+        assert decide(*history) is expected, f"seed {seed}: {history}"
+        decisions[expected] += 1
+    return decisions
 
 
 @pytest.mark.slow
 def test_checker_agrees_with_brute_force_on_load_histories() -> None:
     """The model that leaves revisions open allows exactly what some choice of revisions would."""
-    answers = compare_loads(4000)
-    assert min(answers[Answer.YES], answers[Answer.NO]) > 800, answers
+    decisions = compare_loads(4000)
+    assert min(decisions[Decision.YES], decisions[Decision.NO]) > 800, decisions
 
 
 @pytest.mark.parametrize("broken", ["412", "version", "lost answers"])
@@ -304,27 +304,27 @@ def a_long_load(length: int) -> list[Write | Read]:
 
 def test_checker_reaches_a_verdict_on_a_long_history() -> None:
     history = a_long_load(1000)
-    assert answer(*history) is Answer.YES
-    assert answer(*history, sees(Seen(999, 999, 2997), 2000, 2001)) is Answer.NO
+    assert decide(*history) is Decision.YES
+    assert decide(*history, sees(Seen(999, 999, 2997), 2000, 2001)) is Decision.NO
 
 
 def test_exhausted_budget_returns_unknown() -> None:
     """Ten writes at once and a read that saw none of them: every order must be tried."""
     hard = [Operation(0, 1, ("write", value, 0)) for value in range(1, 11)] + [Operation(2, 3, ("read", 0, 0))]
-    assert linearizable(hard, register, 0, 1_000) is Answer.UNKNOWN
-    assert linearizable(hard, register, 0) is Answer.NO
-    assert linearizable(hard, register, 0, enough=lambda: True) is Answer.UNKNOWN
-    assert check_load([FIRST, SECOND], [], seconds=-1) == {K: Answer.UNKNOWN}
+    assert linearizable(hard, register, 0, 1_000) is Decision.UNKNOWN
+    assert linearizable(hard, register, 0) is Decision.NO
+    assert linearizable(hard, register, 0, enough=lambda: True) is Decision.UNKNOWN
+    assert check_load([FIRST, SECOND], [], seconds=-1) == {K: Decision.UNKNOWN}
 
 
 def test_many_identical_unacknowledged_writes_are_checked_cheaply() -> None:
     """Which of thirty happened does not matter: only how many."""
     lost = [Operation(number, math.inf, ("write", 1, 0)) for number in range(30)]
-    assert linearizable([*lost, Operation(40, 41, ("read", 2, 0))], register, 0, 1_000) is Answer.NO
-    assert linearizable([*lost, Operation(40, 41, ("read", 1, 0))], register, 0, 1_000) is Answer.YES
+    assert linearizable([*lost, Operation(40, 41, ("read", 2, 0))], register, 0, 1_000) is Decision.NO
+    assert linearizable([*lost, Operation(40, 41, ("read", 1, 0))], register, 0, 1_000) is Decision.YES
 
 
 def test_checker_returns_unknown_at_its_memory_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(linearizability, "MAX_REMEMBERED", 100)
     hard = [Operation(0, 1, ("write", value, 0)) for value in range(1, 11)] + [Operation(2, 3, ("read", 0, 0))]
-    assert linearizable(hard, register, 0) is Answer.UNKNOWN
+    assert linearizable(hard, register, 0) is Decision.UNKNOWN

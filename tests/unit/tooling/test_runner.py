@@ -130,11 +130,11 @@ def test_compute_only_tier_runs_concurrently_at_low_priority(tmp_path: pathlib.P
 
 def test_interrupt_terminates_running_tiers(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(run, "interrupted", threading.Event())
-    began = tmp_path / "began"
-    script = f"import time\nopen({str(began)!r}, 'w')\ntime.sleep(60)"
+    marker = tmp_path / "began"
+    script = f"import time\nopen({str(marker)!r}, 'w')\ntime.sleep(60)"
 
     def interrupt() -> None:
-        while not began.exists():
+        while not marker.exists():
             time.sleep(0.01)
         raise KeyboardInterrupt
 

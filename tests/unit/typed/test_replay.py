@@ -49,13 +49,13 @@ def test_recursion_limit_is_independent_of_the_callers_stack_depth() -> None:
 def test_equal_values_encode_to_equal_bytes_in_every_process() -> None:
     code = "from oarlock.codec.legacy.encoding import pack\n"
     code += "print(pack([{'b', 'a', 'c', 'd'}, {3: {'x', 'y', 'z'}, 1: 2}]).hex())"
-    said = {
+    outputs = {
         subprocess.run(
             [sys.executable, "-c", code], env={**os.environ, "PYTHONHASHSEED": seed}, capture_output=True, check=True
         ).stdout
         for seed in "123"
     }
-    assert len(said) == 1
+    assert len(outputs) == 1
 
 
 class Note(msgspec.Struct):

@@ -37,7 +37,7 @@ class Listener(socket.socket):
         return super().accept()
 
 
-async def accepted_by_turn(waiting, room, failures=0):
+async def accepted_by_turn(waiting, capacity, failures=0):
     turn, made = 0, Counter()
 
     def make():
@@ -51,7 +51,7 @@ async def accepted_by_turn(waiting, room, failures=0):
         listener.setblocking(False)
         for _ in range(waiting):
             clients.enter_context(socket.create_connection(listener.getsockname()))
-        acceptor = Acceptor(listener, None, make, pytest.fail, lambda: room - made.total(), 10)
+        acceptor = Acceptor(listener, None, make, pytest.fail, lambda: capacity - made.total(), 10)
         async with asyncio.timeout(10):
             while made.total() < waiting:
                 turn += 1
@@ -63,17 +63,17 @@ async def accepted_by_turn(waiting, room, failures=0):
 
 async def test_pending_connections_are_accepted_in_batches(monkeypatch):
     monkeypatch.setattr(accepting, "ACCEPTS_PER_ITERATION", 20)
-    assert await accepted_by_turn(50, room=1000) == [20, 20, 10]
+    assert await accepted_by_turn(50, capacity=1000) == [20, 20, 10]
 
 
 async def test_port_over_its_limit_accepts_one_connection_per_loop_iteration():
-    assert await accepted_by_turn(8, room=5) == [5, 1, 1, 1]
+    assert await accepted_by_turn(8, capacity=5) == [5, 1, 1, 1]
 
 
 async def test_port_out_of_file_descriptors_pauses_and_loses_no_connection(monkeypatch):
     monkeypatch.setattr(accepting, "ACCEPT_RETRY_SECONDS", 0)
     with capture_logs() as logs:
-        assert await accepted_by_turn(3, room=1000, failures=2) == [3]
+        assert await accepted_by_turn(3, capacity=1000, failures=2) == [3]
     assert [line["event"] for line in logs] == ["connection_not_accepted"] * 2
 
 

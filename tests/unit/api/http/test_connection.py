@@ -355,7 +355,7 @@ async def test_request_that_arrives_during_shutdown_gets_a_response(monkeypatch:
     """Cut off, a write would have an unknown outcome. The answer is the last one there; an idle connection ends."""
     monkeypatch.setattr("oarlock.api.http.connection.SHUTDOWN_GRACE_SECONDS", 0)
     port = Port()
-    busy, answered = port.connect()
+    busy, responded = port.connect()
     idle, silent = port.connect()
     busy.data_received(GET)
     await port.settle()
@@ -364,8 +364,8 @@ async def test_request_that_arrives_during_shutdown_gets_a_response(monkeypatch:
     busy.data_received(GET)
     assert not silent.closed
     await port.settle()
-    assert answered.written.count(b"HTTP/1.1 200") == 2
-    assert answered.written.count(b"connection: close") == 1
-    assert answered.closed
+    assert responded.written.count(b"HTTP/1.1 200") == 2
+    assert responded.written.count(b"connection: close") == 1
+    assert responded.closed
     await asyncio.sleep(0.001)
     assert (silent.closed, silent.written) == (True, b"")

@@ -35,21 +35,21 @@ class Counting(ClientApp):
         self.served = 0
         serve = self.serve_fast
 
-        def counting(scope: Any, body: bytes, answer: Any) -> None:
+        def counting(scope: Any, body: bytes, response: Any) -> None:
             self.served += 1
-            serve(scope, body, answer)
+            serve(scope, body, response)
 
         self.serve_fast = counting
 
 
-async def exchange(app: Any, *chunks: bytes, answers: int = 1) -> Transport:
+async def exchange(app: Any, *chunks: bytes, responses: int = 1) -> Transport:
     port = Port()
     port.app = app  # type: ignore[method-assign]
     protocol, transport = port.connect()
     for chunk in chunks:
         protocol.data_received(chunk)
     async with asyncio.timeout(10):
-        while transport.written.count(b"HTTP/1.1 ") < answers:  # noqa: ASYNC110  # the transport tells nobody
+        while transport.written.count(b"HTTP/1.1 ") < responses:  # noqa: ASYNC110  # the transport tells nobody
             await asyncio.sleep(0.001)
     await port.settle()
     protocol.connection_lost(None)
@@ -96,15 +96,15 @@ async def test_fast_path_and_asgi_path_return_the_same_response(member: RunningM
     async def usual(scope: Any, receive: Any, send: Any) -> None:
         await app(scope, receive, send)
 
-    said = []
+    outputs = []
     for way, key in ((app, b"direct-"), (usual, b"usually")):
         for number, request in enumerate(REQUESTS[name]):
             prefix = name.encode().replace(b" ", b"-") + key
             transport = await exchange(way, request.replace(b"K", prefix))
             numberless = re.sub(rb"[0-9]+", b"N", transport.written.replace(prefix, b"K").replace(key, b""))
-            said.append((number, numberless, transport.closed))
-    half = len(said) // 2
-    assert said[:half] == said[half:]
+            outputs.append((number, numberless, transport.closed))
+    half = len(outputs) // 2
+    assert outputs[:half] == outputs[half:]
     assert app.served == half
 
 
@@ -142,7 +142,7 @@ async def test_large_chunked_or_unsupported_request_bypasses_the_fast_path(
     member: RunningMember, request_: bytes
 ) -> None:
     app = Counting(member)
-    transport = await exchange(app, request_, answers=2 if b"expect" in request_ else 1)
+    transport = await exchange(app, request_, responses=2 if b"expect" in request_ else 1)
     assert transport.written
     assert app.served == 0
 
@@ -150,7 +150,7 @@ async def test_large_chunked_or_unsupported_request_bypasses_the_fast_path(
 async def test_pipelined_puts_get_their_responses_in_order(member: RunningMember) -> None:
     """None of them needs a task: a client that does not wait for its answers costs no more than one that does."""
     requests, app = b"".join(put(b"/v1/kv/pipelined-%d" % n) for n in range(20)), Counting(member)
-    transport = await exchange(app, requests, answers=20)
+    transport = await exchange(app, requests, responses=20)
     assert app.served == 20
     assert re.findall(rb'"key":"pipelined-([0-9]+)"', transport.written) == [b"%d" % n for n in range(20)]
 

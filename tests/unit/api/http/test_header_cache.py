@@ -106,10 +106,10 @@ async def test_request_that_does_not_match_the_cache_is_parsed_normally(
     await known.ask(put("a", b"v"))
     await known.ask(put("a", b"v"))
     assert known.parsed == 1
-    said = await known.ask(*pieces)
+    response = await known.ask(*pieces)
     assert known.parsed > 1
     numbers = re.compile(rb"[0-9a-f]*[0-9][0-9a-f]*")
-    assert numbers.sub(b"", said) == numbers.sub(b"", await Client(port_of(member)).ask(*pieces))
+    assert numbers.sub(b"", response) == numbers.sub(b"", await Client(port_of(member)).ask(*pieces))
 
 
 async def test_cache_distinguishes_keepalive_from_a_similar_lease_path(member: RunningMember) -> None:
@@ -160,16 +160,16 @@ async def test_cache_is_disabled_if_the_headers_change_with_every_request(member
 
 async def test_late_result_after_a_timeout_sends_no_second_response(member: RunningMember) -> None:
     """The timeout of one request, and its result a moment later."""
-    told: list[int] = []
+    statuses: list[int] = []
 
-    def answer(status: int, *_: Any) -> bool:
-        told.append(status)
+    def respond(status: int, *_: Any) -> bool:
+        statuses.append(status)
         return True
 
-    waiter = FastRequest(ClientApp(member.node, member.limits, HttpCounts())._raw_app, answer, RequestUsage())
+    waiter = FastRequest(ClientApp(member.node, member.limits, HttpCounts())._raw_app, respond, RequestUsage())
     waiter.cancel()
     waiter.set_exception(RuntimeError())
-    assert told == [504]
+    assert statuses == [504]
 
 
 async def test_cached_request_in_flight_handles_shutdown_and_disconnect(member: RunningMember) -> None:

@@ -51,8 +51,8 @@ async def test_http11_client_gets_a_chunked_response() -> None:
     assert transport.written.endswith(b"\r\n\r\n3\r\none\r\n5\r\nthree\r\n0\r\n\r\n")
 
 
-@pytest.mark.parametrize(("version", "told"), [(b"1.0", 0), (b"1.1", 1)])
-async def test_100_continue_is_sent_only_to_http11_clients(version: bytes, told: int) -> None:
+@pytest.mark.parametrize(("version", "expected"), [(b"1.0", 0), (b"1.1", 1)])
+async def test_100_continue_is_sent_only_to_http11_clients(version: bytes, expected: int) -> None:
     """RFC 9110, 10.1.1."""
     head = b"PUT / HTTP/" + version + b"\r\nhost: x\r\ncontent-length: 1\r\nexpect: 100-continue\r\n\r\n"
     port = Port()
@@ -61,5 +61,5 @@ async def test_100_continue_is_sent_only_to_http11_clients(version: bytes, told:
     await asyncio.sleep(0)
     protocol.data_received(b"x")
     await port.settle()
-    assert transport.written.count(b"100 Continue") == told
+    assert transport.written.count(b"100 Continue") == expected
     assert transport.written.count(b"HTTP/1.1 200") == 1
