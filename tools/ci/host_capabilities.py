@@ -1,8 +1,7 @@
-"""What this machine permits and has. Standard library only.
+"""Determines what the host permits and which programs it has. This module uses only the standard library.
 
-Rules:
-* It is found out by trying, before a test needs it: a container's root may do less than its name says.
-* Nothing is installed or built here but Debian packages, and those only where `install` is asked to.
+* Each capability is tried before a test needs it, because root in a container may lack some privileges.
+* This module installs and builds nothing.
 """
 
 from __future__ import annotations
@@ -16,8 +15,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 CGROUPS = Path("/sys/fs/cgroup")
-KUBERNETES = Path(__file__).parents[1] / "kube/server"  # its go.mod says which Go it takes
-STARTED = {  # what Debian's packages start, there and at each boot; which of them depends on Debian's version
+KUBERNETES = Path(__file__).parents[1] / "kube/server"  # Its go.mod names the required Go version.
+STARTED = {  # The units that these packages may start, depending on Debian's version, after installation and at boot.
     "containerd": "containerd.service",
     "etcd-server": "etcd.service",
     "haproxy": "haproxy.service",
@@ -28,7 +27,7 @@ STARTED = {  # what Debian's packages start, there and at each boot; which of th
 
 
 class CannotRun(Exception):
-    """This machine lacks something that a test run cannot give it."""
+    """The host lacks something that a test run cannot install or build."""
 
 
 def root() -> None:
@@ -47,7 +46,7 @@ def go() -> None:
 
 @functools.cache
 def isolation() -> None:
-    """Networks, mounts, processes and clocks of a process' own; file systems in files."""
+    """Raises CannotRun unless the host permits Linux namespaces and loop devices."""
     root()
     with tempfile.TemporaryDirectory() as directory:
         unshare = ["unshare", "--mount", "--net", "--pid", "--uts", "--ipc", "--time", "--fork"]
@@ -57,35 +56,35 @@ def isolation() -> None:
 
 @functools.cache
 def cgroups() -> None:
-    """Groups of processes below each controller, as tools/kube makes them."""
+    """Raises CannotRun unless the host permits creating the version 1 control groups that tools/kube needs."""
     root()
     if not (CGROUPS / "cpuset/cpuset.cpus").exists():
-        raise CannotRun("needs control groups of version 1, and this machine has version 2")
+        raise CannotRun("needs cgroup v1, but this host has cgroup v2")
     probe = CGROUPS / f"cpuset/oarlock-probe-{os.getpid()}"
     try:
         probe.mkdir()
         probe.rmdir()
     except OSError as error:
-        raise CannotRun(f"this machine permits no control groups: {error.strerror}") from None
+        raise CannotRun(f"this host does not permit control groups: {error.strerror}") from None
 
 
 def _require_permission(command: list[str], what: str) -> None:
     try:
         done = subprocess.run(command, capture_output=True, text=True)
     except FileNotFoundError:
-        raise CannotRun(f"needs {command[0]}, of Debian's package util-linux") from None
+        raise CannotRun(f"needs {command[0]} from Debian's package util-linux") from None
     if done.returncode:
         message = (done.stderr.strip().splitlines() or [f"exit status {done.returncode}"])[-1]
-        raise CannotRun(f"this machine permits no {what}, as in an ordinary container: {message}")
+        raise CannotRun(f"this host does not permit {what}, as is usual in a container: {message}")
 
 
 # -- Debian packages ---------------------------------------------------------------------------------------------------
 
 
 def missing_packages(packages: Iterable[str]) -> list[str]:
-    """Those that are not installed. Raises CannotRun if nobody here may install them."""
+    """Returns the packages that are not installed. Raises CannotRun if this process cannot install them."""
     if not shutil.which("dpkg-query"):
-        raise CannotRun("needs a Debian machine")
+        raise CannotRun("needs a Debian host")
     missing = [package for package in packages if not _installed(package)]
     if missing and os.geteuid():
         raise CannotRun(f"needs the Debian packages {' '.join(missing)}, or root to install them")
@@ -98,9 +97,9 @@ def _installed(package: str) -> bool:
 
 
 def release_packages(packages: Iterable[str]) -> None:
-    """After their installation: no service of theirs runs on, and `apt-get autoremove` offers to remove them."""
+    """Disables the services of newly installed packages, and lets `apt-get autoremove` remove the packages."""
     subprocess.run(["apt-mark", "auto", *packages], check=True, stdout=subprocess.DEVNULL)
     if Path("/run/systemd/system").exists():
         for unit in (STARTED[package] for package in packages if package in STARTED):
             if subprocess.run(["systemctl", "is-enabled", "--quiet", unit], stderr=subprocess.DEVNULL).returncode == 0:
-                subprocess.run(["systemctl", "disable", "--quiet", "--now", unit])  # it says what it cannot do
+                subprocess.run(["systemctl", "disable", "--quiet", "--now", unit])  # It prints its own errors.

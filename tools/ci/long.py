@@ -224,7 +224,7 @@ def record(part: str, known: Scenarios, results: Mapping[str, Result]) -> eviden
 
 
 def pytest(part: str, name: str, *arguments: str, **environment: str) -> Result:
-    """Its tests have to pass, all of them: one that was skipped has not."""
+    """Runs a scenario with pytest. All of its tests must pass, and a skipped test counts as a failure."""
     report, loads, audit_log = log_of(part, name, "xml"), log_of(part, name, "loads"), log_of(part, name, "audit")
     for old in (report, loads, audit_log):
         old.unlink(missing_ok=True)
@@ -233,7 +233,7 @@ def pytest(part: str, name: str, *arguments: str, **environment: str) -> Result:
     started_at = time.monotonic()
     code = subprocess.run(command, env={**os.environ, **environment, **stored}, cwd=tiers.ROOT).returncode
     seconds = time.monotonic() - started_at
-    if code and (dumped := tiers.LOGS / part).exists():  # the next scenario writes to the same place
+    if code and (dumped := tiers.LOGS / part).exists():  # The next scenario writes to the same directory.
         shutil.copytree(dumped, log_of(part, name, "failed"), dirs_exist_ok=True)
     passed = outcomes(report)
     seen = [json.loads(line) for line in loads.read_text().splitlines()] if loads.exists() else []
@@ -266,7 +266,7 @@ def after_build(module: str, scenario: Callable[[], Result]) -> Result:
 
 
 def outcomes(report: pathlib.Path) -> dict[str, bool]:
-    """Of each test of a JUnit report, as path::name[id]: has it passed?"""
+    """Returns whether each test in a JUnit report has passed. The keys have the form path::name[id]."""
     passed_by_name: dict[str, bool] = {}
     for case in ElementTree.parse(report).iter("testcase") if report.exists() else ():
         name = f"{case.get('classname', '').replace('.', '/')}.py::{case.get('name')}"
@@ -304,7 +304,7 @@ def operator_rules() -> list[dict[str, Any]]:
 
 
 def alerts() -> Result:
-    """Several at a time: most of it is waiting."""
+    """Runs the alert scenarios in parallel, because they mostly wait."""
     from tests.alerts.scenarios import ELSEWHERE
 
     tests = ("tests/alerts/scenarios.py", *sorted(set(ELSEWHERE.values())))
@@ -389,14 +389,14 @@ def mutants(group: list[str], earlier: Result) -> Result:
 
 
 def soak(hours: float) -> Result:
-    """Stories of seeds that were never told, and beside them the recipes on members that are killed."""
+    """Runs simulations with new seeds. In parallel, it runs the client recipes against members that are killed."""
     from tests.simulation.soak import soak as run_soak
 
     started_at = time.time()
     longer = {**os.environ, "OARLOCK_RECIPES_SECONDS": str(hours * 3600)}
     command = [sys.executable, "-m", "pytest", "-q", "-o", "timeout=0", "tests/integration/client/test_recipes.py"]
     recipes = subprocess.Popen(command, env=longer, cwd=tiers.ROOT)
-    os.nice(10)  # the stories have no clock; the recipes' members must answer in time
+    os.nice(10)  # The simulations use virtual time, but the recipes' members must respond in real time.
     try:
         totals = run_soak(hours, started_at)
     finally:

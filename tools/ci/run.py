@@ -1,18 +1,17 @@
-"""Runs the tiers of tests, keeps their time, and says at the end which ran, which did not and why.
+"""Runs and times the test tiers, and reports which tiers ran and why the others did not.
 
-    python -m tools.ci.run all               every tier
-    python -m tools.ci.run unit property     some
-    python -m tools.ci.run --prepare e2e     only what that tier needs
+    python -m tools.ci.run all               runs every tier
+    python -m tools.ci.run unit property     runs the named tiers
+    python -m tools.ci.run --prepare e2e     only installs and builds what that tier needs
 
-Rules:
-* What this machine does not permit is found out first, and told: that tier does not run, and the run is still good.
-* `--must` names tiers that have to run whole: one that did not, or that skipped a test, is a failure. So CI cannot turn
-  green because a machine was judged wrongly.
-* A tier without a single test is a failure. One that hangs is ended, and has failed.
-* Tiers run one after another, as many measure how soon programs react. Those that only compute run beside them, and get
-  the processor time that they leave.
+* The host's capabilities are checked first. A tier that the host cannot run is reported, and does not fail the run.
+* A tier that `--must` names fails if it cannot run or skips a test. A wrong capability check therefore cannot make CI
+  pass.
+* A tier fails if it has no tests. A tier that exceeds its time limit is terminated, and fails.
+* Tiers run one after another, because many tests measure reaction times. CPU-bound tiers run in parallel with the
+  others, at the lowest priority.
 
-Logs: build/test-logs/TIER.log.
+The logs are in build/test-logs/TIER.log.
 """
 
 from __future__ import annotations
@@ -34,15 +33,15 @@ from dataclasses import dataclass, field, replace
 from tools.ci.host_capabilities import CannotRun, missing_packages
 from tools.ci.tiers import EXTRAS, LOGS, ROOT, TIERS, NotPrepared, Tier, install, prepare_tier, pytest
 
-COVERAGE_MARKER = "(at least "  # in a line of a log: how much happened, which is told also where all is well
-SHUTDOWN_SECONDS = 60  # for a tier to end what it started
-LOWEST_PRIORITY = 19  # of priorities
+COVERAGE_MARKER = "(at least "  # A log line with this text reports coverage, and is printed even if the tier passes.
+SHUTDOWN_SECONDS = 60  # A tier has this long to stop the processes that it started.
+LOWEST_PRIORITY = 19
 NAMED_FAILURES = 3  # The summary names this many failed tests of each tier, because a CI service may keep only the end.
 MESSAGE_CHARACTERS = 400
 
-CPU_WAIT_MINUTES = 15  # for the processor, at the most, where it gives way; a single test may do so, too
+CPU_WAIT_MINUTES = 15  # A CPU-bound tier, or one of its tests, may wait this long for processor time.
 
-interrupted = threading.Event()  # Ctrl-C reaches the main thread alone
+interrupted = threading.Event()  # Only the main thread receives Ctrl-C, and passes it on through this event.
 
 
 @dataclass
@@ -51,7 +50,7 @@ class Result:
     state: str = "ran"  # ran | failed | cannot
     why: str = ""
     seconds: float = 0.0
-    processor_seconds: float = 0.0  # of all cores
+    processor_seconds: float = 0.0  # the sum over all cores
     prepared_seconds: float = 0.0
     passed: int = 0
     failed: int = 0
@@ -61,7 +60,7 @@ class Result:
 
 
 def skip_reason(tier: Tier) -> str:
-    """Why this machine cannot run it; "" if nothing is known against it. Installs nothing."""
+    """Returns why the host cannot run a tier, or "" if no reason is known. This function installs nothing."""
     try:
         for check_requirement in tier.requirements:
             check_requirement()
@@ -73,18 +72,18 @@ def skip_reason(tier: Tier) -> str:
 
 
 def print_plan(tiers: Collection[Tier], skip_reasons: dict[str, str]) -> None:
-    """What will run, for how long, and what will not."""
+    """Prints each tier with its expected duration, or with the reason why it will not run."""
     minutes = {tier.name: tier.minutes for tier in tiers if not skip_reasons[tier.name]}
     computing = sum(minutes.get(tier.name, 0) for tier in tiers if tier.cpu_bound)
     others = sum(minutes.values()) - computing
-    total = max(others, computing + others / 2)  # the others leave half of the processor time
+    total = max(others, computing + others / 2)  # The other tiers leave half of the processor time unused.
     print(f"{len(minutes)} tiers, about {total:.0f} minutes on two cores:")
     for tier in tiers:
         why = skip_reasons[tier.name]
         first = f"; the first time {tier.first_time}" if tier.first_time and not why else ""
         beside = ", beside the others" if tier.cpu_bound and others else ""
         print(f"    {tier.name:<12} {f'not run: {why}' if why else f'{minutes[tier.name]:g} min{beside}{first}'}")
-    print("A line follows when a tier has ended. Until then, its output is in build/test-logs/.\n", flush=True)
+    print("Each tier's result is printed when it finishes. Its output is in build/test-logs/.\n", flush=True)
 
 
 def run(tier: Tier) -> Result:
@@ -120,12 +119,12 @@ def run(tier: Tier) -> Result:
 
 
 def execute(command: list[str], log: pathlib.Path, seconds: float, *, low_priority: bool) -> tuple[int | None, float]:
-    """The exit status, or None if its time ran out; and the processor time of all that it ran."""
+    """Runs a command. Returns its exit status, or None after a timeout, and the CPU time of all its processes."""
     with open(log, "w") as out:
         child = subprocess.Popen(command, cwd=ROOT, stdout=out, stderr=subprocess.STDOUT, start_new_session=True)
     if low_priority:
         os.setpriority(os.PRIO_PROCESS, child.pid, LOWEST_PRIORITY)
-        with contextlib.suppress(OSError):  # many kernels divide the time among sessions first
+        with contextlib.suppress(OSError):  # Many kernels first divide processor time among sessions.
             pathlib.Path(f"/proc/{child.pid}/autogroup").write_text(str(LOWEST_PRIORITY))
     try:
         used = wait(child, seconds)
@@ -136,7 +135,7 @@ def execute(command: list[str], log: pathlib.Path, seconds: float, *, low_priori
 
 
 def wait(child: subprocess.Popen[bytes], seconds: float) -> float | None:
-    """Its processor time, once it has ended; None if it has not by then."""
+    """Waits for a child to exit, and returns its CPU time. Returns None if it is still running after `seconds`."""
     until = time.monotonic() + seconds
     while (used := reap(child, os.WNOHANG)) is None and time.monotonic() < until:
         if interrupted.wait(0.05):
@@ -145,7 +144,7 @@ def wait(child: subprocess.Popen[bytes], seconds: float) -> float | None:
 
 
 def end(child: subprocess.Popen[bytes]) -> float:
-    """It is asked first: what it started, it must end. Its processor time."""
+    """Stops a child, and returns its CPU time. SIGINT precedes SIGKILL, so that the child can stop its processes."""
     os.killpg(child.pid, signal.SIGINT)
     kill = threading.Timer(SHUTDOWN_SECONDS, os.killpg, (child.pid, signal.SIGKILL))
     kill.start()
@@ -156,7 +155,7 @@ def end(child: subprocess.Popen[bytes]) -> float:
 
 
 def reap(child: subprocess.Popen[bytes], options: int) -> float | None:
-    """Its processor time if it has ended."""
+    """Returns the CPU time of a child that has exited, or None if the child is still running."""
     ended, status, used = os.wait4(child.pid, options)
     if not ended:
         return None
@@ -165,7 +164,7 @@ def reap(child: subprocess.Popen[bytes], options: int) -> float | None:
 
 
 def run_all(tiers: Collection[Tier], skip_reasons: dict[str, str]) -> list[Result]:
-    """Each is told once it has ended."""
+    """Runs the tiers, and prints each result as soon as its tier finishes."""
 
     def run_one(tier: Tier) -> Result:
         why = skip_reasons[tier.name]
@@ -201,7 +200,7 @@ def count_tests(result: Result, report: pathlib.Path) -> None:
 
 
 def print_result(result: Result) -> None:
-    """One line now, and the end of the log where something is wrong."""
+    """Prints a tier's result, followed by its coverage lines if it passed, or by the end of its log if it failed."""
     late = result.seconds > result.tier.minutes * 60 and not result.tier.cpu_bound
     took = f"{result.seconds:.1f} s of {result.tier.minutes:g} min{', longer than planned' if late else ''}"
     took += f", prepared in {result.prepared_seconds:.0f} s" if result.prepared_seconds >= 1 else ""
@@ -213,14 +212,14 @@ def print_result(result: Result) -> None:
         lines += [f"    {line}" for line in log_lines if COVERAGE_MARKER in line]
     if result.state == "failed":
         lines += [f"    {line}" for line in log_lines[-80:]]
-    print("\n".join(lines), flush=True)  # at once: another tier may end at the same time
+    print("\n".join(lines), flush=True)  # One call keeps the lines together if two tiers finish at once.
 
 
 def summary(results: list[Result], must: Collection[str] = ()) -> int:
-    """The table, and the exit status. `must`: tiers that have to run whole."""
+    """Prints the table of results, and returns the exit status. The tiers in `must` have to run completely."""
     for r in results:
         if r.tier.name in must and r.state != "failed" and (r.state == "cannot" or r.skipped):
-            r.state, r.why = "failed", f"it must run whole here: {r.why or f'{r.skipped} tests were skipped'}"
+            r.state, r.why = "failed", f"this tier must run completely: {r.why or f'{r.skipped} tests were skipped'}"
     print(f"\n{'tier':<12} {'':<10} {'seconds':>8} {'planned':>7} {'of cores':>8}  passed  failed  skipped")
     for r in results:
         word = {"ran": "ran", "failed": "FAILED", "cannot": "not run"}[r.state]
@@ -238,7 +237,7 @@ def summary(results: list[Result], must: Collection[str] = ()) -> int:
         print(f"tiers that this machine cannot run: {', '.join(absent)}")
     print(f"tiers that ran: {', '.join(ran) or 'none'}; failed: {', '.join(failed) or 'none'}")
     total = [sum(getattr(r, kind) for r in results) for kind in ("passed", "failed", "skipped")]
-    lost = sum(r.state == "failed" and not r.failed for r in results)  # a tier that broke counts as a failure
+    lost = sum(r.state == "failed" and not r.failed for r in results)  # Such a tier counts as one failure.
     print(f"{total[0]} passed, {total[1] + lost} failed, {total[2]} skipped")
     return 1 if failed or not ran else 0
 
@@ -276,9 +275,9 @@ def main() -> int:
     parser.add_argument(
         "tiers", nargs="*", type=current_name, metavar="TIER", help=f"all, or some of {', '.join(names)}"
     )
-    parser.add_argument("--must", default="", metavar="TIERS", help="these have to run whole, else the run has failed")
+    parser.add_argument("--must", default="", metavar="TIERS", help="fail unless these tiers run completely")
     parser.add_argument(
-        "--prepare", type=current_name, choices=[*names, *EXTRAS], help="install and build what it needs, run nothing"
+        "--prepare", type=current_name, choices=[*names, *EXTRAS], help="only install and build what a tier needs"
     )
     arguments = parser.parse_args()
     must = [current_name(name) for name in arguments.must.split()]
@@ -289,16 +288,16 @@ def main() -> int:
         return prepare_only(arguments.prepare)
     if not arguments.tiers:
         parser.error("name the tiers to run, or all")
-    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # or hundreds of processes would each compile the same sources
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # Otherwise, every process would compile the same sources.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background job inherits it ignored
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell's background jobs ignore SIGINT by default.
     if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
         # Under nohup, members would inherit this and ignore the SIGHUP with which etcd's suites stop them. A handler
         # has the same effect on this process, but is not inherited.
         signal.signal(signal.SIGHUP, lambda *_: None)
     chosen = choose(arguments.tiers)
     if forgotten := set(must) - {t.name for t in chosen}:
-        parser.error(f"--must names tiers that are not to run: {', '.join(sorted(forgotten))}")
+        parser.error(f"--must names tiers that were not selected: {', '.join(sorted(forgotten))}")
     skip_reasons = {tier.name: skip_reason(tier) for tier in chosen}
     print_plan(chosen, skip_reasons)
     try:

@@ -1,4 +1,4 @@
-"""The tiers of tests: what each runs, how long that takes, and what it needs. Standard library only.
+"""Defines each test tier's tests, duration and requirements. This module uses only the standard library.
 
 A tier's requirements (Debian packages, a compiled Kubernetes, images) are prepared before its time is measured. Each
 tier passes paths to pytest, and therefore runs at the level `ci` (see tests/support/levels.py).
@@ -41,7 +41,7 @@ CHAOS = ("iproute2", "nftables", "e2fsprogs", "xfsprogs", "util-linux", "strace"
 
 
 class NotPrepared(Exception):
-    """Something could be had and was not: a failure of the tier."""
+    """An installation or a build failed although the host permits it. The tier counts as failed."""
 
 
 def pytest(arguments: list[str]) -> list[str]:
@@ -54,24 +54,24 @@ class Tier:
     minutes: float  # on two cores, once everything is prepared
     paths: tuple[str, ...]
     long_paths: tuple[str, ...] = ()  # If given, the long tests run these paths instead.
-    cpu_bound: bool = False  # and hardly waits for anything, so it runs beside the others
+    cpu_bound: bool = False  # A CPU-bound tier rarely waits, so it runs in parallel with the others.
     options: tuple[str, ...] = ()
     command: Callable[[list[str]], list[str]] = pytest  # It turns pytest's arguments into the command to run.
-    first_time: str = ""  # what preparations add then
-    packages: tuple[str, ...] = ()  # of Debian; without them it cannot run
-    optional_packages: tuple[str, ...] = ()  # of Debian; without them some tests are skipped
-    requirements: tuple[Callable[[], None], ...] = ()  # raise CannotRun at once
-    preparations: tuple[Callable[[], None], ...] = ()  # may take long
-    limit_minutes: float = 35  # one that takes longer hangs, and is ended
+    first_time: str = ""  # the additional time that the preparations take on the first run
+    packages: tuple[str, ...] = ()  # The tier cannot run without these Debian packages.
+    optional_packages: tuple[str, ...] = ()  # Some tests are skipped without these Debian packages.
+    requirements: tuple[Callable[[], None], ...] = ()  # quick checks that raise CannotRun
+    preparations: tuple[Callable[[], None], ...] = ()  # installations and builds, which may be slow
+    limit_minutes: float = 35  # A tier that takes longer is assumed to hang, and is terminated.
 
 
 # -- preparations ------------------------------------------------------------------------------------------------------
 
-preparing = threading.Lock()  # tiers run side by side, and two cannot install packages at once
+preparing = threading.Lock()  # Tiers run in parallel, but only one at a time can install packages.
 
 
 def prepare(*command: object) -> str:
-    """Run a preparation; its last line of output."""
+    """Runs a preparation command, and returns the last line of its output. Raises NotPrepared."""
     with preparing, open(LOGS / "prepare.log", "a") as log:
         print("$", *command, file=log, flush=True)
         done = subprocess.run([str(c) for c in command], stdout=subprocess.PIPE, stderr=log, text=True, cwd=ROOT)
@@ -82,7 +82,7 @@ def prepare(*command: object) -> str:
 
 
 def install(packages: tuple[str, ...]) -> None:
-    """Those Debian packages that are missing. Raises CannotRun, NotPrepared."""
+    """Installs the Debian packages that are missing. Raises CannotRun or NotPrepared."""
     if packages and (missing := host_capabilities.missing_packages(packages)):
         os.environ["DEBIAN_FRONTEND"] = "noninteractive"
         prepare("apt-get", "update", "-q")
@@ -91,23 +91,23 @@ def install(packages: tuple[str, ...]) -> None:
 
 
 def prepare_tier(tier: Tier) -> None:
-    """Raises CannotRun or NotPrepared."""
+    """Installs and builds everything that a tier needs. Raises CannotRun or NotPrepared."""
     for path in tier.paths:
         if not (ROOT / path).exists():
             raise NotPrepared(f"{path} is missing")
-    for check_requirement in tier.requirements:  # before anything is installed or built in vain
+    for check_requirement in tier.requirements:  # These come first, so that nothing is built needlessly.
         check_requirement()
     install(tier.packages)
-    with contextlib.suppress(CannotRun):  # the tests that need them say so
+    with contextlib.suppress(CannotRun):  # The tests that need these packages report that they were skipped.
         install(tier.optional_packages)
     if tier.preparations:
-        print(f"{tier.name:<12} is being prepared; build/test-logs/prepare.log says how far it is", flush=True)
+        print(f"{tier.name:<12} is being prepared; build/test-logs/prepare.log shows the progress", flush=True)
     for make in tier.preparations:
         make()
 
 
 def conformance() -> None:
-    if shutil.which("go"):  # without it the tests of conformance are skipped
+    if shutil.which("go"):  # Without Go, the conformance tests are skipped.
         prepare(PYTHON, "tools/conform.py")
 
 
@@ -120,7 +120,7 @@ def health_checks() -> None:
 
 
 def s3_server() -> None:
-    if shutil.which("go"):  # without it the test that needs one is skipped
+    if shutil.which("go"):  # Without Go, the test that needs an S3 server is skipped.
         prepare(PYTHON, "tests/s3/server.py")
 
 
@@ -141,7 +141,7 @@ def kubernetes() -> None:
 
 
 def kubernetes_if_possible() -> None:
-    with contextlib.suppress(CannotRun):  # the tests that need it say so
+    with contextlib.suppress(CannotRun):  # The tests that need Kubernetes report that they were skipped.
         host_capabilities.go()
         kubernetes()
 
@@ -164,16 +164,16 @@ def images() -> None:
 
 
 def next_images() -> None:
-    """What the long scenarios upgrade to."""
+    """Builds the images to which the long scenarios upgrade."""
     for target in ("node", "operator"):
         prepare(PYTHON, "tools/images/build.py", target, "--version", NEXT_VERSION)
 
 
-# -- Python 3.13, from this machine or from a Debian root file system --------------------------------------------------
+# -- Python 3.13, from the host or from a Debian root file system ------------------------------------------------------
 
 
 def debian_root() -> bool:
-    """Is there no Python 3.13 here, so that one in a Debian root file system must do?"""
+    """Returns True if the host has no usable Python 3.13, so that it must come from a Debian root file system."""
     found = shutil.which("python3.13")
     return not found or bool(subprocess.run([found, "-c", "import venv, ensurepip"], capture_output=True).returncode)
 
@@ -184,11 +184,11 @@ def python313_obtainable() -> None:
             host_capabilities.isolation()
             host_capabilities.missing_packages(("debootstrap",))
         except CannotRun as why:
-            raise CannotRun(f"there is no Python 3.13 with venv here, and to make one: {why}") from None
+            raise CannotRun(f"the host has no Python 3.13 with venv, and cannot install it: {why}") from None
 
 
 def python313() -> None:
-    """A virtual environment of Python 3.13 with what the tests need, at `venv313()`."""
+    """Creates a Python 3.13 virtual environment with the tests' dependencies at `venv313()`."""
     if debian_root():
         install(("debootstrap",))
         prepare(PYTHON, "tools/images/build.py", "base")
@@ -201,7 +201,7 @@ def venv313() -> pathlib.Path:
 
 
 def in_313(*command: object) -> list[str]:
-    """The command, where `python3` is Python 3.13."""
+    """Wraps a command so that it runs in an environment that has Python 3.13."""
     arguments = [str(c) for c in command]
     if not debian_root():
         return arguments
@@ -223,8 +223,8 @@ def benchmarks() -> None:
 
 
 def python_313() -> list[str]:
-    """The command that runs Python 3.13 on this checkout's sources. It sees the project and the cache, not /tmp."""
-    sources = f"PYTHONPATH={ROOT}/node:{ROOT}/operator"  # the environment serves every checkout: it holds none
+    """Returns the command that runs Python 3.13 on this checkout. It can access the project and the cache, not /tmp."""
+    sources = f"PYTHONPATH={ROOT}/node:{ROOT}/operator"  # All checkouts share the environment, so it has no sources.
     return in_313("env", "-u", "PYTHONDONTWRITEBYTECODE", sources, venv313() / "bin/python")
 
 
@@ -326,7 +326,7 @@ TIERS = (
         first_time=COMPILE_NOTICE,
     ),
 )
-ALERTS = Tier(  # in the long tests alone
+ALERTS = Tier(  # Only the long tests run it.
     name="alerts",
     minutes=15,
     paths=("tests/alerts",),
