@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What says of manifests whether a Kubernetes would know them, without a Kubernetes: kubeconform and its schemas.
+"""Validates manifests with kubeconform and the schemas of Kubernetes, without a cluster.
 
     conform.py           fetches and builds what the functions below need
 
@@ -34,7 +34,7 @@ MONITORS = ("ServiceMonitor", "PodMonitor", "PrometheusRule")
 
 
 def conforms(manifests: str, kubernetes: str, crds: list[dict[str, Any]]) -> str:
-    """Nothing if kubeconform accepts every manifest for that version of Kubernetes with these CRDs, else what it says.
+    """Returns kubeconform's errors for the manifests, given a Kubernetes version and the CRDs.
 
     Monitors are not its business (`monitors` reads those).
     """

@@ -93,7 +93,7 @@ def write(run: Run) -> None:
 
 
 def git(*arguments: str) -> str | None:
-    """What git says, or None if it fails or is not there."""
+    """Returns Git's output, or None if the command fails or Git is not installed."""
     try:
         return subprocess.run(["git", *arguments], cwd=ROOT, check=True, capture_output=True, text=True).stdout.strip()
     except (OSError, subprocess.CalledProcessError):

@@ -44,7 +44,7 @@ SOURCES = ("Dockerfile", ".dockerignore", "pyproject.toml", "README.md", "LICENS
 
 
 def run(*command: object) -> str:
-    """Its standard output; what it says besides goes to ours, and a failure ends the build."""
+    """Runs a command, and returns its standard output. Its stderr is passed through, and a failure ends the build."""
     return subprocess.run([str(c) for c in command], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
@@ -106,7 +106,7 @@ def base_image() -> str:
 
 
 def archive_with_version(target: str, version: str, name: str | None = None) -> pathlib.Path:
-    """An OCI archive like `archive`'s, of a program that says it is `version`: what an upgrade goes to."""
+    """Returns an OCI archive like `archive` does, whose program reports `version`. Upgrade tests use it."""
     name = name or f"{NAMES[target].rpartition(':')[0]}:{version}"
     of = archive(target)
     with build_lock():

@@ -1,4 +1,4 @@
-"""What `make kube` takes of a machine: told before it begins, and given back by `make kube-clean`.
+"""Lists the host's resources that `make kube` will use, and releases them for `make kube-clean`.
 
     python -m tools.kube.footprint plan      exit status 1 if this machine cannot run it
     python -m tools.kube.footprint clean

@@ -43,7 +43,7 @@ def main() -> None:
     except (CannotRun, NotPrepared) as why:
         sys.exit(str(why))
     except subprocess.CalledProcessError as failed:
-        sys.exit(f"{' '.join(map(str, failed.cmd[:4]))} failed; what it said is above")
+        sys.exit(f"{' '.join(map(str, failed.cmd[:4]))} failed; its output is above")
 
 
 def run_cluster(binaries: pathlib.Path, archives: list[pathlib.Path], store: str) -> None:

@@ -55,7 +55,7 @@ class Progress:
 
 
 def go_build(name: str, out: str, flags: list[str]) -> int:
-    """Its exit status. What Go says besides its progress is passed on."""
+    """Returns the exit status. Go's output is passed through, except for its progress."""
     with Progress(f"{name}: reading its modules") as progress:
         with open("go.sum") as sums:
             modules = sum("/go.mod " not in line for line in sums)  # some are needed by tests alone

@@ -29,10 +29,10 @@ KINDS = {
 
 @contextlib.asynccontextmanager
 async def api_server(
-    response: Responder, tls: ssl.SSLContext | None = None, host: str = "127.0.0.1"
+    handler: Responder, tls: ssl.SSLContext | None = None, host: str = "127.0.0.1"
 ) -> AsyncIterator[str]:
-    """Serves every path by `response`; gives its URL."""
-    runner = web.ServerRunner(web.Server(response), shutdown_timeout=0.1)
+    """Serves every path with `handler`, and yields the server's URL."""
+    runner = web.ServerRunner(web.Server(handler), shutdown_timeout=0.1)
     await runner.setup()
     try:
         site = web.TCPSite(runner, host, 0, ssl_context=tls)

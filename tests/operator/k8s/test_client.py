@@ -24,8 +24,8 @@ def connected(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Any:
     """The client, to a server that gives these answers."""
 
     @asynccontextmanager
-    async def connect(response: Responder) -> AsyncIterator[KubeClient]:
-        async with api_server(response) as url:
+    async def connect(handler: Responder) -> AsyncIterator[KubeClient]:
+        async with api_server(handler) as url:
             monkeypatch.setenv("KUBECONFIG", str(kubeconfig(tmp_path / "config", url)))
             client = await KubeClient.connect()
             try:

@@ -31,16 +31,14 @@ async def silence(_: web.Request) -> web.StreamResponse:
     raise AssertionError
 
 
-def noted(
-    response: Callable[[web.Request], Awaitable[web.StreamResponse]], path: str = ""
-) -> tuple[Any, asyncio.Event]:
+def noted(handler: Callable[[web.Request], Awaitable[web.StreamResponse]], path: str = "") -> tuple[Any, asyncio.Event]:
     """The same answers, and an event: this path was asked for."""
     asked = asyncio.Event()
 
     async def noting(request: web.Request) -> web.StreamResponse:
         if request.path.startswith(path):
             asked.set()
-        return await response(request)
+        return await handler(request)
 
     return noting, asked
 
@@ -48,8 +46,8 @@ def noted(
 @pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 async def test_operator_exits_cleanly_while_the_api_server_does_not_respond(tmp_path: Path, number: int) -> None:
-    response, asked = noted(silence)
-    async with api_server(response) as url, operator(kubeconfig(tmp_path / "config", url)) as process:
+    handler, asked = noted(silence)
+    async with api_server(handler) as url, operator(kubeconfig(tmp_path / "config", url)) as process:
         await happens(asked)
         await ends(process, number)
 
@@ -64,8 +62,8 @@ async def test_operator_is_unready_until_the_crd_is_served_and_then_exits_cleanl
             response = await http.get(f"http://127.0.0.1:{port}/readyz")
             return response.status_code, response.text
 
-    response, asked = noted(Clusters(lambda _: status[0]).respond)
-    async with api_server(response) as url:
+    handler, asked = noted(Clusters(lambda _: status[0]).respond)
+    async with api_server(handler) as url:
         async with operator(kubeconfig(tmp_path / "config", url), port) as process:
             await happens(asked)
             await ends(process)

@@ -35,9 +35,9 @@ class Counting(ClientApp):
         self.served = 0
         serve = self.serve_fast
 
-        def counting(scope: Any, body: bytes, response: Any) -> None:
+        def counting(scope: Any, body: bytes, writer: Any) -> None:
             self.served += 1
-            serve(scope, body, response)
+            serve(scope, body, writer)
 
         self.serve_fast = counting
 

@@ -61,8 +61,8 @@ async def test_single_write_response_is_declined_while_writing_is_paused() -> No
     protocol.data_received(b"PUT /a HTTP/1.1\r\nhost: x\r\ncontent-length: 1\r\n\r\n")
     protocol.pause_writing()
     assert protocol.active is not None
-    response = protocol.active.scope[WRITER_KEY]  # type: ignore[literal-required]
-    assert not response(200, b"", b"v", False)
+    writer = protocol.active.scope[WRITER_KEY]  # type: ignore[literal-required]
+    assert not writer(200, b"", b"v", False)
     assert transport.written == b""
     protocol.resume_writing()
     protocol.data_received(b"x")
