@@ -19,7 +19,7 @@ from oarlock.cli.app import build_app
 from oarlock.cli.commands.serve import STOP_SECONDS
 from oarlock.cli.inputs import ip_argument
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
-from oarlock.cli.process.serve_options import ListenAddress
+from oarlock.cli.serve_options import ListenAddress
 from oarlock.tls import Mode
 
 WANTED = {

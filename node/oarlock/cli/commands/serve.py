@@ -23,8 +23,8 @@ from oarlock.cli.process.log_setup import LogFormat, configure
 from oarlock.cli.process.machine_loader import load_machine, suspend_frozen, watch_commands
 from oarlock.cli.process.option_parameters import with_options
 from oarlock.cli.process.preflight import check_addresses, check_directory, share_files, start_threads
-from oarlock.cli.process.serve_options import OPTION_GROUPS, ServeConfiguration, read_configuration
 from oarlock.cli.process.token_reload import reload_tokens
+from oarlock.cli.serve_options import OPTION_GROUPS, ServeConfiguration, read_configuration
 from oarlock.tls import Credentials
 
 if TYPE_CHECKING:
