@@ -1,11 +1,11 @@
-"""Generates the tables of error codes in docs/reference/errors.md from `oarlock.error_codes`."""
+"""Generates the tables of error codes in docs/reference/errors.md from `oarlock.cluster.error_codes`."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable
 
-from oarlock.error_codes import ADMIN_ERRORS, CLIENT_ERRORS, ErrorCode
+from oarlock.cluster.error_codes import ADMIN_ERRORS, CLIENT_ERRORS, ErrorCode
 
 
 def render(page: str) -> str:

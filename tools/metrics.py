@@ -12,7 +12,7 @@ from oarlock.api.metrics.machine import MACHINE_METRICS
 from oarlock.api.metrics.member import MEMBER_METRICS
 from oarlock.api.prometheus import COUNTER_CLASSES
 from oarlock.archive.metrics import ARCHIVER_METRICS
-from oarlock.metric_declarations import Metric, Section, exported_fields
+from oarlock.base.metric_declarations import Metric, Section, exported_fields
 from oarlock_operator.metrics import Metrics
 
 UNITS = {"_timestamp_seconds": "Unix time", "_seconds": "seconds", "_bytes": "bytes", "_entries": "log entries"}

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from benchmarks.harness.clusters import System
 
-from oarlock.system import start_reading
+from oarlock.base.system import start_reading
 
 DATABASES = ("state/*.mdb", "member/snap/db")  # within the data directories of Oarlock and etcd
 

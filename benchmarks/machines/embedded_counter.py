@@ -12,7 +12,7 @@ from benchmarks.harness.sample_machine import Counter
 from benchmarks.machines.counter_process import Increments, arguments, next_load, reply
 
 from oarlock import Member
-from oarlock.cluster_versions import EXECUTES_SINCE
+from oarlock.cluster.versions import EXECUTES_SINCE
 
 TOKEN = "the-cluster-token-of-the-counter-benchmark"
 

@@ -19,7 +19,7 @@ from benchmarks.harness.request_formats import VALUE, Case
 from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 from tools.ci import tiers
 
-from oarlock.cluster_versions import EXECUTES_SINCE
+from oarlock.cluster.versions import EXECUTES_SINCE
 
 SAMPLE = pathlib.Path(__file__).parents[1] / "harness/sample_machine.py"
 COMMANDS = Case("Commands", 64)

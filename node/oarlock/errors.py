@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta
 from typing import Any, Literal, TypeAlias
 
-from oarlock.delays import delay_seconds
+from oarlock.base.delays import delay_seconds
 
 Outcome: TypeAlias = Literal["not_applied", "unknown"]
 

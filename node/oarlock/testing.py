@@ -27,6 +27,7 @@ from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
 import msgspec
 
+from oarlock.base.wait_time import checked_wait
 from oarlock.codec import InvalidArguments
 from oarlock.errors import MachineError, NotYet
 from oarlock.machine.command import Batch, Command, Result, encode_batch
@@ -43,7 +44,6 @@ from oarlock.typed.failed_timers import FailedTimers, read_page
 from oarlock.typed.inspection import RowPage
 from oarlock.typed.runtime_state import RuntimeState
 from oarlock.typed.user_errors import describe
-from oarlock.wait_time import checked_wait
 
 M = TypeVar("M", bound=Machine)
 P = ParamSpec("P")

@@ -16,6 +16,7 @@ from rich.console import Console, RenderableType
 from rich.live import Live
 from rich.text import Text
 
+from oarlock.base.stdio import printable
 from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import (
@@ -30,7 +31,6 @@ from oarlock.cli.output import (
 )
 from oarlock.cli.redaction import redacted
 from oarlock.cli.safe_text import table
-from oarlock.stdio import printable
 from oarlock.version import __version__
 from oarlock.wire.machine_summary import describe_machine
 from oarlock_kubectl.console.command import open_console

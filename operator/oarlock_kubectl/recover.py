@@ -16,12 +16,12 @@ from typing import Annotated
 
 import typer
 
+from oarlock.base.stdio import printable
 from oarlock.cli.inputs import stdin_is_terminal
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note
 from oarlock.cli.revision_options import BumpRevisionOption, MinRevisionOption
-from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
-from oarlock.stdio import printable
+from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
 from oarlock_kubectl.observe import find_cluster
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect

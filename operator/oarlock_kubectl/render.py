@@ -9,8 +9,8 @@ from rich.table import Column, Table
 from rich.text import Text
 from rich.tree import Tree
 
-from oarlock.quorum_size import spare_voters
-from oarlock.stdio import printable
+from oarlock.base.stdio import printable
+from oarlock.cluster.quorum_size import spare_voters
 from oarlock.wire.admin_models import Role
 from oarlock.wire.machine_summary import MachineSummary, describe_machine, summarize_machine
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, count_lag, explain_pod_absence

@@ -16,7 +16,7 @@ import sys
 import structlog
 from pydantic import ValidationError
 
-from oarlock import stdio
+from oarlock.base import stdio
 from oarlock.version import __version__
 
 from . import logs

@@ -21,12 +21,12 @@ from urllib.parse import quote
 import httpx
 from pydantic import BaseModel, ValidationError
 
+from oarlock.cluster.copy_time import copy_seconds
+from oarlock.recovery.steps import AdminCall
 from oarlock.tls import TlsError, client_context, load_pair, pem
 from oarlock.tls.ca import issue
 from oarlock.wire import admin_models, auth_models
-from oarlock.wire.copy_time import copy_seconds
 from oarlock.wire.problem import Problem
-from oarlock.wire.recovery_steps import AdminCall
 
 from . import names
 from .state.observed import Endpoint

@@ -7,7 +7,7 @@ import sys
 
 import structlog
 
-from oarlock.stdio import escape_values
+from oarlock.base.stdio import escape_values
 
 
 def configure(level: str, format_: str) -> None:

@@ -12,8 +12,8 @@ from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 from prometheus_client.core import CounterMetricFamily
 from prometheus_client.registry import Collector
 
-from oarlock import stdio
-from oarlock.metric_declarations import FLAG, Metric, MetricType
+from oarlock.base import stdio
+from oarlock.base.metric_declarations import FLAG, Metric, MetricType
 
 from . import names
 from .api.status import Condition

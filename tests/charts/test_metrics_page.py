@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tools.metrics import page
 
-from oarlock.metric_declarations import Metric, Section
+from oarlock.base.metric_declarations import Metric, Section
 
 
 def test_page_has_a_table_row_for_each_metric() -> None:

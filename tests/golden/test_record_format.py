@@ -14,7 +14,7 @@ from tests.golden.kv.replay import apply_entry, digest_of, new_store
 from tests.support.record_damage import raw_records
 from tests.support.state_machine_driver import Driver
 
-from oarlock.cluster_versions import PAGED_RECORDS_SINCE
+from oarlock.cluster.versions import PAGED_RECORDS_SINCE
 from oarlock.kv import KvMachine, encode_delete, encode_put
 from oarlock.kv.commands import Enter, GrantLease, encode
 from oarlock.machine import Command

@@ -20,7 +20,7 @@ from tests.operator import oracles
 from tests.operator.fake.cluster import NAME, Crash, Oracle
 from tests.operator.fake.faults import CALM, Chaos, FaultRates
 
-from oarlock.quorum_size import quorum
+from oarlock.cluster.quorum_size import quorum
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller.reconcile import Reconciler

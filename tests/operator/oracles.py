@@ -15,7 +15,7 @@ from tests.operator.fake import tls
 from tests.operator.fake.controllers import OUT_OF_SERVICE, PROTECTION, host_of, ready, refusal
 from tests.operator.fake.raft import Disk, Group, Oracle
 
-from oarlock.quorum_size import quorum
+from oarlock.cluster.quorum_size import quorum
 from oarlock.wire import admin_models as admin
 from oarlock.wire.admin_models import Drain, State
 from oarlock_operator import names

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from tests.operator.fake.cluster import NAME, Crash, Sim
 from tests.operator.planner.support import condition_of
 
-from oarlock.quorum_size import quorum
+from oarlock.cluster.quorum_size import quorum
 from oarlock_operator import names
 from oarlock_operator.controller.reconcile import Reconciler
 

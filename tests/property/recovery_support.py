@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from oarlock.recovery.steps import AdminCall, AdminFailure, AdminReply
 from oarlock.wire.admin_models import (
     ConfigurationModel,
     FreezeRequest,
@@ -14,7 +15,6 @@ from oarlock.wire.admin_models import (
     StatusResponse,
     UnfreezeRequest,
 )
-from oarlock.wire.recovery_steps import AdminCall, AdminFailure, AdminReply
 
 
 def member(name: str) -> MemberModel:

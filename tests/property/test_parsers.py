@@ -36,6 +36,7 @@ from oarlock.api.http.request_headers import RequestHeaders, fence_of
 from oarlock.api.kv import keys, listing, parameters, watch
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.client.responses import error_of
+from oarlock.cluster.token import decode_token
 from oarlock.errors import Error as OarlockError
 from oarlock.kv import KvMachine
 from oarlock.kv.commands import decode_operation, encode_delete, encode_put
@@ -79,7 +80,6 @@ from oarlock.wire.admin_models import (
     ResetRequest,
     TransferRequest,
 )
-from oarlock.wire.token import decode_token
 
 MEMBER = Member("a-00000000000000ff", "http://a:2380", "http://a:2379")
 PLACED = PlacedConfiguration(3, 1, Configuration((MEMBER,)))

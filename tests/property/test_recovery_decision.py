@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterator, Sequence
 import pytest
 from tests.property.recovery_support import configuration, member
 
+from oarlock.recovery.decision import decide_recovery
 from oarlock.wire.admin_models import ConfigurationModel, FrozenResponse
-from oarlock.wire.recovery_decision import decide_recovery
 
 NAMES = "abcd"
 

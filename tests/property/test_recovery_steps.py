@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 from tests.property.recovery_support import CLUSTER, member, three
 
+from oarlock.recovery.steps import AdminCall, AdminFailure, AdminReply, RecoverySteps, cancel, freeze, recover
 from oarlock.wire.admin_models import (
     FreezeRequest,
     RecoverRequest,
 )
-from oarlock.wire.recovery_steps import AdminCall, AdminFailure, AdminReply, RecoverySteps, cancel, freeze, recover
 
 
 def drive(steps: RecoverySteps[Any], serve: Callable[[AdminCall], AdminReply]) -> Any:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from oarlock.revision_jump import EPOCH_SECONDS, LUA_LIMIT, RevisionJump, first_revision, legacy_first_revision
+from oarlock.cluster.revision_jump import EPOCH_SECONDS, LUA_LIMIT, RevisionJump, first_revision, legacy_first_revision
 
 YEAR = 365 * 86400
 WRITES_PER_SECOND = 60_000

@@ -12,7 +12,7 @@ from tests.support.record_damage import overwrite, raw_records
 from tests.support.state_machine_driver import Driver, TickingClock, never
 
 from oarlock import Machine, Table, command
-from oarlock.cluster_versions import PAGED_RECORDS_SINCE, RANGES_SINCE
+from oarlock.cluster.versions import PAGED_RECORDS_SINCE, RANGES_SINCE
 from oarlock.kv import KvMachine, encode_put
 from oarlock.machine import Command, RecordDamaged
 from oarlock.machine.scrub import Scrub

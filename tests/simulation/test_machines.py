@@ -9,7 +9,7 @@ from tests.simulation.infrastructure.scheduler import Violated
 from tests.simulation.scenario import opened, run_scenario
 from tests.simulation.scenarios.machines import Account, DriftingScenario, Movers, SavingsScenario
 
-from oarlock.cluster_versions import LATEST_VERSION
+from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.runtime.replica.replica import Replica
 
 EVENTS = 8_000

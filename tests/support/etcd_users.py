@@ -6,7 +6,7 @@ from tests.support.etcd_client import EtcdClient
 from tests.support.process_cluster import ProcessCluster
 from tests.support.waiting import async_wait_until
 
-from oarlock.cluster_versions import USERS_SINCE
+from oarlock.cluster.versions import USERS_SINCE
 
 PASSWORD = "correct horse.battery"
 DENIED = ("PERMISSION_DENIED", "etcdserver: permission denied")

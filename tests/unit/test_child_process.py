@@ -12,8 +12,8 @@ import sys
 import pytest
 from tests.support.backup_files import intact_backup
 
-from oarlock import child_process
 from oarlock.archive.writing.bases import prepare_base
+from oarlock.base import child_process
 from oarlock.etcd_snapshot.export_process import running_export
 
 FORBID_NICE = "import os\ndef nice(_): raise PermissionError(1, 'forbidden')\nos.nice = nice\n"
@@ -90,7 +90,7 @@ async def test_cancellation_kills_and_reaps_the_child(program, tmp_path) -> None
 def test_child_runs_until_its_parent_is_killed(program, preparation) -> None:
     module = program("time.sleep(0.1); print('running', flush=True); time.sleep(60)")
     body = f"{preparation}; child_process.start({module!r}, stdin=subprocess.DEVNULL).wait()"
-    command = [sys.executable, "-c", f"import os, subprocess; from oarlock import child_process; {body}"]
+    command = [sys.executable, "-c", f"import os, subprocess; from oarlock.base import child_process; {body}"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, env={**os.environ, "PYTHONPATH": sys.path[0]}) as parent:
         line = parent.stdout.readline()
         parent.send_signal(signal.SIGKILL)

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from oarlock.cluster_scope import check_scope, may_follow, scope_of, scopes_differ
+from oarlock.cluster.scope import check_scope, may_follow, scope_of, scopes_differ
 from oarlock.peers.client import HandshakeRejected, is_cluster_mismatch, removed_by
 from oarlock.peers.duplicates import MAX_TRACKED, Duplicates
 from oarlock.peers.handshake import Handshake, HandshakeKind, LocalIdentity, Process, make_handshake

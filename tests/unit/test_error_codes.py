@@ -9,7 +9,7 @@ import pytest
 
 import oarlock
 from oarlock.api.http.errors import to_problem
-from oarlock.error_codes import ADMIN_ERRORS, CLIENT_ERRORS
+from oarlock.cluster.error_codes import ADMIN_ERRORS, CLIENT_ERRORS
 from oarlock.peers.messages import ForwardResult
 from oarlock.runtime.errors import Disabled, disk_error, no_leader, out_of_space, overloaded, stopping, unknown_outcome
 from oarlock.runtime.replica.forwarding import ERROR, from_wire, to_wire

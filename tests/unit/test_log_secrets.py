@@ -18,7 +18,7 @@ NODE = "from oarlock.cli.process.log_setup import *; configure(LogFormat({0!r}),
 OPERATOR = "from oarlock_operator.logs import configure; configure('DEBUG', {0!r})"
 BAD_LUCK = """
 import logging
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 
 def serve(authorization, key):
     try:

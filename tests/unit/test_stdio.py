@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from oarlock.stdio import BackgroundWriter
+from oarlock.base.stdio import BackgroundWriter
 
 pytestmark = pytest.mark.timeout(60)
 
@@ -97,7 +97,7 @@ def test_write_is_reentrant(pipe):
 
 FULL_DISK = """
 import resource
-from oarlock import stdio
+from oarlock.base import stdio
 stdio.write_in_background()
 print("first")
 stdio.flush()
@@ -118,7 +118,7 @@ def test_line_truncated_by_a_full_disk_does_not_corrupt_the_next_line(tmp_path):
 
 CLOSED = """
 import sys
-from oarlock import stdio
+from oarlock.base import stdio
 stdio.write_in_background()
 print("nothing"); print("nothing", file=sys.stderr)
 sys.exit(open("/dev/null").fileno() < 3)

@@ -1,4 +1,4 @@
-"""`oarlock.system` falls back when a call is missing or unsupported, and never when the disk fails."""
+"""`oarlock.base.system` falls back when a call is missing or unsupported, and never when the disk fails."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ import pytest
 from structlog.testing import capture_logs
 from tests import macos
 
-from oarlock import system
+from oarlock.base import system
 from oarlock.cli import download_target
 from oarlock.storage.filesystem import RealFiles, replace_file
 
@@ -201,7 +201,7 @@ def test_keepalive_leaves_out_options_that_are_missing_or_rejected(monkeypatch: 
 def test_simulated_macos_lacks_linux_calls_and_still_gets_keepalive_and_enough_files() -> None:
     program = """
 import os, pytest, socket
-from oarlock import system
+from oarlock.base import system
 assert not hasattr(os, "fdatasync") and not hasattr(socket, "TCP_KEEPIDLE")
 assert system._libc_function("prctl") is None and system._libc_function("write") is not None
 pytest.raises(FileNotFoundError, open, "/proc/self/status")
@@ -244,6 +244,8 @@ def platform_dependent(source: str) -> list[int]:
 @pytest.mark.slow
 def test_no_other_module_detects_the_platform_or_reads_proc() -> None:
     assert sorted(platform_dependent('f"/proc/{pid}"\nhasattr(os, "x")\nsys.platform\nos.getpid()')) == [1, 2, 3]
-    sources = {*(ROOT / "node").rglob("*.py"), *(ROOT / "operator").rglob("*.py")} - {ROOT / "node/oarlock/system.py"}
+    sources = {*(ROOT / "node").rglob("*.py"), *(ROOT / "operator").rglob("*.py")} - {
+        ROOT / "node/oarlock/base/system.py"
+    }
     assert len(sources) > 100
     assert [f"{path}:{line}" for path in sources for line in platform_dependent(path.read_text())] == []

@@ -2,7 +2,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from oarlock.times import format_time, parse_time, unix_ms
+from oarlock.base.times import format_time, parse_time, unix_ms
 
 NOW = datetime(2027, 1, 31, 15, 35, tzinfo=UTC)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from oarlock.transfer_target import choose_transfer_target
+from oarlock.cluster.transfer_target import choose_transfer_target
 
 
 @pytest.mark.parametrize(

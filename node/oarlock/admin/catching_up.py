@@ -10,8 +10,8 @@ import time
 from typing import Final
 
 from oarlock.admin.client import NON_VOTING_STATES, SEARCH_SECONDS, AdminClient
+from oarlock.cluster.quorum_size import spare_voters
 from oarlock.errors import CallError
-from oarlock.quorum_size import spare_voters
 from oarlock.wire.admin_models import State, StatusResponse
 from oarlock.wire.serving import explain_unable_to_serve, is_intact
 

@@ -29,7 +29,7 @@ from oarlock.client.diagnostics import (
     problem_of,
     trusted_context,
 )
-from oarlock.cluster_scope import may_follow
+from oarlock.cluster.scope import may_follow
 from oarlock.errors import CallError, WrongEndpoint
 from oarlock.version import __version__
 from oarlock.wire.admin_models import ConfigurationModel, Role, State, StatusResponse

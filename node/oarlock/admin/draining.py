@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from oarlock.admin.client import SEARCH_SECONDS, AdminClient
+from oarlock.cluster.transfer_target import choose_transfer_target
 from oarlock.errors import CallError
-from oarlock.transfer_target import choose_transfer_target
 from oarlock.wire.admin_models import Drain, DrainResponse, StatusResponse, TransferResponse
 
 DRAIN_SECONDS: Final = 10.0  # The removal waits at most this long for the member's clients to leave.

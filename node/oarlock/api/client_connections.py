@@ -12,7 +12,7 @@ from collections.abc import Set
 from typing import Final
 
 from oarlock.api.transport.connections import Connection
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.runtime.client_lifecycle import REJECT, Kind
 from oarlock.runtime.node import Node
 

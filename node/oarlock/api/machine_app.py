@@ -36,9 +36,9 @@ from oarlock.api.routing.dispatch import Endpoint, Request, bind_routes, index_e
 from oarlock.api.routing.event_stream import ProgressMessage, heartbeat_of, open_stream
 from oarlock.api.routing.parameters import CONSISTENCY, DETAILS, IDEMPOTENCY, MIN_REVISION
 from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, stream_of
+from oarlock.base.event_logging import log
 from oarlock.codec import InvalidArguments
 from oarlock.errors import Error, NotYet, Rejected
-from oarlock.event_logging import log
 from oarlock.machine import Result, Status
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node

@@ -34,7 +34,7 @@ from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_values import number, parse_query
 from oarlock.api.load.report import REPORT_PATH, own_report, parse_seconds
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.peers.handshake import HEADER_NAME, BadHandshake, decode_handshake, split_url
 from oarlock.peers.log_page import LOG_PATH
 from oarlock.peers.outgoing import DIRECT_KEY

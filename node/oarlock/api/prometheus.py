@@ -19,8 +19,8 @@ from oarlock.api.metrics.etcd import ETCD_METRICS
 from oarlock.api.metrics.machine import MACHINE_METRICS, MachineScrape
 from oarlock.api.metrics.member import MEMBER_METRICS
 from oarlock.api.metrics.scrape import Scrape
+from oarlock.base.metric_declarations import Metric, exported_fields
 from oarlock.machine.errors import DAMAGE_ERRORS
-from oarlock.metric_declarations import Metric, exported_fields
 from oarlock.peers.options import PeerCounters
 from oarlock.runtime.errors import DamagedState
 from oarlock.runtime.metrics import Counters

@@ -13,7 +13,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from oarlock import system
 from oarlock.api.client_connections import ClientConnections
 from oarlock.api.client_port import ClientApp
 from oarlock.api.grpc.detection import ProtocolDetector
@@ -27,6 +26,7 @@ from oarlock.api.http.server import Detector, EmbeddedConfig, PortServer, config
 from oarlock.api.ops_port import OpsApp
 from oarlock.api.peer_port import PeerApp
 from oarlock.api.transport.connections import sweep_connections
+from oarlock.base import system
 from oarlock.runtime.node import Node
 from oarlock.tls import ClientCa, Credentials, Mode
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from oarlock.archive.names import TIME, BaseName, ChunkName, parse_name
+from oarlock.base.times import format_time
 from oarlock.stores.interface import PARTIAL
-from oarlock.times import format_time
 
 WRONG_TIME_MS = 60_000
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from oarlock.archive.writing.state import ArchiverState
-from oarlock.metric_declarations import Metric
+from oarlock.base.metric_declarations import Metric
 
 ARCHIVER_METRICS: tuple[Metric[ArchiverState], ...] = (
     Metric(

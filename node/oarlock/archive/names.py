@@ -15,10 +15,10 @@ import re
 from datetime import datetime
 from typing import NamedTuple
 
+from oarlock.base.times import format_time, unix_ms
+from oarlock.cluster.timelines import split_timeline as split_timeline
+from oarlock.cluster.timelines import timeline_name as timeline_name
 from oarlock.peers.log_page import EntryId
-from oarlock.times import format_time, unix_ms
-from oarlock.wire.timelines import split_timeline as split_timeline
-from oarlock.wire.timelines import timeline_name as timeline_name
 
 OWNER = "owner.txt"
 DIGEST_CHARACTERS = 32

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from oarlock import system
+from oarlock.base import system
 
 _PREFIX = "oarlock-archive-scratch-"
 _LOCK = "lock"

@@ -6,7 +6,7 @@ import gc
 import signal
 import sys
 
-from oarlock import stdio
+from oarlock.base import stdio
 
 LONG_RUNNING = ("serve", "dev")
 WRAPPERS = ("lock", "elect")

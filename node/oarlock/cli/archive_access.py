@@ -16,13 +16,13 @@ import typer
 
 from oarlock.archive.encryption import parse_identities
 from oarlock.archive.errors import ArchiveError
+from oarlock.base.times import unix_ms
 from oarlock.cli.download_target import exit_on_signals
 from oarlock.cli.inputs import read_up_to
 from oarlock.cli.output import USAGE, CommandError, print_note
 from oarlock.cli.progress import progress_notes
 from oarlock.stores.interface import BackupStore, StoreError
 from oarlock.stores.urls import open_url
-from oarlock.times import unix_ms
 
 if TYPE_CHECKING:
     from oarlock.archive.reading.reader import Reader

@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from oarlock.base.urls import is_base_url
 from oarlock.cli.output import USAGE, CommandError, print_note
 from oarlock.cli.process.token_reload import read_token
 from oarlock.cli.redaction import HIDDEN
 from oarlock.tls import TlsError
-from oarlock.urls import is_base_url
 
 if TYPE_CHECKING:  # Each command imports only the client that it needs, which shortens its startup time.
     from oarlock.admin.client import AdminClient

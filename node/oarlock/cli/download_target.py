@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
-from oarlock import system
+from oarlock.base import system
 from oarlock.cli.output import USAGE, CommandError
 
 STDOUT = 1

@@ -17,9 +17,9 @@ from typing import Any, NoReturn
 
 import typer
 
+from oarlock.base.stdio import printable
 from oarlock.cli.redaction import redacted
 from oarlock.errors import CallError
-from oarlock.stdio import printable
 
 FAILED = 1
 USAGE = 2

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from oarlock.revision_jump import LUA_LIMIT, MAX_REVISION
+from oarlock.cluster.revision_jump import LUA_LIMIT, MAX_REVISION
 
 BumpRevisionOption = Annotated[
     int | None,

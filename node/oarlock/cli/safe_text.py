@@ -11,7 +11,7 @@ import re
 import shlex
 from collections.abc import Iterable, Sequence
 
-from oarlock.stdio import printable
+from oarlock.base.stdio import printable
 
 _BINARY = "base64:"
 _BACKSLASH = re.compile(r"\\(?=(.))", re.DOTALL)

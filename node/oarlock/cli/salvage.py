@@ -12,7 +12,7 @@ from pathlib import Path
 import lmdb
 from lmdb.verify import VerifyError
 
-from oarlock import system
+from oarlock.base import system
 from oarlock.cli.backup_check import inspect_backup
 from oarlock.cli.output import CommandError
 from oarlock.kv import KvMachine

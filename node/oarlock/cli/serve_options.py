@@ -22,8 +22,8 @@ from oarlock.cli.process.log_setup import LogFormat, LogLevel
 from oarlock.cli.process.memory_limit import memory_limit_bytes
 from oarlock.cli.process.option_parameters import from_options
 from oarlock.cli.process.token_reload import read_tokens
-from oarlock.cluster_scope import check_scope
-from oarlock.request_limits import DEFAULT_REQUEST_BYTES, DEFAULT_TXN_OPERATIONS
+from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES, DEFAULT_TXN_OPERATIONS
+from oarlock.cluster.scope import check_scope
 from oarlock.runtime.options import Section, option
 from oarlock.runtime.settings import DEFAULT_ADMISSION_SECONDS, DEFAULT_KEEP_REVISIONS, NodeSettings
 from oarlock.runtime.sharing.memory import MIN_BUDGET_BYTES, budget_for

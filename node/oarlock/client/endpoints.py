@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 import httpx
 
-from oarlock.urls import is_base_url
+from oarlock.base.urls import is_base_url
 
 DEFAULT_ENDPOINTS = "http://127.0.0.1:2379"
 AVOID_SECONDS = 30.0

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
+from oarlock.base.wait_time import checked_wait
 from oarlock.client.calls import Calls
 from oarlock.client.retries import Steps
 from oarlock.client.typed_calls import Method
-from oarlock.wait_time import checked_wait
 
 P = ParamSpec("P")
 R = TypeVar("R")

@@ -20,11 +20,12 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Generic, TypeVar, cast
 
+from oarlock.base.event_logging import log
+from oarlock.base.wait_time import checked_wait
 from oarlock.client.retries import uuid7
 from oarlock.embedded.lifecycle import Lifecycle, public_error
 from oarlock.embedded.retries import KeyBudget, WriteAttempts, is_temporary
 from oarlock.errors import Error, MachineError, NotYet, Rejected
-from oarlock.event_logging import log
 from oarlock.machine import Result, Status
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import is_damage
@@ -46,7 +47,6 @@ from oarlock.typed.execution.timer_commands import Handled
 from oarlock.typed.inspection import RowPage
 from oarlock.typed.log_entries import Wait
 from oarlock.typed.user_errors import describe, is_a
-from oarlock.wait_time import checked_wait
 
 FIRST_PAUSE_SECONDS = 0.02
 LAST_PAUSE_SECONDS = 0.5

@@ -21,8 +21,8 @@ import httpx
 
 from oarlock.admin.client import AdminClient, http_client
 from oarlock.admin.membership_edits import add_learners, member_of, update_urls
+from oarlock.base.event_logging import log
 from oarlock.errors import CallError, WrongEndpoint
-from oarlock.event_logging import log
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.wire.admin_models import State, StatusResponse

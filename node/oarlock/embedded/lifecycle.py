@@ -14,12 +14,12 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 
 from oarlock.api.http.asgi import Receive, Scope, Send
+from oarlock.base.event_logging import log
+from oarlock.cluster.error_codes import http_status
 from oarlock.embedded.app import EmbeddedApp
 from oarlock.embedded.discovery import Discovery
 from oarlock.embedded.host_server import HostServer
-from oarlock.error_codes import http_status
 from oarlock.errors import Error, MachineError
-from oarlock.event_logging import log
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import Node

@@ -22,7 +22,8 @@ from starlette.responses import Response
 from oarlock.api.framework.app_factory import problem_response
 from oarlock.api.http.asgi import Receive, Scope, Send
 from oarlock.api.http.errors import ApiError
-from oarlock.cluster_scope import check_scope
+from oarlock.cluster.scope import check_scope
+from oarlock.cluster.token import decode_token
 from oarlock.embedded import cluster_admin
 from oarlock.embedded.app import NO_TOKEN
 from oarlock.embedded.calls import Calls, checked_key, checked_keyed_wait
@@ -45,7 +46,6 @@ from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.calls import accepts_command_keyword
 from oarlock.typed.failed_timers import AsyncFailedTimers
 from oarlock.typed.user_errors import plain_rejection, retry_after_ms
-from oarlock.wire.token import decode_token
 
 M = TypeVar("M", bound=Machine)
 P = ParamSpec("P")

@@ -31,9 +31,9 @@ from urllib.parse import urlsplit
 from oarlock.api.http.asgi import Receive, Scope, Send, respond_problem
 from oarlock.api.http.errors import ApiError
 from oarlock.api.server import Servers, bind
+from oarlock.base.event_logging import log
 from oarlock.embedded.lifecycle import DirectoryBusy, Lifecycle, stopped_error
 from oarlock.errors import Error, Outcome
-from oarlock.event_logging import log
 from oarlock.peers.handshake import BadHandshake, split_url
 from oarlock.runtime.queries.threads import QueryThread
 

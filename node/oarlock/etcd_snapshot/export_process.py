@@ -16,7 +16,7 @@ from typing import BinaryIO, Final
 
 import msgspec
 
-from oarlock import child_process
+from oarlock.base import child_process
 from oarlock.etcd_snapshot import export_child
 from oarlock.etcd_snapshot.export_child import DAMAGED_EXIT_CODE, ExportHeader
 

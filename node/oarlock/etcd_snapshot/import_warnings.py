@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from oarlock.etcd_messages import etcdserverpb as pb
-from oarlock.etcd_snapshot import layout
-from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
-from oarlock.etcd_snapshot.decoding import decode_message
-from oarlock.etcd_snapshot.importer import ImportSummary, stored_compact_revision
-from oarlock.request_limits import (
+from oarlock.cluster.request_limits import (
     CEILING_REQUEST_BYTES,
     CEILING_TXN_OPERATIONS,
     DEFAULT_REQUEST_BYTES,
     DEFAULT_TXN_OPERATIONS,
 )
+from oarlock.etcd_messages import etcdserverpb as pb
+from oarlock.etcd_snapshot import layout
+from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
+from oarlock.etcd_snapshot.decoding import decode_message
+from oarlock.etcd_snapshot.importer import ImportSummary, stored_compact_revision
 
 
 def import_warnings(reader: SnapshotReader, summary: ImportSummary) -> Iterator[str]:

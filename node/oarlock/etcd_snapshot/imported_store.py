@@ -12,7 +12,7 @@ from typing import Final, Self
 
 from msgspec.structs import replace
 
-from oarlock.cluster_versions import LARGE_REQUESTS_SINCE, RANGES_SINCE, USERS_SINCE
+from oarlock.cluster.versions import LARGE_REQUESTS_SINCE, RANGES_SINCE, USERS_SINCE
 from oarlock.etcd_snapshot.decoding import Change
 from oarlock.etcd_snapshot.users import Accounts
 from oarlock.kv import KvMachine

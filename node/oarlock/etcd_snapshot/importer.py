@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
 
+from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
 from oarlock.etcd_snapshot import layout
 from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
 from oarlock.etcd_snapshot.decoding import Change, decode_change, decode_lease, decode_revision, quoted
@@ -24,7 +25,6 @@ from oarlock.etcd_snapshot.imported_store import ImportedStore
 from oarlock.etcd_snapshot.users import Accounts, read_accounts
 from oarlock.kv.encoding import MAX_KEY_BYTES
 from oarlock.kv.leases import MAX_LEASES
-from oarlock.request_limits import CEILING_REQUEST_BYTES
 
 MAX_LISTED: Final = 100
 MIN_TTL_SECONDS: Final = 2

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import cached_property
 
-from oarlock.cluster_versions import LATEST_VERSION
+from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.kv import checks, compaction, key_count, query, restore, retention
 from oarlock.kv.apply.session import KvSession
 from oarlock.kv.commands import encode_compact, pack_number

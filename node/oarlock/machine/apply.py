@@ -19,7 +19,7 @@ from typing import NamedTuple
 import lmdb
 import msgspec
 
-from oarlock.cluster_versions import AUTH_SINCE, PAGED_RECORDS_SINCE, USERS_SINCE, WRITE_TIME_SINCE
+from oarlock.cluster.versions import AUTH_SINCE, PAGED_RECORDS_SINCE, USERS_SINCE, WRITE_TIME_SINCE
 from oarlock.machine import applied_metadata, state_records
 from oarlock.machine.auth import AuthSession, AuthState
 from oarlock.machine.change_records import BY_CLUSTER, BY_TOKEN, anonymous_record

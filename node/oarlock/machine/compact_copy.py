@@ -21,7 +21,7 @@ from typing import Final
 
 import lmdb
 
-from oarlock import child_process, system
+from oarlock.base import child_process, system
 from oarlock.machine.errors import StateDamaged, is_damage
 from oarlock.machine.map_size import map_bytes
 from oarlock.machine.read_ahead import bounded_read_ahead, is_large, preload_if_small

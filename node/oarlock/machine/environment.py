@@ -31,7 +31,7 @@ from typing import NamedTuple
 
 import lmdb
 
-from oarlock import system
+from oarlock.base import system
 from oarlock.machine import applied_metadata, meta_page
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE, Applied
 from oarlock.machine.apply import AppliedState, ApplyJob, OwnTrees

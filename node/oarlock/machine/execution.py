@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple, Protocol
 
-from oarlock.cluster_versions import LATEST_VERSION
+from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.machine.command import MEMBER, Command, Result
 from oarlock.machine.thread_reader import ThreadReader
 

@@ -20,7 +20,7 @@ from hashlib import blake2b
 import msgspec
 from msgspec import Struct
 
-from oarlock.cluster_versions import LARGE_REQUESTS_SINCE
+from oarlock.cluster.versions import LARGE_REQUESTS_SINCE
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE, read_position
 from oarlock.machine.checksums import damaged, decoded
 from oarlock.machine.command import Command, Result, Status

@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from oarlock import system
+from oarlock.base import system
 
 SMALL_FILE_BYTES = 128 << 20
 READ_PER_WRITTEN_BYTE: Final = 3

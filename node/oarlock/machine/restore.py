@@ -14,6 +14,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import NamedTuple
 
+from oarlock.cluster.revision_jump import DEFAULT_JUMP, EXTRACTED_NEEDS_JUMP, MAX_REVISION, RevisionJump, first_revision
 from oarlock.machine.applied_metadata import StatePosition, read_position, write_configuration, write_position
 from oarlock.machine.apply import OwnTrees
 from oarlock.machine.auth import delete_tokens
@@ -25,7 +26,6 @@ from oarlock.machine.read_ahead import bounded_read_ahead
 from oarlock.machine.tree_handles import with_own_trees
 from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration, PlacedConfiguration
-from oarlock.revision_jump import DEFAULT_JUMP, EXTRACTED_NEEDS_JUMP, MAX_REVISION, RevisionJump, first_revision
 
 
 class RestoredState(NamedTuple):

@@ -17,7 +17,7 @@ from typing import TypeAlias
 import lmdb
 import msgspec
 
-from oarlock.cluster_versions import PAGED_RECORDS_SINCE
+from oarlock.cluster.versions import PAGED_RECORDS_SINCE
 from oarlock.machine import applied_metadata, auth, idempotency, records, state_records
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE, StatePosition
 from oarlock.machine.errors import NewerState, WrongState

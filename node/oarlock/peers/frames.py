@@ -17,7 +17,7 @@ import struct
 
 import google_crc32c
 
-from oarlock.request_limits import CEILING_REQUEST_BYTES
+from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
 
 MAX_FRAME_BYTES = CEILING_REQUEST_BYTES + (4 << 20)
 """The maximum size of a frame's payload.

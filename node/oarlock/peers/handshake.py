@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec import Struct
 
-from oarlock.cluster_scope import scopes_differ
+from oarlock.cluster.scope import scopes_differ
 from oarlock.raft.types import NodeId
 
 FORMAT_VERSION = 1

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass
 
-from oarlock.metric_declarations import Section, metric_field
+from oarlock.base.metric_declarations import Section, metric_field
 
 TLS_TIMEOUT_FACTOR = 5  # Opening a stream with TLS may take this many dial timeouts after the TCP connection is made.
 

@@ -17,7 +17,7 @@ import time
 import traceback
 from collections.abc import Callable
 
-from oarlock import system
+from oarlock.base import system
 from oarlock.machine.execution import Round
 from oarlock.runtime.errors import thread_failure_as_os_error
 from oarlock.runtime.freeze_record import FreezeRecord

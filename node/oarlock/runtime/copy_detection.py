@@ -12,8 +12,8 @@ import dataclasses
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from oarlock.cluster_scope import address_of
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
+from oarlock.cluster.scope import address_of
 from oarlock.raft.types import PlacedConfiguration
 from oarlock.runtime.errors import Disabled
 from oarlock.runtime.startup.data_origin import foreign_origin, previous_url, without_original_urls

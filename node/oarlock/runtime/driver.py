@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.machine.command import MEMBER, Command, Result, changes_access
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateDamaged

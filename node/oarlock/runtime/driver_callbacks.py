@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.peers.transport import Transport
 from oarlock.raft.core import Core, Outline
 from oarlock.raft.state import Role

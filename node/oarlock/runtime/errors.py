@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import ClassVar, Literal, Self
 
-from oarlock.error_codes import Variant
+from oarlock.cluster.error_codes import Variant
 from oarlock.machine.errors import CannotApply, NewerState, UnknownEntry
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.storage.errors import SPACE_ERRNOS, NewerFormat
@@ -32,9 +32,10 @@ class StateDiverged(Exception):
 class RequestError(Exception):
     """A request that was not carried out, or whose result is not known.
 
-    `code` is stable, and `oarlock.error_codes` explains it. The outcome `not_applied` guarantees that the command will
-    never take effect. `retry_after_seconds` suggests how long to wait before a retry, and is 0 if there is no
-    suggestion. When a member rejects a request because it is not the leader, `leader` names the leader if it is known.
+    `code` is stable, and `oarlock.cluster.error_codes` explains it. The outcome `not_applied` guarantees that the
+    command will never take effect. `retry_after_seconds` suggests how long to wait before a retry, and is 0 if there is
+    no suggestion. When a member rejects a request because it is not the leader, `leader` names the leader if it is
+    known.
     """
 
     variant: ClassVar[Variant] = ""

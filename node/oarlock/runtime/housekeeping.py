@@ -12,7 +12,7 @@ from collections.abc import Awaitable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.machine.command import MEMBER, Result
 from oarlock.machine.interruption import interruptible
 from oarlock.raft.state import Role

@@ -7,7 +7,7 @@ import contextlib
 
 import msgspec
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.runtime.errors import Disabled, RequestError, disk_error
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.identity import Identity

@@ -18,7 +18,7 @@ from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from oarlock import system
+from oarlock.base import system
 from oarlock.machine.interface import Inspector
 from oarlock.machine.verify import Check, Verdict
 from oarlock.peers.client import PeerClient

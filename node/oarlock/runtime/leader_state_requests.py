@@ -23,7 +23,7 @@ from typing import Final, Protocol
 
 import msgspec
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.machine.command import MEMBER, Command, Result, decode_batch
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import DAMAGE_ERRORS

@@ -19,8 +19,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
 
-from oarlock.cluster_scope import scope_of
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
+from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
+from oarlock.cluster.scope import scope_of
+from oarlock.cluster.transfer_target import choose_transfer_target
 from oarlock.machine import errors as machine_errors
 from oarlock.machine.command import MEMBER, Command, Result
 from oarlock.machine.environment import Environment
@@ -32,7 +34,6 @@ from oarlock.peers.tokens import ClusterTokens
 from oarlock.peers.transport import Transport
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, Member, NodeId, SnapshotMeta
-from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.runtime import copy_detection
 from oarlock.runtime.admin import cluster_operations, force_new_cluster
 from oarlock.runtime.admin.divergence_check import repair_if_damaged
@@ -75,7 +76,6 @@ from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, OutOfSpace
 from oarlock.storage.identity import RestoreRecord
 from oarlock.tls import Credentials
-from oarlock.transfer_target import choose_transfer_target
 
 T = TypeVar("T")
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
 
-from oarlock.cluster_scope import scope_of
+from oarlock.cluster.scope import scope_of
 from oarlock.runtime.options import Section, Unit, option
 
 DEFAULT_KEEP_REVISIONS = 10_000

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 from pathlib import Path
 
-from oarlock import system
+from oarlock.base import system
 from oarlock.storage.ballast import Ballast
 
 STATE_DIVISOR = 8  # The state file's reserve is the size of the ballast divided by this number.

@@ -17,8 +17,8 @@ from contextlib import closing, suppress
 
 import msgspec
 
-from oarlock import child_process
-from oarlock.event_logging import log
+from oarlock.base import child_process
+from oarlock.base.event_logging import log
 from oarlock.machine.interface import Inspector
 from oarlock.machine.verify import Check, Verdict, run_check
 from oarlock.runtime.errors import thread_failure_as_os_error

@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.kv.encoding import prefix_end
 from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix, upper_bound
 from oarlock.machine.auth import AuthState

@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager
 from copy import copy
 from typing import Final, NamedTuple
 
-from oarlock.cluster_versions import CHANGE_RECORDS_SINCE
+from oarlock.cluster.versions import CHANGE_RECORDS_SINCE
 from oarlock.kv import browsing
 from oarlock.kv.browsing import Group, KeySummary, Level, LockSummary, PreviewReader, RecordedChange
 from oarlock.kv.metadata import read_metadata

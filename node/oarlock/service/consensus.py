@@ -11,7 +11,7 @@ from hashlib import blake2b
 from time import perf_counter
 from typing import Any, Protocol, TypeVar
 
-from oarlock.cluster_versions import LARGE_REQUESTS_SINCE, TRANSACTIONS_SINCE
+from oarlock.cluster.versions import LARGE_REQUESTS_SINCE, TRANSACTIONS_SINCE
 from oarlock.kv.commands import Fenced, encode
 from oarlock.kv.lessor import LeaseRequest, encode_lease_request
 from oarlock.machine import Result, Status

@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from oarlock.cluster_versions import RANGES_SINCE
+from oarlock.cluster.versions import RANGES_SINCE
 from oarlock.kv.commands import Begin, encode
 from oarlock.service.consensus import Consensus
 from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError, check_ok

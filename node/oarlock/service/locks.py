@@ -21,7 +21,7 @@ from enum import Enum, auto
 from math import inf
 from typing import Final
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.kv import KeyValue, get
 from oarlock.kv.commands import Enter, Fenced, Hold, Leave, encode, numbers_of, queue_key
 from oarlock.kv.encoding import MAX_KEY_BYTES

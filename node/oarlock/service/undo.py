@@ -9,7 +9,7 @@ from __future__ import annotations
 from contextlib import AbstractContextManager
 from typing import Final, NamedTuple
 
-from oarlock.cluster_versions import REVERT_SINCE
+from oarlock.cluster.versions import REVERT_SINCE
 from oarlock.kv import RevisionUnavailable
 from oarlock.kv.commands import Revert, encode, numbers_of
 from oarlock.kv.history_search import Deletion, Deletions, Position, RevisionTimes, list_deletions, list_times

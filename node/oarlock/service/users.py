@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from oarlock.cluster_versions import USERS_SINCE
+from oarlock.cluster.versions import USERS_SINCE
 from oarlock.machine.auth import NO_SECRET, AuthState, digest_of
 from oarlock.machine.command import MEMBER, Command, Status
 from oarlock.machine.user_commands import (

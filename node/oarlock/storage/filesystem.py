@@ -19,8 +19,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import ClassVar, Protocol, TypeVar
 
-from oarlock import system
-from oarlock.event_logging import log
+from oarlock.base import system
+from oarlock.base.event_logging import log
 
 CHUNK_BYTES = 1024 * 1024
 WRITE_BYTES = 64 << 10

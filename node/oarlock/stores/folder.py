@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from oarlock import system
+from oarlock.base import system
 from oarlock.stores.interface import (
     PART_BYTES,
     PARTIAL,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 
-from oarlock.cluster_versions import EXECUTES_SINCE, LATEST_VERSION
+from oarlock.cluster.versions import EXECUTES_SINCE, LATEST_VERSION
 from oarlock.machine.interface import ContentSummary, MaintenanceLimits, StateSummary, Trees
 from oarlock.typed import metadata, restore
 from oarlock.typed.active_version import ActiveVersion

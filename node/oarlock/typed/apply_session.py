@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator
 from functools import cached_property
 
-from oarlock.cluster_versions import EXECUTES_SINCE
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
+from oarlock.cluster.versions import EXECUTES_SINCE
 from oarlock.machine.command import Result, Status
 from oarlock.machine.interface import ApplyContext, Trees
 from oarlock.typed import metadata

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from typing import Any, Protocol
 from uuid import UUID
 
-from oarlock.delays import Delay
+from oarlock.base.delays import Delay
 
 
 class Scheduler(Protocol):

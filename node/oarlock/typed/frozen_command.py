@@ -10,7 +10,7 @@ import inspect
 import re
 import time
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.typed.blocked_calls import BLOCK_MS, FROZE
 from oarlock.typed.definition import Machine
 from oarlock.typed.runtime_state import RuntimeState

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from hashlib import sha256
 
-from oarlock.cluster_versions import LATEST_VERSION
+from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.machine.errors import CannotRestore
 from oarlock.machine.interface import ContentSummary, StateSummary, Trees, hashed
 from oarlock.machine.tree_check import TreeCheck, check_trees

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.typed.active_version import ActiveVersions
 from oarlock.typed.blocked_calls import BlockedCalls
 from oarlock.typed.definition import Machine

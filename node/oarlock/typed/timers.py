@@ -17,8 +17,8 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from oarlock.cluster_versions import FAILED_TIMERS_SINCE
-from oarlock.delays import Delay, delay_seconds, to_milliseconds
+from oarlock.base.delays import Delay, delay_seconds, to_milliseconds
+from oarlock.cluster.versions import FAILED_TIMERS_SINCE
 from oarlock.errors import Rejected
 from oarlock.typed import key_codec
 from oarlock.typed.active_form import ActiveForm

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable
 from typing import Final
 
-from oarlock.delays import delay_seconds, to_milliseconds
+from oarlock.base.delays import delay_seconds, to_milliseconds
 from oarlock.errors import CODE_PATTERN, NotYet, Rejected
 
 

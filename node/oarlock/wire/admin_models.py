@@ -12,8 +12,8 @@ from typing import Annotated, Self
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
-from oarlock.cluster_scope import may_follow
-from oarlock.revision_jump import DEFAULT_JUMP, MAX_REVISION, RevisionJump
+from oarlock.cluster.revision_jump import DEFAULT_JUMP, MAX_REVISION, RevisionJump
+from oarlock.cluster.scope import may_follow
 
 
 class State(StrEnum):

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 from decimal import Decimal
 
-from oarlock.quorum_size import quorum
+from oarlock.cluster.quorum_size import quorum
 from oarlock.wire.admin_models import State
 from oarlock.wire.machine_summary import describe_failed_timers, describe_restriction
 from oarlock_kubectl.doctor.finding import Finding, format_kubectl, format_kubectl_raft

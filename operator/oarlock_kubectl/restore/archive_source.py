@@ -10,10 +10,10 @@ from typing import Annotated, Any
 import typer
 from pydantic import ValidationError
 
+from oarlock.base.stdio import printable
+from oarlock.base.times import format_time, parse_time, unix_ms
 from oarlock.cli.output import USAGE, CommandError, print_note
-from oarlock.revision_jump import MAX_REVISION
-from oarlock.stdio import printable
-from oarlock.times import format_time, parse_time, unix_ms
+from oarlock.cluster.revision_jump import MAX_REVISION
 from oarlock.wire.archive_models import ArchiveListing, Extracted
 from oarlock_kubectl.listing_pod import ListingPod
 from oarlock_kubectl.options import optional_name

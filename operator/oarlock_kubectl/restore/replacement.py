@@ -16,9 +16,9 @@ from pathlib import Path
 
 import typer
 
+from oarlock.base.stdio import printable
 from oarlock.cli.inputs import stdin_is_terminal
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, print_note
-from oarlock.stdio import printable
 from oarlock_kubectl.create_backup import build_backup, wait_for_backup
 from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Kubectl, missing_permission
 from oarlock_kubectl.restore.archive_source import require_archived

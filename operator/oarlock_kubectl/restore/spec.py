@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from oarlock.revision_jump import MARGIN, RevisionJump
-from oarlock.stdio import printable
+from oarlock.base.stdio import printable
+from oarlock.cluster.revision_jump import MARGIN, RevisionJump
 from oarlock_kubectl.restore.source import VerifiedBackup
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 from pydantic import Field
 
-from oarlock.revision_jump import MAX_REVISION
+from oarlock.cluster.revision_jump import MAX_REVISION
 
 from .base import Model
 from .destination import ONE_DESTINATION_RULE, Destination

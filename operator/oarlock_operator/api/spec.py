@@ -12,7 +12,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import Field, WithJsonSchema
 
-from oarlock.revision_jump import MAX_REVISION
+from oarlock.cluster.revision_jump import MAX_REVISION
 
 from .archive import ONE_POINT_RULE, Archive, RestoreTarget
 from .base import QUANTITY as QUANTITY

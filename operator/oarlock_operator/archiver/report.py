@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from oarlock.cluster.timelines import split_timeline, timeline_name
 from oarlock.wire.archive_models import ArchiverStatus
-from oarlock.wire.timelines import split_timeline, timeline_name
 
 from .. import names
 from ..api.archive import ArchiveStatus

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
-from oarlock.wire.copy_time import copy_seconds
+from oarlock.cluster.copy_time import copy_seconds
 
 from .. import names
 from ..api.backup import BackupSpec, ClusterName

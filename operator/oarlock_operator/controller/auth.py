@@ -19,10 +19,10 @@ from secrets import token_hex
 import structlog
 from pydantic import ValidationError
 
-from oarlock.cluster_versions import AUTH_SINCE
+from oarlock.cluster.token import generate_client_token
+from oarlock.cluster.versions import AUTH_SINCE
 from oarlock.tls.ca import issue
 from oarlock.wire.auth_models import AuthRequest, TokenRequest
-from oarlock.wire.token import generate_client_token
 
 from .. import names
 from ..admin_client import MemberClient, MemberError

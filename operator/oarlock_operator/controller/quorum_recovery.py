@@ -1,4 +1,4 @@
-"""Sends the requests of a quorum recovery to the members. `oarlock.wire.recovery_steps` defines the steps.
+"""Sends the requests of a quorum recovery to the members. `oarlock.recovery.steps` defines the steps.
 
 Invariants:
 
@@ -16,10 +16,9 @@ from collections.abc import Mapping
 from typing import TypeVar
 from urllib.parse import urlsplit
 
-from oarlock.revision_jump import MAX_REVISION, RevisionJump
-from oarlock.wire.admin_models import FreezeRequest, FrozenResponse, ResetRequest, StatusResponse
-from oarlock.wire.recovery_decision import RecoveryDecision, members_of
-from oarlock.wire.recovery_steps import (
+from oarlock.cluster.revision_jump import MAX_REVISION, RevisionJump
+from oarlock.recovery.decision import RecoveryDecision, members_of
+from oarlock.recovery.steps import (
     AdminCall,
     AdminFailure,
     AdminReply,
@@ -30,6 +29,7 @@ from oarlock.wire.recovery_steps import (
     recover,
     reset,
 )
+from oarlock.wire.admin_models import FreezeRequest, FrozenResponse, ResetRequest, StatusResponse
 
 from .. import names
 from ..admin_client import MemberClient, MemberError

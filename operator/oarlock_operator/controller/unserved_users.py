@@ -19,7 +19,7 @@ from functools import partial
 import structlog
 from pydantic import ValidationError
 
-from oarlock.wire.token import generate_client_token
+from oarlock.cluster.token import generate_client_token
 
 from .. import names
 from ..api.base import Manifest

@@ -12,11 +12,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from oarlock.cluster_scope import scope_of
-from oarlock.quorum_size import quorum
+from oarlock.cluster.quorum_size import quorum
+from oarlock.cluster.scope import scope_of
+from oarlock.recovery.decision import members_of
 from oarlock.tls import certificate_infos, matches_host
 from oarlock.wire.admin_models import ConfigurationModel, StatusResponse
-from oarlock.wire.recovery_decision import members_of
 
 from .. import names
 from ..api.base import Manifest

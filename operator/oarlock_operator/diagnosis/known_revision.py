@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from oarlock.revision_jump import LEGACY_FROM
+from oarlock.cluster.revision_jump import LEGACY_FROM
 
 from ..state.observed import ObservedState
 

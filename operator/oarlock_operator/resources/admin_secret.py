@@ -11,7 +11,7 @@ from __future__ import annotations
 import base64
 from collections.abc import Mapping
 
-from oarlock.wire.token import decode_token
+from oarlock.cluster.token import decode_token
 
 from .. import names
 from ..api.base import Manifest

@@ -17,8 +17,8 @@ import base64
 import hashlib
 import re
 
+from oarlock.cluster.token import decode_token
 from oarlock.tls.ca import KeyPair, common_name
-from oarlock.wire.token import decode_token
 
 from .. import names
 from ..api.base import Manifest

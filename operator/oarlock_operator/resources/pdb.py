@@ -10,7 +10,7 @@ cluster has a `minAvailable` of 1. Such a cluster tolerates no failure anyway, a
 
 from __future__ import annotations
 
-from oarlock.quorum_size import quorum
+from oarlock.cluster.quorum_size import quorum
 from oarlock.wire.admin_models import ConfigurationModel
 
 from .. import names

@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from oarlock.quorum_size import spare_voters
+from oarlock.cluster.quorum_size import spare_voters
 from oarlock.wire.admin_models import State, StatusResponse
 
 from .. import names

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from oarlock.metric_declarations import FLAG, Metric
+from oarlock.base.metric_declarations import FLAG, Metric
 
 from ..api.status import Condition
 

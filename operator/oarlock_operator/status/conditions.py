@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 
-from oarlock.quorum_size import quorum, spare_voters
+from oarlock.cluster.quorum_size import quorum, spare_voters
 from oarlock.wire.admin_models import State
 from oarlock.wire.machine_summary import describe_failed_timers, describe_restriction
 

@@ -13,8 +13,8 @@ import re
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, replace
 
+from oarlock.cluster.copy_time import copy_seconds
 from oarlock.wire.admin_models import State
-from oarlock.wire.copy_time import copy_seconds
 
 from .. import names
 from ..api.status import NO_LASTING_EFFECT

@@ -16,7 +16,7 @@ from tests.support.metrics import metric
 from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 from tests.support.waiting import async_wait_until
 
-from oarlock import system
+from oarlock.base import system
 from oarlock.kv import KvMachine
 
 MIB = 1 << 20

@@ -18,7 +18,7 @@ from tests.support.raw_http2 import connect, message
 from tests.support.waiting import async_wait_until
 
 from oarlock.api.rpc import Code
-from oarlock.cluster_versions import LARGE_REQUESTS_SINCE, RANGES_SINCE
+from oarlock.cluster.versions import LARGE_REQUESTS_SINCE, RANGES_SINCE
 from oarlock.etcd_messages import etcdserverpb as pb
 
 OPERATIONS = 16_384

@@ -22,7 +22,7 @@ from tests.support.etcd_client import status_of
 from tests.support.models import random_store
 from tests.support.state_machine_driver import Driver
 
-from oarlock.cluster_versions import RANGES_SINCE
+from oarlock.cluster.versions import RANGES_SINCE
 from oarlock.etcd_snapshot.export import export_chunks, plan_export
 from oarlock.kv import KeyValue, KvMachine, encode_put
 from oarlock.kv.lease_ids import signed, unsigned

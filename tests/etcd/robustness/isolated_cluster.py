@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.chaos.namespaces import Network
 from tests.chaos.scenario import ChaosCluster
 
-from oarlock.cluster_versions import RANGES_SINCE
+from oarlock.cluster.versions import RANGES_SINCE
 
 NAMES = ("a", "b", "c")
 PATIENCE_SECONDS = 90

@@ -269,7 +269,7 @@ def test_a_daemon_that_leaves_the_process_group_does_not_hold_the_lock(bench: Be
 
 
 def test_zombies_do_not_hold_the_lock_where_init_reaps_nothing(bench: Bench) -> None:
-    init = "import subprocess, sys, oarlock.system as s; s.adopt_orphans(); subprocess.check_call(sys.argv[1:])"
+    init = "import subprocess, sys, oarlock.base.system as s; s.adopt_orphans(); subprocess.check_call(sys.argv[1:])"
     assert bench.run([sys.executable, "-c", init, *bench.wrapped("sh", "-c", "sleep 0.2 &")]) == (0, b"", b"")
 
 

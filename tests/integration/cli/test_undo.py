@@ -25,6 +25,7 @@ from tests.support.archives import archiving
 from tests.support.process_cluster import MemberProcess
 from tests.support.waiting import wait_until
 
+from oarlock.base.times import format_time
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE
 from oarlock.cli.undo.execution import CHECK_SECONDS, execute
 from oarlock.cli.undo.live_store import LiveStore
@@ -34,7 +35,6 @@ from oarlock.client.command_client import CommandClient
 from oarlock.kv.encoding import MAX_KEY_BYTES, MAX_VALUE_BYTES
 from oarlock.kv.history_search import SEARCH_STEPS
 from oarlock.service.undo import SEARCHES_PER_PAGE
-from oarlock.times import format_time
 
 
 @dataclass

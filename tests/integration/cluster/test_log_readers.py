@@ -26,7 +26,7 @@ from oarlock.cli.output import USAGE
 
 LAST_WORDS = """
 import os, sys, threading, warnings
-from oarlock import stdio
+from oarlock.base import stdio
 stdio.FLUSH_SECONDS = 60
 stdio.write_in_background()
 {}

@@ -14,9 +14,9 @@ from tests.support.etcd_client import EtcdClient, status_of
 from tests.support.etcd_kv import get, put, values
 from tests.support.process_cluster import MemberProcess
 
+from oarlock.cluster.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import MAX_KEY_BYTES
-from oarlock.request_limits import DEFAULT_TXN_OPERATIONS
 
 TOO_MANY = ("INVALID_ARGUMENT", "etcdserver: too many operations in txn request")
 

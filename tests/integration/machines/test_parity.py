@@ -20,7 +20,7 @@ from tests.support.process_cluster import cluster
 
 from oarlock import Rejected
 from oarlock.client import AsyncClient, Client
-from oarlock.cluster_versions import LATEST_VERSION
+from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.testing import LocalMember
 
 

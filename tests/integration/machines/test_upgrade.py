@@ -17,7 +17,7 @@ from tests.support import releases
 from tests.support.process_cluster import OARLOCK, PROGRAM, MemberProcess, ProcessCluster, cluster
 from tests.support.waiting import async_wait_until
 
-from oarlock.cluster_versions import LATEST_VERSION
+from oarlock.cluster.versions import LATEST_VERSION
 
 pytestmark = pytest.mark.slow
 

@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 from tests.integration.runtime.support import add, bootstrapped, count, handshake, never, running, settings, until
 
+from oarlock.cluster.revision_jump import MARGIN
 from oarlock.kv import query
 from oarlock.kv.commands import encode_put
 from oarlock.kv.machine import KvMachine
 from oarlock.machine import Batch, Command, encode_batch
 from oarlock.peers.handshake import HandshakeResult
 from oarlock.raft.types import Entry, EntryKind
-from oarlock.revision_jump import MARGIN
 from oarlock.runtime.admin import freeze as freezing
 from oarlock.runtime.admin.freeze import FreezeResult
 from oarlock.runtime.errors import RequestError

@@ -15,7 +15,7 @@ from tests.support.metrics import metric
 from tests.support.process_cluster import ProcessCluster, cluster
 from tests.support.waiting import async_wait_until
 
-from oarlock.cluster_versions import LATEST_VERSION
+from oarlock.cluster.versions import LATEST_VERSION
 
 PATIENCE_SECONDS = 90.0
 NAMES = ("a", "b", "c")

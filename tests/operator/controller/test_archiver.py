@@ -11,9 +11,9 @@ import pytest
 from tests.operator.controller.support import AuthSim, condition_text, pods, status
 from tests.support.network_policies import open_ports
 
-from oarlock.times import format_time
+from oarlock.base.times import format_time
+from oarlock.cluster.timelines import timeline_name
 from oarlock.wire.archive_models import ArchiverStatus
-from oarlock.wire.timelines import timeline_name
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.archiver.launch import HOME_VARIABLE, ROOT_CA_VARIABLE

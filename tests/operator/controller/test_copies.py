@@ -13,7 +13,7 @@ from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, Sim
 from tests.operator.fake.velero import DATA, EVERYTHING, as_written_by_the_last_release, original, restore
 from tests.operator.planner.support import condition_of
 
-from oarlock.cluster_scope import scope_of
+from oarlock.cluster.scope import scope_of
 from oarlock_operator import names
 from oarlock_operator.resources.admin_secret import tokens_in
 

@@ -11,11 +11,11 @@ from tests.operator.fake import recovery, tls
 from tests.operator.fake.auth import AccessCalls
 from tests.operator.fake.raft import Disk, Group
 
-from oarlock.quorum_size import quorum
+from oarlock.cluster.quorum_size import quorum
+from oarlock.cluster.token import token_id
+from oarlock.recovery.steps import AdminCall
 from oarlock.wire import admin_models
 from oarlock.wire.admin_models import Drain, MemberModel, Role, State
-from oarlock.wire.recovery_steps import AdminCall
-from oarlock.wire.token import token_id
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.api.base import Manifest

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from oarlock import stdio
+from oarlock.base import stdio
 from oarlock_operator import logs
 from oarlock_operator.__main__ import main
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from tests.operator.builders import CLUSTER_ID, configuration, member, member_status, node_id, volume, world
 from tests.operator.planner.support import decide, reason, voters
 
-from oarlock.quorum_size import quorum
+from oarlock.cluster.quorum_size import quorum
 from oarlock.wire.admin_models import State
 from oarlock_operator.controller import events
 from oarlock_operator.diagnosis.diagnose import ClusterHealth, diagnose

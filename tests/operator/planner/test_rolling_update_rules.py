@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.operator.builders import NOW, REVISION, configuration, member_status, node_id, volume, world
 
-from oarlock.quorum_size import quorum
+from oarlock.cluster.quorum_size import quorum
 from oarlock.wire.admin_models import State
 from oarlock_operator import names
 from oarlock_operator.api.status import OperationStatus, RolloutStatus

@@ -13,9 +13,9 @@ from tests.support.in_process_member import RunningMember, running_member
 
 from oarlock.api.http.limits import Limits
 from oarlock.api.kv import txn, txn_parser
+from oarlock.cluster.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, Operation, PutKey, Txn, encode
 from oarlock.kv.query import MAX_PAGE_KEYS, PAGE_BYTES, PAGE_STEPS
-from oarlock.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.service.leases import PAGE_SIZE
 from oarlock.service.locks import MAX_LISTED
 

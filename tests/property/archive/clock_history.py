@@ -23,7 +23,6 @@ from oarlock.archive.writing.members import Members
 from oarlock.archive.writing.pack_base import pack_base
 from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.archive.writing.spool import Spool
-from oarlock.cluster_versions import LATEST_VERSION
 from oarlock.kv import KvMachine, encode_put
 from oarlock.machine import Batch, Command, encode_batch
 from oarlock.peers.log_page import EntryId, LogPage
@@ -89,7 +88,7 @@ class Cluster(Members):
     def __init__(self, history: History, driver: Driver) -> None:
         super().__init__(["member"], str)
         self.history, self.driver, self.second, self._term, self._lost_ms = history, driver, 0, 1, 0
-        driver.version(LATEST_VERSION)
+        driver.version(KvMachine.version)
 
     def clock_ms(self, clock: str) -> int:
         return WALL_MS + 1000 * (self.second + self.history.error_of(clock, self.second))

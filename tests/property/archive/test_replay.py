@@ -19,7 +19,8 @@ from oarlock.archive.reading.targets import LATEST, Target
 from oarlock.archive.reading.verify import verify
 from oarlock.archive.writing.retention import prune
 from oarlock.archive.writing.settings import ArchiverSettings
-from oarlock.cluster_versions import LATEST_VERSION
+from oarlock.cluster.revision_jump import RevisionJump
+from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.kv import KvMachine, encode_put
 from oarlock.machine import Command
 from oarlock.machine.auth import IssueToken, RevokeToken, SwitchAuth, encode_change
@@ -29,7 +30,6 @@ from oarlock.machine.permissions import Permissions
 from oarlock.machine.restore import restore
 from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration, Entry
-from oarlock.revision_jump import RevisionJump
 from oarlock.testing import LocalMember
 from oarlock.typed import TypedMachine
 from oarlock.typed.replay import ReplayMachine

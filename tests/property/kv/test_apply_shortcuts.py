@@ -16,12 +16,12 @@ from tests.golden.kv.replay import digest_of_trees
 from tests.support.models.range_commands import VALUES, RangeCommands
 from tests.support.state_machine_driver import Driver
 
-from oarlock.cluster_versions import PAGED_RECORDS_SINCE
+from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
+from oarlock.cluster.versions import PAGED_RECORDS_SINCE
 from oarlock.kv import MAX_KEY_BYTES, KvMachine, get
 from oarlock.kv import commands as kv
 from oarlock.kv.commands import Operator, Target
 from oarlock.machine import Result, Status
-from oarlock.request_limits import CEILING_REQUEST_BYTES
 
 LEASES = (1, 2, (1 << 64) - 1)
 LONGEST = b"k" * MAX_KEY_BYTES

@@ -13,7 +13,7 @@ import pytest
 from tests.support.record_damage import flipped, scrub, spans_of
 from tests.support.state_machine_driver import WALL_MS, Driver, apply, never
 
-from oarlock.cluster_versions import PAGED_RECORDS_SINCE
+from oarlock.cluster.versions import PAGED_RECORDS_SINCE
 from oarlock.etcd_snapshot.export_buckets import buckets_of
 from oarlock.kv import KvMachine, browsing, encode_compact, encode_delete, encode_put, get, history, leases, list_page
 from oarlock.kv.commands import Compare, DeleteKeys, Enter, GrantLease, Operator, RevokeLease, Target, Txn, encode

@@ -20,7 +20,7 @@ from tests.property.kv.support import (
 from tests.support.models.kv_model import Model
 from tests.support.state_machine_driver import Driver, TickingClock
 
-from oarlock.cluster_versions import PAGED_RECORDS_SINCE
+from oarlock.cluster.versions import PAGED_RECORDS_SINCE
 from oarlock.kv import KeyValue, KvMachine, get, list_page
 from oarlock.kv.commands import (
     Compare,

@@ -12,7 +12,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from tests.support.state_machine_driver import Driver, TickingClock, never
 
-from oarlock.cluster_versions import PAGED_RECORDS_SINCE, RANGES_SINCE
+from oarlock.cluster.versions import PAGED_RECORDS_SINCE, RANGES_SINCE
 from oarlock.kv import Compacted, KeyValue, KvMachine, compaction, encode_compact, history, list_page, revision_hash
 from oarlock.kv.commands import DeleteRange, RangePut, RangeTxn, encode
 from oarlock.kv.encoding import LAST_SUB

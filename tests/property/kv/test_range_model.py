@@ -13,7 +13,7 @@ from tests.support.models.kv_model import Model, in_range
 from tests.support.models.range_commands import RangeCommands
 from tests.support.state_machine_driver import Driver, TickingClock, apply
 
-from oarlock.cluster_versions import PAGED_RECORDS_SINCE
+from oarlock.cluster.versions import PAGED_RECORDS_SINCE
 from oarlock.kv import MAX_KEY_BYTES, KeyValue, KvMachine, query, range_page
 from oarlock.kv.commands import (
     Begin,

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from tests.property.kv.support import KEYS, LEASES, batches
 from tests.support.state_machine_driver import Driver
 
-from oarlock.cluster_versions import PAGED_RECORDS_SINCE
+from oarlock.cluster.versions import PAGED_RECORDS_SINCE
 from oarlock.kv import KvMachine, encode_compact, encode_put, list_page
 from oarlock.kv.commands import encode
 from oarlock.kv.leases import keys_of, queue_of

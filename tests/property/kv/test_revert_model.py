@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.support.models.kv_model import Model
 from tests.support.state_machine_driver import Driver
 
-from oarlock.cluster_versions import REVERT_SINCE
+from oarlock.cluster.versions import REVERT_SINCE
 from oarlock.kv import KvMachine
 from oarlock.kv import commands as kv
 from oarlock.kv.history_search import list_deletions

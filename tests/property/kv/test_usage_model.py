@@ -13,7 +13,7 @@ from tests.support.models.range_commands import RangeCommands
 from tests.support.state_machine_driver import Driver, TickingClock
 
 from oarlock.cli.usage.from_file import file_usage
-from oarlock.cluster_versions import PAGED_RECORDS_SINCE, RANGES_SINCE
+from oarlock.cluster.versions import PAGED_RECORDS_SINCE, RANGES_SINCE
 from oarlock.etcd_snapshot.export import export_chunks, plan_export
 from oarlock.kv import KvMachine, encode_delete, encode_put, list_page
 from oarlock.kv.commands import GrantLease, RevokeLease, encode

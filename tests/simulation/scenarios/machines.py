@@ -26,7 +26,7 @@ from tests.support.encoding import payload_of
 
 from oarlock import Machine as UserMachine
 from oarlock import Rejected, Table, Value, command
-from oarlock.cluster_versions import LATEST_VERSION
+from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.machine import Command, Result, StateMachine, Status, decode_batch
 from oarlock.machine.environment import Environment
 from oarlock.raft.types import Entry, EntryKind, NodeId

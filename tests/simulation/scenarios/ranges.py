@@ -22,7 +22,7 @@ from tests.simulation.scenarios.coordination import PATIENCE_SECONDS, Coordinati
 from tests.support.models.kv_model import in_range
 from tests.support.models.range_commands import RangeCommands
 
-from oarlock.cluster_versions import LATEST_VERSION
+from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.kv import Compacted, KeyValue, range_page
 from oarlock.kv.commands import Begin, GrantLease, Operation, RangeTxn, decode_operation, encode
 from oarlock.machine import ApplyContext, Result, Status, Trees

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from tests.support.models.range_commands import RangeCommands
 from tests.support.state_machine_driver import Driver, TickingClock
 
-from oarlock.cluster_versions import PAGED_RECORDS_SINCE, RANGES_SINCE
+from oarlock.cluster.versions import PAGED_RECORDS_SINCE, RANGES_SINCE
 from oarlock.kv import MAX_KEY_BYTES, KeyValue, encode_compact, encode_put, history, list_page
 from oarlock.kv.commands import Begin, Enter, GrantLease, RevokeLease, encode
 from oarlock.kv.leases import MAX_LEASES, list_leases

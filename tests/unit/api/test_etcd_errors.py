@@ -6,7 +6,7 @@ import pytest
 
 from oarlock.api.etcd.errors import OUTCOME_TRAILER, to_status, to_stream_status
 from oarlock.api.rpc import Code
-from oarlock.error_codes import ADMIN_ERRORS, CLIENT_ERRORS
+from oarlock.cluster.error_codes import ADMIN_ERRORS, CLIENT_ERRORS
 from oarlock.runtime.errors import RequestError, no_leader, overloaded
 from oarlock.service.deadlines import DeadlineExceeded
 

@@ -12,10 +12,10 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from tests.support.state_machine_driver import disk_full
 
-from oarlock import system
 from oarlock.archive.encryption import decrypt, encrypt
 from oarlock.archive.objects import create_object
 from oarlock.archive.writing.ownership import claim
+from oarlock.base import system
 from oarlock.stores.folder import Folder
 from oarlock.stores.interface import ObjectExists, StoreError
 from oarlock.stores.urls import open_url

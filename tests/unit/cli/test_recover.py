@@ -11,10 +11,10 @@ from tests.property.recovery_support import CLUSTER, Model, member, three
 
 from oarlock.admin.client import AdminClient
 from oarlock.cli.commands import cluster_recover
+from oarlock.cluster.revision_jump import RevisionJump
 from oarlock.errors import CallError
-from oarlock.revision_jump import RevisionJump
+from oarlock.recovery.steps import AdminCall, AdminFailure
 from oarlock.wire.admin_models import FreezeRequest, RecoverRequest, UnfreezeRequest
-from oarlock.wire.recovery_steps import AdminCall, AdminFailure
 
 BODIES = {"freeze": FreezeRequest, "unfreeze": UnfreezeRequest, "recover": RecoverRequest}
 

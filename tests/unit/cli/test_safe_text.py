@@ -15,7 +15,7 @@ from oarlock.cli.connections import split_endpoints
 from oarlock.cli.output import USAGE, CommandError
 from oarlock.cli.redaction import redacted, redacted_usage
 from oarlock.cli.safe_text import json_text, number, table, text_field, words
-from oarlock.wire.token import generate_client_token
+from oarlock.cluster.token import generate_client_token
 
 TEXTS = st.lists(st.sampled_from([*"\\ntx41 '\"\n\t\x1b\x85\u2028é", "base64:", "[b]"])).map("".join) | st.text()
 

@@ -10,7 +10,7 @@ import pytest
 from tests.support.state_machine_driver import Driver, never
 
 from oarlock.cli.progress import progress_notes
-from oarlock.cluster_versions import RANGES_SINCE
+from oarlock.cluster.versions import RANGES_SINCE
 from oarlock.etcd_snapshot import export, layout
 from oarlock.etcd_snapshot.export import ExportPlan, export_chunks, plan_export
 from oarlock.etcd_snapshot.export_buckets import buckets_of

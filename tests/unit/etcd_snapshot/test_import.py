@@ -20,6 +20,7 @@ from tests.support.etcd_snapshot_files import (
     with_checksum,
 )
 
+from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
 from oarlock.etcd_snapshot import bbolt_reader, imported_store, importer, layout
 from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
 from oarlock.etcd_snapshot.errors import BeyondLimits, UnusableSnapshot
@@ -31,7 +32,6 @@ from oarlock.kv.metadata import read_metadata
 from oarlock.machine import Trees
 from oarlock.machine.environment import Environment
 from oarlock.machine.verify import inspect
-from oarlock.request_limits import CEILING_REQUEST_BYTES
 
 SEVEN_KEYS = [put(revision, b"key%d" % revision, b"value") for revision in range(2, 9)]
 FIRST_LEAF, BRANCH, ROOT = (page * PAGE_BYTES for page in (2, 5, 6))  # These offsets apply to SEVEN_KEYS.

@@ -13,8 +13,9 @@ import pytest
 from tests.support.state_machine_driver import Driver, TickingClock, never
 from tests.support.waiting import wait_until
 
-from oarlock import kv, system
-from oarlock.cluster_versions import LATEST_VERSION
+from oarlock import kv
+from oarlock.base import system
+from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.kv import compaction
 from oarlock.kv.commands import Operator, RangeCompare, RangePut, RangeTxn, Target, encode, encode_compact
 from oarlock.machine import MaintenanceLimits, compact_copy, interruption, read_ahead

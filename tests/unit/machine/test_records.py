@@ -13,7 +13,7 @@ import pytest
 from tests.support.record_damage import flipped, overwrite, raw_records, scrub
 from tests.support.state_machine_driver import Driver, never
 
-from oarlock.cluster_versions import PAGED_RECORDS_SINCE, RANGES_SINCE
+from oarlock.cluster.versions import PAGED_RECORDS_SINCE, RANGES_SINCE
 from oarlock.kv import KvMachine, compaction, encode_compact, encode_delete, encode_put, get, history, list_page
 from oarlock.kv.commands import Enter, GrantLease, encode
 from oarlock.kv.encoding import pack_revision

@@ -14,6 +14,7 @@ from tests.support.state_machine_driver import Driver
 from tests.unit.machine.support import OLD
 
 from oarlock import Machine, Table, command
+from oarlock.cluster.revision_jump import EPOCH_SECONDS, MARGIN, PER_SECOND
 from oarlock.codec.legacy.encoding import pack
 from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.commands import CheckpointLeases, Enter, Fenced, GrantLease, Leave, PutKey, Txn, encode, numbers_of
@@ -27,7 +28,6 @@ from oarlock.machine.restore import RestoredState, restore
 from oarlock.machine.user_commands import AddRole, AddUser, encode_user_command
 from oarlock.machine.verify import inspect, inspect_any
 from oarlock.raft.types import Configuration, Member
-from oarlock.revision_jump import EPOCH_SECONDS, MARGIN, PER_SECOND
 from oarlock.typed import TypedMachine
 from oarlock.typed.call_encoding import call_of
 from oarlock.typed.restore import AnyMachine

@@ -12,7 +12,7 @@ from contextlib import closing
 
 import pytest
 
-from oarlock import child_process
+from oarlock.base import child_process
 from oarlock.kv import KvMachine
 from oarlock.machine.environment import Environment
 from oarlock.machine.verify import Check, run_check
@@ -99,7 +99,8 @@ def test_page_check_of_an_open_file_raises_no_false_alarm_under_writes(tmp_path)
 def test_fatal_signal_is_found_at_the_next_start(tmp_path) -> None:
     write_record(tmp_path, record := IntegrityRecord("state-1.mdb"))
     program = (
-        "import os, sys\nfrom oarlock import system\nfrom oarlock.runtime.injected_dependencies import trace_faults\n"
+        "import os, sys\nfrom oarlock.base import system\n"
+        "from oarlock.runtime.injected_dependencies import trace_faults\n"
         "system.disable_core_dumps()\nwith trace_faults(sys.argv[1]): os.abort()"
     )
     variables = {**os.environ, "PYTHONFAULTHANDLER": "", "PYTHONDEVMODE": ""}

@@ -10,6 +10,7 @@ from typing import TypeVar
 
 from pydantic import BaseModel
 
+from oarlock.cluster.token import token_id
 from oarlock.raft.types import NodeId, PlacedConfiguration
 from oarlock.runtime.admin.freeze import FreezeResult
 from oarlock.runtime.node import Node
@@ -35,7 +36,6 @@ from oarlock.wire.admin_models import (
     StorageModel,
 )
 from oarlock.wire.client_models import ClientStatusResponse, ClusterMember, ClusterResponse
-from oarlock.wire.token import token_id
 
 _Model = TypeVar("_Model", bound=BaseModel)
 

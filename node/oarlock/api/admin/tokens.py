@@ -19,6 +19,7 @@ from oarlock.api.http.asgi import CACHE_CONTROL, usage_of
 from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
 from oarlock.api.routing.base_app import CALLER_KEY
+from oarlock.cluster.token import generate_client_token
 from oarlock.machine import Result, Status
 from oarlock.machine.auth import (
     NO_SECRET,
@@ -50,7 +51,6 @@ from oarlock.wire.auth_models import (
     TokenResponse,
     TokensResponse,
 )
-from oarlock.wire.token import generate_client_token
 
 CommonHeaders: TypeAlias = Callable[[], dict[str, str]]
 

@@ -20,9 +20,9 @@ from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.rpc import Call, Code, Method
+from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES
 from oarlock.etcd_messages import POOL
 from oarlock.etcd_messages import etcdserverpb as pb
-from oarlock.request_limits import DEFAULT_REQUEST_BYTES
 from oarlock.runtime.client_lifecycle import Kind, Phase
 from oarlock.runtime.errors import no_leader
 from oarlock.runtime.node import Node

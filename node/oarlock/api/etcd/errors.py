@@ -11,8 +11,8 @@ from __future__ import annotations
 from typing import Final
 
 from oarlock.api.rpc import Code, RpcError
-from oarlock.error_codes import http_status
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
+from oarlock.cluster.error_codes import http_status
 from oarlock.machine.auth import MAX_NAME_BYTES, MAX_TOKENS
 from oarlock.machine.roles import MAX_BOUND_BYTES, MAX_GRANTS, MAX_ROLES
 from oarlock.machine.user_commands import Reason, UserError

@@ -27,11 +27,11 @@ from oarlock.api.etcd.kv_responses import (
     step_response,
 )
 from oarlock.api.etcd.request import Procedure, Remainder, Rpc
+from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES, DEFAULT_TXN_OPERATIONS
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import MAX_KEY_BYTES, KeyValue
 from oarlock.kv.commands import DeleteRange
 from oarlock.kv.lease_ids import unsigned
-from oarlock.request_limits import DEFAULT_REQUEST_BYTES, DEFAULT_TXN_OPERATIONS
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.cold_reads import ColdRead
 from oarlock.runtime.sharing.memory import out_of_memory

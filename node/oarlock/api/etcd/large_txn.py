@@ -9,7 +9,7 @@ from typing import Final
 
 from oarlock.api.etcd.errors import own_error
 from oarlock.api.rpc import Code, RpcError
-from oarlock.request_limits import CEILING_TXN_OPERATIONS
+from oarlock.cluster.request_limits import CEILING_TXN_OPERATIONS
 from oarlock.service.long_operations import STEP_ITEMS, Steps
 
 MAX_TOTAL_OPERATIONS: Final = 4 * CEILING_TXN_OPERATIONS

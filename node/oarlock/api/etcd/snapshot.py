@@ -14,10 +14,10 @@ from oarlock.api.etcd.headers import ETCD_CLUSTER_VERSION
 from oarlock.api.etcd.request import Procedure, Rpc
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Code
+from oarlock.base.event_logging import log
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.etcd_snapshot.export_process import ExportFailed, RunningExport, SnapshotDamaged, running_export
 from oarlock.etcd_snapshot.layout import SHA256_BYTES
-from oarlock.event_logging import log
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError, overloaded

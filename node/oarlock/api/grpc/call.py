@@ -31,7 +31,7 @@ from oarlock.api.grpc.encoding import (
 from oarlock.api.grpc.http2 import Session
 from oarlock.api.grpc.port import SMALL_BYTES, GrpcPort
 from oarlock.api.rpc import Code, Listener, Method, RpcError
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.runtime.sharing.memory import EVICTION_SECONDS, Account
 
 MAX_BACKLOG_BYTES: Final = 256 << 10  # A call with this much queued output has no room.

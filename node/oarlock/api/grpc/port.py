@@ -13,7 +13,7 @@ from typing import Final
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Method
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.runtime.sharing.memory import REQUEST_COPIES, Account
 from oarlock.runtime.sharing.scheduler import Scheduler
 

@@ -20,7 +20,7 @@ from typing import Final
 
 from oarlock.api.http.client_certificates import CertifiedConnections
 from oarlock.api.http.errors import ApiError, problem_body
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.tls import Mode
 
 HANDSHAKE: Final = 0x16  # The content type of a TLS handshake record.

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Final
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.tls import certificate_infos
 
 CHECK_SECONDS: Final = 0.5

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass, field
 
-from oarlock.metric_declarations import Section, metric_field
+from oarlock.base.metric_declarations import Section, metric_field
 from oarlock.runtime.metrics import Histogram
 
 OTHER = "other"

@@ -1,7 +1,7 @@
 """Turns errors into RFC 9457 problem details, which have the same form on every port.
 
 `to_problem` is the only place where an error of the service or the runtime becomes an HTTP response. The status of that
-response comes from the table in `oarlock.error_codes`.
+response comes from the table in `oarlock.cluster.error_codes`.
 
 * The outcome `not_applied` guarantees that the write will never take effect. See safety rule 8 (write outcomes).
 * `detail` tells the user what to do. It never repeats the client's input unescaped or at full length.
@@ -17,8 +17,8 @@ from typing import Any, Final
 import msgspec
 
 from oarlock.api.http.json_values import text_fields
-from oarlock.error_codes import http_status
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
+from oarlock.cluster.error_codes import http_status
 from oarlock.runtime.errors import RequestError
 from oarlock.service import errors as service
 from oarlock.service.deadlines import DeadlineExceeded
@@ -33,8 +33,8 @@ class ApiError(Exception):
     """An error response. `extra` adds fields to its body. `revision` is the revision of the store, or 0 if the error
     did not involve the store.
 
-    Pass `status` only if the error code is not in the table in `oarlock.error_codes`. An example is a code that a
-    user's state machine defines.
+    Pass `status` only if the error code is not in the table in `oarlock.cluster.error_codes`. An example is a code that
+    a user's state machine defines.
     """
 
     def __init__(

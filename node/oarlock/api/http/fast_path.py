@@ -23,7 +23,7 @@ from oarlock.api.http.errors import CONTENT_TYPE, problem_body, to_problem
 from oarlock.api.http.header_bytes import HeaderBytes, encode_headers
 from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.http.request_headers import NO_HEADERS, RequestHeaders
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.runtime.cold_reads import ColdRead
 from oarlock.runtime.sharing.usage import LARGE_BYTES, RequestUsage
 from oarlock.service.deadlines import DeadlineExceeded, Deadlines

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from oarlock.request_limits import (
+from oarlock.cluster.request_limits import (
     CEILING_REQUEST_BYTES,
     CEILING_TXN_OPERATIONS,
     DEFAULT_REQUEST_BYTES,

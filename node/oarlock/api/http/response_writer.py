@@ -17,12 +17,12 @@ from typing import cast
 
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE, RequestResponseCycle
 
-from oarlock import system
 from oarlock.api.http.asgi import ResponseStream, Scope
 from oarlock.api.http.errors import Headers
 from oarlock.api.http.header_bytes import HeaderBytes, encode_headers
 from oarlock.api.transport.output import ConnectionOutput
-from oarlock.event_logging import log
+from oarlock.base import system
+from oarlock.base.event_logging import log
 
 STREAM_BUFFER_BYTES = 16 << 10
 KERNEL_BUFFER_BYTES = 64 << 10

@@ -20,9 +20,9 @@ from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import FENCE, IDEMPOTENCY
 from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, reference_to
+from oarlock.cluster.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.kv import KeyValue
 from oarlock.kv.key_ranges import ONE_KEY
-from oarlock.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.runtime.sharing.usage import LARGE_BYTES, RequestUsage
 from oarlock.service.batches import check_batch

@@ -20,9 +20,9 @@ from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import FENCE, IDEMPOTENCY, LIMIT, page_limit
 from oarlock.api.routing.route import Route, Success, json_of, query_parameter
+from oarlock.cluster.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.kv.commands import Revert, RevertKey
 from oarlock.kv.history_search import Deletion, Position
-from oarlock.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.service.browsing import CallerType
 from oarlock.service.long_operations import Steps, run_steps
 from oarlock.service.store import Store

@@ -1,1 +1,1 @@
-"""Declares the metrics that a member computes during a scrape. See `oarlock.metric_declarations`."""
+"""Declares the metrics that a member computes during a scrape. See `oarlock.base.metric_declarations`."""

@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from oarlock.api.etcd.headers import member_id
 from oarlock.api.metrics.scrape import NO_SERIES, Scrape
 from oarlock.api.rpc import Code
+from oarlock.base.metric_declarations import Metric
 from oarlock.etcd_messages import FILES
-from oarlock.metric_declarations import Metric
 from oarlock.runtime.driver import Driver
 
 _CALL_TYPES = {  # The key tells whether the client and the server send a stream.

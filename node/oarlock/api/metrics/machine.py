@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from oarlock.api.metrics.scrape import NO_SERIES
-from oarlock.metric_declarations import Metric
+from oarlock.base.metric_declarations import Metric
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState
 from oarlock.runtime.status import NodeStatus

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from oarlock import stdio
 from oarlock.api.metrics.scrape import NO_SERIES, Scrape
 from oarlock.api.rpc import Code
+from oarlock.base import stdio
+from oarlock.base.metric_declarations import FLAG, Metric, Section
 from oarlock.kv import KvMachine
 from oarlock.kv.key_count import stored_key_count
 from oarlock.kv.leases import read_lease_metadata
-from oarlock.metric_declarations import FLAG, Metric, Section
 from oarlock.raft.errors import REMOTE_ERRORS
 from oarlock.version import __version__
 from oarlock.wire.admin_models import Role, State

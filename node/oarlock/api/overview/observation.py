@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import cached_property
 
-from oarlock.quorum_size import spare_voters
+from oarlock.cluster.quorum_size import spare_voters
 from oarlock.wire.admin_models import ConfigurationModel, PeerModel, Role, State, StatusResponse
 from oarlock.wire.machine_summary import MachineSummary, summarize_machine
 

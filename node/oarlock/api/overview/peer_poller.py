@@ -12,7 +12,7 @@ from typing import Final
 from pydantic import ValidationError
 
 from oarlock.api.overview.observation import MemberReport
-from oarlock.cluster_scope import scopes_differ
+from oarlock.cluster.scope import scopes_differ
 from oarlock.peers.client import DialAddress, PeerUnreachable
 from oarlock.raft.types import Member
 from oarlock.runtime.node import Node

@@ -8,7 +8,7 @@ from typing import Final
 from oarlock.api.overview.observation import VOTING_STATES, MemberReport, Observation, apply_lag, certificate_expiry_ms
 from oarlock.api.overview.problems import find_problems
 from oarlock.api.overview.wording import format_duration, pluralize
-from oarlock.quorum_size import spare_voters
+from oarlock.cluster.quorum_size import spare_voters
 from oarlock.wire.admin_models import Role, State
 from oarlock.wire.machine_summary import describe_machine
 from oarlock.wire.overview_models import (

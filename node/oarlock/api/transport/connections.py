@@ -13,7 +13,7 @@ from collections.abc import Set
 from typing import Final, Protocol, TypeAlias
 
 from oarlock.api.transport.output import ConnectionOutput
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 
 SWEEP_SECONDS: Final = 1.0
 SWEEP_CONNECTIONS: Final = 128  # The number of connections that are checked in one event loop iteration.

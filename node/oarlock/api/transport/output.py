@@ -18,7 +18,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from oarlock import system
+from oarlock.base import system
 from oarlock.runtime.sharing.memory import EVICTION_SECONDS, Account
 
 PIECE_BYTES: Final = 64 << 10

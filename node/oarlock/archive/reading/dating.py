@@ -17,8 +17,8 @@ from typing import NamedTuple
 
 from oarlock.archive.formats import Chunk, wall_time
 from oarlock.archive.names import BaseName, ChunkName
+from oarlock.base.times import format_time
 from oarlock.raft.types import Entry, EntryKind
-from oarlock.times import format_time
 
 MAX_STEP_MS = 2000  # A smaller step of the leader's clock is ignored.
 MAX_SKEW_MS = 10_000  # A smaller difference between the leader's and the archiver's clock is ignored.

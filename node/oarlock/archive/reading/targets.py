@@ -8,7 +8,7 @@ from typing import NamedTuple
 from oarlock.archive.catalog import Catalog, Point, Segment
 from oarlock.archive.errors import ArchiveError
 from oarlock.archive.names import BaseName
-from oarlock.times import format_time
+from oarlock.base.times import format_time
 
 
 class Target(NamedTuple):

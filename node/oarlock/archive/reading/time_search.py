@@ -16,7 +16,7 @@ from oarlock.archive.names import BaseName, ChunkName
 from oarlock.archive.reading.dating import MAX_SKEW_MS, Place, Testimony, find_crossings, judge, testimony_of
 from oarlock.archive.reading.reader import Reader
 from oarlock.archive.reading.targets import Target, find_segment
-from oarlock.times import format_time
+from oarlock.base.times import format_time
 
 FIRST_BATCH_CHUNKS = 16
 

@@ -7,11 +7,11 @@ import hashlib
 from contextlib import suppress
 from pathlib import Path
 
-from oarlock import child_process
 from oarlock.archive.errors import ArchiveError
 from oarlock.archive.names import BaseName, parse_name
 from oarlock.archive.objects import locate
 from oarlock.archive.writing.members import Members
+from oarlock.base import child_process
 from oarlock.errors import CallError
 from oarlock.stores.folder import Folder
 from oarlock.stores.interface import BackupStore, StoreError

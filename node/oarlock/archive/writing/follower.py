@@ -21,8 +21,8 @@ from oarlock.archive.writing.members import Members
 from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.archive.writing.spool import Spool
 from oarlock.archive.writing.state import ArchiverState, now_ms
+from oarlock.base.event_logging import log
 from oarlock.errors import CallError
-from oarlock.event_logging import log
 from oarlock.peers.log_page import EntryId, LogPage
 from oarlock.raft.log import memory_of
 from oarlock.raft.types import Entry, EntryKind

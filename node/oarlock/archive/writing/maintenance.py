@@ -24,8 +24,8 @@ from oarlock.archive.writing.ownership import claim
 from oarlock.archive.writing.retention import prune, without_other_writers
 from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.archive.writing.state import ArchiverState, now_ms
+from oarlock.base.event_logging import log
 from oarlock.errors import CallError
-from oarlock.event_logging import log
 from oarlock.stores.interface import BackupStore, StoreError
 
 ROUND_SECONDS = 3600.0  # the longest pause between rounds, and between attempts to take a base

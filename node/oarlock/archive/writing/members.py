@@ -25,10 +25,10 @@ from oarlock.client.diagnostics import (
     problem_of,
     trusted_context,
 )
+from oarlock.cluster.copy_time import copy_seconds
 from oarlock.errors import CallError, WrongEndpoint
 from oarlock.peers.log_page import CLUSTER_HEADER, LOG_PATH, LogPage
 from oarlock.version import __version__
-from oarlock.wire.copy_time import copy_seconds
 
 PAGE_SECONDS = 3.0
 PIECE_BYTES = 1 << 20

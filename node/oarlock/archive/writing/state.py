@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from typing import Literal, get_args
 
 from oarlock.archive.writing.clock import MAX_SKEW_MS, SteadyClock
-from oarlock.event_logging import log
-from oarlock.times import format_time
+from oarlock.base.event_logging import log
+from oarlock.base.times import format_time
 from oarlock.wire.archive_models import ArchiverStatus
 
 Problem = Literal[

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Literal
 
+from oarlock.base.stdio import printable
 from oarlock.cli.safe_text import table
-from oarlock.stdio import printable
 from oarlock.wire.machine_summary import describe_restriction
 
 

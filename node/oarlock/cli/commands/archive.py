@@ -16,6 +16,7 @@ from oarlock.archive.catalog import Point, Timeline
 from oarlock.archive.names import OWNER
 from oarlock.archive.reading.targets import only_timeline
 from oarlock.archive.scratch import scratch_directory
+from oarlock.base.times import format_time, parse_duration, parse_time, unix_ms
 from oarlock.cli.archive_access import ArchiveArgument, IdentityOption, TimelineOption, extract_backup, reading
 from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.commands.archive_run import run
@@ -24,7 +25,6 @@ from oarlock.cli.download_target import exit_on_signals, open_target
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_note, print_result
 from oarlock.cli.safe_text import format_size, json_field, table, text_field
-from oarlock.times import format_time, parse_duration, parse_time, unix_ms
 from oarlock.wire.archive_models import ArchiveListing, PointModel, SpanModel, TimelineModel
 
 if TYPE_CHECKING:

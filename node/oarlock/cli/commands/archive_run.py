@@ -14,6 +14,7 @@ from oarlock.archive.encryption import parse_recipients
 from oarlock.archive.errors import ArchiveError
 from oarlock.archive.scratch import scratch_directory
 from oarlock.archive.writing.settings import ArchiverSettings
+from oarlock.base.times import parse_duration
 from oarlock.cli.archive_access import ArchiveArgument, open_store
 from oarlock.cli.connections import split_endpoints
 from oarlock.cli.inputs import argument_text
@@ -21,7 +22,6 @@ from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import USAGE, CommandError, Output
 from oarlock.cli.process import log_setup
 from oarlock.cli.process.token_reload import read_token
-from oarlock.times import parse_duration
 
 if TYPE_CHECKING:
     from oarlock.archive.writing.archiver import Archiver

@@ -32,8 +32,8 @@ from oarlock.cli.options import (
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note, print_result
 from oarlock.cli.safe_text import json_text, table, words
 from oarlock.client.diagnostics import call_error
+from oarlock.cluster.token import generate_client_token
 from oarlock.wire.auth_models import AuthResponse, TokenName, TokensResponse
-from oarlock.wire.token import generate_client_token
 
 auth = typer.Typer(help="Enable or disable client authentication. It is disabled by default.", no_args_is_help=True)
 token = typer.Typer(help="Manage client tokens and their permissions.", no_args_is_help=True)

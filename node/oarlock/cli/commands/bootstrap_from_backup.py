@@ -15,8 +15,8 @@ from oarlock.cli.backup_file import LARGE_BYTES, BackupFile
 from oarlock.cli.output import UNKNOWN, CommandError, print_note
 from oarlock.cli.revision_options import revision_notes
 from oarlock.client.diagnostics import call_error, check_port, connect_failed, no_response, problem_of
+from oarlock.cluster.revision_jump import DEFAULT_JUMP, EXTRACTED_NEEDS_JUMP, RevisionJump, legacy_first_revision
 from oarlock.errors import CallError
-from oarlock.revision_jump import DEFAULT_JUMP, EXTRACTED_NEEDS_JUMP, RevisionJump, legacy_first_revision
 from oarlock.wire.admin_models import BootstrapResponse, RestoreModel, State, StatusResponse
 
 

@@ -16,7 +16,7 @@ from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_note
 from oarlock.cli.revision_options import BumpRevisionOption, MinRevisionOption
-from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
+from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.wire.admin_models import BootstrapResponse
 
 app = typer.Typer(help="Create a cluster, or recover from a loss of quorum.", no_args_is_help=True)

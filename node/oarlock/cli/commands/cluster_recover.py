@@ -1,6 +1,6 @@
 """Implements `oarlock cluster recover`, which uses one member's data to rebuild a cluster after a loss of quorum.
 
-See safety rule 37 (quorum recovery). The decisions are made in `oarlock.wire.recovery_decision`, not here. The command
+See safety rule 37 (quorum recovery). The decisions are made in `oarlock.recovery.decision`, not here. The command
 asks for confirmation before the one irreversible step, and it can be interrupted at any point and run again.
 """
 
@@ -23,11 +23,10 @@ from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, pri
 from oarlock.cli.revision_options import BumpRevisionOption, MinRevisionOption
 from oarlock.cli.safe_text import table
 from oarlock.client.diagnostics import connect_failed, foreign_server, no_response, problem_of
+from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.errors import CallError
-from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
-from oarlock.wire.admin_models import MemberModel, RecoverResponse, State, StatusResponse
-from oarlock.wire.recovery_decision import RecoveryDecision, clusters_of, members_of, possibly_active
-from oarlock.wire.recovery_steps import (
+from oarlock.recovery.decision import RecoveryDecision, clusters_of, members_of, possibly_active
+from oarlock.recovery.steps import (
     AdminCall,
     AdminFailure,
     AdminReply,
@@ -40,6 +39,7 @@ from oarlock.wire.recovery_steps import (
     recover,
     reset,
 )
+from oarlock.wire.admin_models import MemberModel, RecoverResponse, State, StatusResponse
 
 T = TypeVar("T")
 

@@ -23,7 +23,7 @@ from oarlock.cli.safe_text import json_field, number, text_field
 from oarlock.client import Change, Error
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import UNKNOWN_SENTENCE
-from oarlock.request_limits import CEILING_REQUEST_BYTES
+from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
 
 lease = typer.Typer(help="Manage leases. When a lease expires, its keys are deleted.", no_args_is_help=True)
 

@@ -9,6 +9,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
+from oarlock.base.times import format_time
 from oarlock.cli.commands.kv import KeyArgument, key_text
 from oarlock.cli.connections import connect
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
@@ -17,7 +18,6 @@ from oarlock.cli.safe_text import escaped, json_text, table, text_field
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import query_of
-from oarlock.times import format_time
 
 PAGE_CHANGES = 100  # A member returns at most this many changes in one response.
 

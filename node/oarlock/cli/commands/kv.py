@@ -12,6 +12,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
+from oarlock.base.stdio import printable
 from oarlock.cli.connections import connect
 from oarlock.cli.inputs import argument_bytes, read_body, too_large
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
@@ -20,8 +21,7 @@ from oarlock.cli.safe_text import json_text, number, text_field
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import key_path, query_of
-from oarlock.request_limits import CEILING_REQUEST_BYTES, KEY_BYTES
-from oarlock.stdio import printable
+from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES, KEY_BYTES
 
 PAGE_KEYS = 1000  # A member returns at most this many keys in one response.
 

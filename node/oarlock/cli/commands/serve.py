@@ -16,8 +16,8 @@ import sys
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from oarlock import stdio
 from oarlock.api.http.limits import Limits
+from oarlock.base import stdio
 from oarlock.cli.output import CommandError, fail
 from oarlock.cli.process.log_setup import LogFormat, configure
 from oarlock.cli.process.machine_loader import load_machine, suspend_frozen, watch_commands
@@ -74,7 +74,7 @@ def serve(**values: Any) -> None:
 
 async def _run(configuration: ServeConfiguration, machine: StateMachine, limits: Limits) -> None:
     from oarlock.api.server import Listeners, Servers, TlsPolicies, bind
-    from oarlock.event_logging import log
+    from oarlock.base.event_logging import log
     from oarlock.peers.client import PeerClient
     from oarlock.runtime.command_thread import ExitingCommandThread
     from oarlock.runtime.freeze_record import FreezeRecord

@@ -25,8 +25,8 @@ from oarlock.cli.output import USAGE, CommandError, Output, print_note, print_re
 from oarlock.cli.safe_text import json_field, table, text_field
 from oarlock.client.command_client import TEMPORARY
 from oarlock.client.diagnostics import CONNECT_SECONDS, call_error, check_port, connect_failed, no_response, problem_of
+from oarlock.cluster.copy_time import MIN_SECONDS, copy_seconds
 from oarlock.errors import WrongEndpoint
-from oarlock.wire.copy_time import MIN_SECONDS, copy_seconds
 
 app = typer.Typer(help="Save, inspect and export backups.", no_args_is_help=True)
 

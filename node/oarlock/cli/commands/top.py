@@ -11,6 +11,7 @@ from typing import Annotated, Final, TypeVar
 import msgspec
 import typer
 
+from oarlock.base.stdio import printable
 from oarlock.cli.connections import connect, split_endpoints
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_result, stdout_is_terminal
@@ -21,7 +22,6 @@ from oarlock.cli.top.layout import Line, overview_lines
 from oarlock.cli.top.load_layout import load_lines
 from oarlock.cli.top.source import ClusterSource
 from oarlock.errors import CallError
-from oarlock.stdio import printable
 from oarlock.wire.load_models import DEFAULT_SECONDS, MAX_SECONDS, MIN_SECONDS
 
 T = TypeVar("T")

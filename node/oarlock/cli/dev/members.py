@@ -21,7 +21,7 @@ from typing import BinaryIO
 import httpx
 
 from oarlock.admin.client import http_client
-from oarlock.child_process import Child
+from oarlock.base.child_process import Child
 from oarlock.cli.dev.terminal import show
 from oarlock.cli.output import USAGE, CommandError
 from oarlock.cli.process.token_reload import read_token

@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from oarlock.api.openapi.machine import add_machine_paths
-from oarlock.child_process import stop_with_parent
+from oarlock.base.child_process import stop_with_parent
 from oarlock.cli.dev.hints import Example, examples_of
 from oarlock.cli.dev.import_tracking import ImportTracker
 from oarlock.cli.dev.probe_messages import LoadedClass, LoadError, Message, SourceFile

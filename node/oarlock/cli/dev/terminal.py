@@ -7,7 +7,7 @@ from datetime import datetime
 
 import typer
 
-from oarlock.stdio import printable
+from oarlock.base.stdio import printable
 
 
 def show(text: str, details: Iterable[str] = ()) -> None:

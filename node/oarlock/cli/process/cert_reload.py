@@ -56,7 +56,7 @@ class CertificateReloader:
 
     async def follow(self) -> None:
         """Reloads the certificate, key and CA files periodically until the task is canceled."""
-        from oarlock.event_logging import log
+        from oarlock.base.event_logging import log
 
         reported, warned = "", None
         while True:

@@ -10,7 +10,7 @@ import sys
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
-from oarlock.stdio import escape_values
+from oarlock.base.stdio import escape_values
 
 if TYPE_CHECKING:
     from structlog.typing import EventDict, Processor

@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from oarlock import system
+from oarlock.base import system
 from oarlock.cli.output import CommandError
 
 WORKERS = min(32, (os.cpu_count() or 1) + 4)  # This is the size of asyncio's default thread pool.
@@ -32,7 +32,7 @@ def share_files(requested: int) -> ConnectionLimits:
 
     `requested` is the requested maximum for each port. A port gets fewer connections if the open file limit is too low.
     """
-    from oarlock.event_logging import log
+    from oarlock.base.event_logging import log
 
     files = raise_limit(requested)
     try:
@@ -52,7 +52,7 @@ def share_files(requested: int) -> ConnectionLimits:
 
 def check_addresses() -> None:
     """Checks that the process has enough virtual address space to map the state file."""
-    from oarlock.event_logging import log
+    from oarlock.base.event_logging import log
     from oarlock.machine.map_size import MAX_BYTES, map_bytes
 
     try:
@@ -65,7 +65,7 @@ def check_addresses() -> None:
 
 def check_directory(path: Path) -> None:
     """Warns if the data directory is world-writable, because other users could then replace its private files."""
-    from oarlock.event_logging import log
+    from oarlock.base.event_logging import log
 
     try:
         status = path.stat()

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from oarlock.cli.inputs import read_up_to
 from oarlock.cli.output import CommandError
 from oarlock.cli.redaction import resembles_token
-from oarlock.wire.token import decode_token
+from oarlock.cluster.token import decode_token
 
 if TYPE_CHECKING:
     from oarlock.peers.tokens import ClusterTokens
@@ -64,7 +64,7 @@ def read_tokens(sent: Path, accepted: Sequence[Path]) -> tuple[str, ...]:
 
 async def reload_tokens(tokens: ClusterTokens, sent: Path, accepted: Sequence[Path]) -> None:
     """Reloads the token files periodically until the task is canceled."""
-    from oarlock.event_logging import log
+    from oarlock.base.event_logging import log
 
     reported = ""
     while True:

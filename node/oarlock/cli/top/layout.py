@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 
 from rich.cells import cell_len
 
+from oarlock.base.stdio import printable
 from oarlock.cli.safe_text import table
-from oarlock.stdio import printable
 from oarlock.wire.overview_models import OverviewMember, OverviewResponse, OverviewSample
 
 EVENTS_SHOWN: Final = 10

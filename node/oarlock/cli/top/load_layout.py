@@ -11,9 +11,9 @@ from typing import Final
 
 from rich.cells import cell_len, set_cell_size
 
+from oarlock.base.stdio import printable
 from oarlock.cli.safe_text import format_size
 from oarlock.cli.top.layout import Line, fitted_table, format_time
-from oarlock.stdio import printable
 from oarlock.wire.load_models import LoadRates, LoadResponse, SlowRequestReport
 
 _RATE_COLUMNS: Final = ("SHARE", "REQ/S", "KEYS/S", "IN/S", "OUT/S", "ERRORS/S", "SLOW/S")

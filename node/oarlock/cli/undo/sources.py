@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from oarlock.archive.scratch import scratch_directory
+from oarlock.base.times import format_time, parse_time, unix_ms
 from oarlock.cli.archive_access import extract_backup
 from oarlock.cli.backup_file import BackupFile, open_backup
 from oarlock.cli.output import USAGE, CommandError, print_note
@@ -22,7 +23,6 @@ from oarlock.kv import KvMachine
 from oarlock.kv.query import list_page
 from oarlock.machine import Trees
 from oarlock.machine.verify import opened_state
-from oarlock.times import format_time, parse_time, unix_ms
 
 _OLDER_STATES = "To reach an older state, add --archive URL, or use --from with a backup"
 

@@ -11,7 +11,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Mapping
 
-from oarlock import system
+from oarlock.base import system
 from oarlock.cli.output import CommandError
 from oarlock.cli.wrapper.signals import CAUGHT, IGNORED_BY_PYTHON, Signals, blocking
 

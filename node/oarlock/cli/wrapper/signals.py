@@ -14,7 +14,7 @@ import time
 from collections.abc import Iterable, Iterator
 from typing import NoReturn
 
-from oarlock import system
+from oarlock.base import system
 
 
 def _signals_by_name(*names: str) -> frozenset[int]:

@@ -20,7 +20,7 @@ import time
 from collections.abc import Callable, Mapping
 from signal import SIGCHLD, SIGCONT, SIGKILL, SIGSTOP, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH
 
-from oarlock import system
+from oarlock.base import system
 from oarlock.cli.output import CommandError, print_note
 from oarlock.cli.wrapper.helper_processes import Canary, Guardian, Listener
 from oarlock.cli.wrapper.helper_program import signal_groups

@@ -11,7 +11,8 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from oarlock.cluster_versions import (
+from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
+from oarlock.cluster.versions import (
     CHANGE_RECORDS_SINCE,
     KEYS_SINCE,
     LARGE_REQUESTS_SINCE,
@@ -26,7 +27,6 @@ from oarlock.kv.apply import keys, leases, txn
 from oarlock.kv.apply.store import Work, WritableStore
 from oarlock.kv.commands import Operation, decode_operation
 from oarlock.machine import ApplyContext, Result, SessionWithoutVersions, Status
-from oarlock.request_limits import CEILING_REQUEST_BYTES
 
 
 class KvSession(WritableStore, SessionWithoutVersions):

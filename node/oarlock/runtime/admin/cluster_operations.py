@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.peers.client import HandshakeRejected, PeerDisconnected, PeerUnreachable
 from oarlock.raft.core import Core
 from oarlock.raft.errors import Busy, ConfigurationRefused, NotLeader, TransferRefused

@@ -11,7 +11,7 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.machine.errors import StateOutOfSpace
 from oarlock.machine.scrub import Scrub
 from oarlock.runtime.admin.reset import restart_participating, stop_participating

@@ -13,7 +13,8 @@ import contextlib
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
+from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import CannotRestore, StateOutOfSpace, WrongState
 from oarlock.machine.interface import StateMachine
@@ -21,7 +22,6 @@ from oarlock.machine.restore import restore
 from oarlock.machine.verify import inspect
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import NOBODY, Configuration, HardState, Member, NodeId, SnapshotMeta
-from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.runtime.admin.reset import restart_participating, stop_participating
 from oarlock.runtime.checkpoints.durable_state import DurableState, open_checkpoint, roll_back
 from oarlock.runtime.errors import OUTDATED, RequestError, disabled_by, disk_error, stopping
@@ -53,7 +53,7 @@ async def recover_cluster(
     """Creates a new cluster from this member's data. Repeating a request returns the same result.
 
     The request is rejected if the member was frozen under a different request ID, or if any of the data is unreadable.
-    The new cluster starts from the data of one member, called the survivor. `oarlock.wire.recovery_decision` chooses
+    The new cluster starts from the data of one member, called the survivor. `oarlock.recovery.decision` chooses
     the survivor.
     """
     async with node.admin.lifecycle:

@@ -13,7 +13,7 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, NamedTuple
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.raft.types import NodeId
 from oarlock.runtime import copy_detection
 from oarlock.runtime.admin.reset import restart_participating, stop_participating

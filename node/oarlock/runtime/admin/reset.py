@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.raft.types import NodeId
 from oarlock.runtime.errors import FROZEN, AdminConflict, Disabled, RequestError, disk_error, stopping
 from oarlock.storage.quarantine import QuarantineCause

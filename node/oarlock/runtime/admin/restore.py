@@ -13,11 +13,11 @@ from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
+from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.machine.errors import CannotApply, CannotRestore, StateOutOfSpace, WrongState
 from oarlock.machine.restore import RestoredState
 from oarlock.raft.types import Configuration, Member
-from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.runtime.errors import RequestError, disk_error, overloaded, stopping
 from oarlock.runtime.startup import restore_staging
 from oarlock.storage import errors as storage_errors

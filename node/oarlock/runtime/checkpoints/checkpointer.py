@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Protocol, TypeVar
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.machine.command import Result
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateOutOfSpace, is_damage, out_of_space

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.machine.command import MEMBER, Command
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateDamaged, StateOutOfSpace, is_damage

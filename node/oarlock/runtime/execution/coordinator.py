@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.machine.execution import ALL_TICKETS, NEVER_MS, Executor, Ticket
 from oarlock.peers.messages import ClusterTime, ExecutionMessage, StopWaiting, Wake

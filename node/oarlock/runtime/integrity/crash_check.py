@@ -12,7 +12,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.machine.errors import StateDamaged
 from oarlock.machine.interface import Inspector
 from oarlock.machine.verify import Check, run_check

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Literal, Protocol
 from weakref import WeakSet, ref
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateDamaged, damage_reason
 from oarlock.machine.interface import StateMachine

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.raft.log import batch_of

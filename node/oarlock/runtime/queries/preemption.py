@@ -110,7 +110,7 @@ if sys.version_info >= (3, 12):
         return None
 
 else:
-    from oarlock import system
+    from oarlock.base import system
 
     class _Hook:
         """Traces the thread."""

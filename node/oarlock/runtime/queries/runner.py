@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import Final
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import is_damage
 from oarlock.runtime.errors import RequestError, stopping

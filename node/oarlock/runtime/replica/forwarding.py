@@ -17,7 +17,7 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from oarlock.error_codes import http_status
+from oarlock.cluster.error_codes import http_status
 from oarlock.machine.command import Command
 from oarlock.peers.messages import ERROR, Forward, ForwardedCommand, ForwardReply, ForwardResult
 from oarlock.raft.types import NodeId

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from oarlock.cluster_versions import previous_release_version
+from oarlock.cluster.versions import previous_release_version
 from oarlock.machine.applied_metadata import Applied
 from oarlock.machine.command import Result
 from oarlock.peers.messages import Compared, Diverged, Forward, ForwardReply, PeerMessage, Report, TakeState

@@ -18,7 +18,7 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.sharing.usage import RequestUsage
 

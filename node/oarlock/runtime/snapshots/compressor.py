@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.snapshots.paced_sync import BYTES_PER_SECOND
 from oarlock.storage.compressed import STEP_BYTES

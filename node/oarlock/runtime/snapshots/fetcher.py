@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.machine.errors import StateDamaged
 from oarlock.raft.types import NodeId, SnapshotMeta
 from oarlock.runtime.injected_dependencies import Host

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar, TypeVarTuple, Unpack
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.machine.errors import StateDamaged
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.errors import thread_failure_as_os_error

@@ -8,8 +8,8 @@ Invariants:
 
 from __future__ import annotations
 
-from oarlock.cluster_versions import OPTIONAL_SNAPSHOTS_SINCE
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
+from oarlock.cluster.versions import OPTIONAL_SNAPSHOTS_SINCE
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.settings import NodeSettings, RetainSnapshots
 from oarlock.runtime.snapshots.owner import SnapshotOwner

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import NamedTuple
 
-from oarlock.cluster_versions import COMPRESSED_SNAPSHOTS_SINCE, OPTIONAL_SNAPSHOTS_SINCE
+from oarlock.cluster.versions import COMPRESSED_SNAPSHOTS_SINCE, OPTIONAL_SNAPSHOTS_SINCE
 from oarlock.runtime.disk_space import SLACK_BYTES, SpaceAction, SpaceFigures, next_step
 from oarlock.runtime.settings import NodeSettings
 

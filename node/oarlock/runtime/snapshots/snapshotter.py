@@ -17,7 +17,7 @@ from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.machine.environment import PageUsage, StateContent
 from oarlock.machine.errors import is_damage
 from oarlock.raft.progress import PeerProgress

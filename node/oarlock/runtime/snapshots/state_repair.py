@@ -29,7 +29,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple, Protocol
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
+from oarlock.cluster.transfer_target import choose_transfer_target
 from oarlock.machine.errors import StateDamaged, damage_reason, is_damage
 from oarlock.peers.messages import Fitness, Report, StateCondition, TakeState, WantState
 from oarlock.peers.snapshot_fetch import SnapshotFetchFailed
@@ -40,7 +41,6 @@ from oarlock.runtime.replica.peer_reports import remember
 from oarlock.runtime.replica.replica import members_of
 from oarlock.runtime.snapshots import state_rebuild
 from oarlock.storage.errors import LogUnavailable
-from oarlock.transfer_target import choose_transfer_target
 
 PAUSE_SECONDS = 10.0  # the delay before the leader offers a snapshot again, in case a member was too busy to accept it
 TICK_SECONDS = 0.2

@@ -20,9 +20,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-from oarlock import system
-from oarlock.cluster_versions import OPTIONAL_SNAPSHOTS_SINCE
-from oarlock.event_logging import log
+from oarlock.base import system
+from oarlock.base.event_logging import log
+from oarlock.cluster.versions import OPTIONAL_SNAPSHOTS_SINCE
 from oarlock.machine import meta_page
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import DAMAGE_ERRORS, CannotApply, StateDamaged, StateOutOfSpace, out_of_space

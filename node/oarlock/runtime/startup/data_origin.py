@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from oarlock.cluster_scope import address_of, scope_of, sibling_url
+from oarlock.cluster.scope import address_of, scope_of, sibling_url
 from oarlock.raft.types import Member, NodeId, PlacedConfiguration
 from oarlock.runtime.settings import NodeSettings
 from oarlock.storage.identity import Identity

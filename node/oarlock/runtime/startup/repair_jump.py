@@ -17,11 +17,11 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
+from oarlock.cluster.revision_jump import MARGIN, RevisionJump
 from oarlock.machine.errors import CannotRestore
 from oarlock.machine.restore import restore
 from oarlock.raft.types import NOBODY, HardState, SnapshotMeta
-from oarlock.revision_jump import MARGIN, RevisionJump
 from oarlock.runtime.integrity.result_check import apply_until, is_sole_voter
 from oarlock.runtime.startup.crash_recovery import StartupState
 from oarlock.runtime.startup.log_summary import summarize_log

@@ -13,10 +13,10 @@ running that startup code, so recovery from a crash needs no separate code path.
 
 from __future__ import annotations
 
+from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.machine.interface import StateMachine
 from oarlock.machine.restore import RestoredState, restore
 from oarlock.raft.types import Configuration, SnapshotMeta
-from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, NewerFormat
 from oarlock.storage.filesystem import read_file, remove_tree, write_file

@@ -15,9 +15,9 @@ from collections.abc import Callable, Hashable, Iterable
 from functools import partial
 from typing import Any, Final, NamedTuple, cast
 
+from oarlock.base.event_logging import log
 from oarlock.codec import InvalidArguments
 from oarlock.errors import Rejected
-from oarlock.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.queries.jobs import Group, Outcome, QueryJob

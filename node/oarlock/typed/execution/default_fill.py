@@ -16,7 +16,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import Final
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.typed.active_version import UNFILLED, ActiveVersion
 from oarlock.typed.execution.removals import without_removed
 from oarlock.typed.rows.source import Changes, RowSource, end_of_table, scan

@@ -14,7 +14,7 @@ import itertools
 from collections import deque
 from typing import Final, NamedTuple
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.machine.execution import NEVER_MS, Assignment, Round, Ticket
 from oarlock.machine.thread_reader import ThreadReader
 from oarlock.typed import metadata

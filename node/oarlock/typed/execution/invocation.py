@@ -12,11 +12,11 @@ from typing import Any
 
 from msgspec import Struct
 
+from oarlock.base.event_logging import log
 from oarlock.codec import InvalidArguments
 from oarlock.codec.assignments import Assignments
 from oarlock.codec.legacy.encoding import pack
 from oarlock.errors import NotYet, Rejected
-from oarlock.event_logging import log
 from oarlock.machine.command import Status
 from oarlock.typed.active_form import ActiveForm
 from oarlock.typed.active_version import ActiveVersion

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from oarlock.cluster_versions import FAILED_TIMERS_SINCE
+from oarlock.cluster.versions import FAILED_TIMERS_SINCE
 from oarlock.machine.command import Status
 from oarlock.machine.execution import NEVER_MS, Assignment
 from oarlock.typed import inspection

@@ -17,12 +17,12 @@ from typing import Any
 
 import msgspec
 
+from oarlock.base.event_logging import log
 from oarlock.codec import InvalidArguments
 from oarlock.codec.legacy.encoding import pack
 from oarlock.codec.legacy.fallback import encode_legacy_if_lossless
 from oarlock.codec.legacy.schema import parameters
 from oarlock.errors import Rejected
-from oarlock.event_logging import log
 from oarlock.machine.command import Result, Status
 from oarlock.machine.interface import ApplyContext
 from oarlock.typed import metadata

@@ -13,7 +13,7 @@ import threading
 import time
 from pathlib import Path
 
-from oarlock.event_logging import log
+from oarlock.base.event_logging import log
 from oarlock.typed.runtime_state import RuntimeState
 
 STUCK_SECONDS = 10.0

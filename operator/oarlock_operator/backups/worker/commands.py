@@ -6,7 +6,7 @@ import json
 import signal
 from collections.abc import Iterable, Mapping
 
-from oarlock import child_process
+from oarlock.base import child_process
 
 from .stored_backups import AttemptFailed
 

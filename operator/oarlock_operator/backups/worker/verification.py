@@ -16,7 +16,7 @@ import tempfile
 from pathlib import Path
 from typing import IO
 
-from oarlock import child_process
+from oarlock.base import child_process
 from oarlock.stores.folder import Folder
 from oarlock.stores.interface import BackupStore
 

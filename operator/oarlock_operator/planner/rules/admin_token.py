@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from oarlock.wire.token import token_id
+from oarlock.cluster.token import token_id
 
 from ... import names
 from ...diagnosis.diagnose import Diagnosis

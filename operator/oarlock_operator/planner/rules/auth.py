@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from oarlock.cluster_versions import AUTH_SINCE
+from oarlock.cluster.versions import AUTH_SINCE
 from oarlock.wire.auth_models import TokenModel
 
 from ... import names

@@ -5,7 +5,7 @@ Earlier rules still replace a member if it is proven lost, or if a user has name
 
 from __future__ import annotations
 
-from oarlock.cluster_versions import EXECUTES_SINCE
+from oarlock.cluster.versions import EXECUTES_SINCE
 from oarlock.wire.admin_models import StatusResponse
 
 from ... import names

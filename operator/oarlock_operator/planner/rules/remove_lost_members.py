@@ -7,7 +7,7 @@ does a cluster with 2 of 2. Members are removed one at a time, and only while th
 
 from __future__ import annotations
 
-from oarlock.quorum_size import quorum
+from oarlock.cluster.quorum_size import quorum
 from oarlock.wire.admin_models import State
 
 from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, explain_early_removal, iter_members, iter_statuses

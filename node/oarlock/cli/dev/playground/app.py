@@ -27,7 +27,7 @@ from oarlock.cli.dev.playground.forwarding import Forwarder
 from oarlock.cli.dev.playground.load import RATE, SECONDS, Load, LoadReport, Workload, workload_for
 from oarlock.cli.dev.probe_messages import LoadedClass
 from oarlock.client.diagnostics import problem_of
-from oarlock.request_limits import CEILING_REQUEST_BYTES
+from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.long_operations import Disconnected
 from oarlock.version import __version__

@@ -22,8 +22,9 @@ from typing import NamedTuple, TypeAlias, TypeVar
 
 from pydantic import BaseModel
 
-from oarlock.cluster_scope import may_follow
-from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
+from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
+from oarlock.cluster.scope import may_follow
+from oarlock.recovery.decision import RecoveryDecision, decide_recovery, members_of
 from oarlock.wire.admin_models import (
     BarrierResponse,
     FreezeRequest,
@@ -36,7 +37,6 @@ from oarlock.wire.admin_models import (
     StatusResponse,
     UnfreezeRequest,
 )
-from oarlock.wire.recovery_decision import RecoveryDecision, decide_recovery, members_of
 
 BARRIER_SECONDS = 5
 
