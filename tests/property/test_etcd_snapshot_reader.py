@@ -18,7 +18,7 @@ from oarlock.etcd_snapshot.errors import UnusableSnapshot
 from oarlock.etcd_snapshot.import_warnings import import_warnings
 from oarlock.etcd_snapshot.importer import import_snapshot
 from oarlock.kv import KvMachine
-from oarlock.machine.verify import inspect
+from oarlock.machine.integrity.verify import inspect
 
 SEEDS = 2000
 MAX_READS_OF_A_BYTE = 12  # The checksum and each lookup of a bucket read the root page, which has the inline buckets.

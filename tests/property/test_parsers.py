@@ -41,7 +41,7 @@ from oarlock.errors import Error as OarlockError
 from oarlock.kv import KvMachine
 from oarlock.kv.commands import decode_operation, encode_delete, encode_put
 from oarlock.machine import Status, UnknownEntry
-from oarlock.machine.auth import AuthState, Token, digest_of
+from oarlock.machine.auth.tokens import AuthState, Token, digest_of
 from oarlock.machine.command import Batch, Command, decode_batch, encode_batch
 from oarlock.machine.permissions import Permissions
 from oarlock.peers.asgi import _stream_kind

@@ -22,8 +22,8 @@ from tests.support.state_machine_driver import Driver
 from oarlock import Machine, Table, command
 from oarlock.cli.backup_check import check_backup
 from oarlock.kv import KvMachine, encode_delete, encode_put, list_page
+from oarlock.machine.integrity.verify import Verdict
 from oarlock.machine.restore import restore
-from oarlock.machine.verify import Verdict
 from oarlock.raft.types import Configuration
 from oarlock.typed import TypedMachine
 from oarlock.typed.call_encoding import call_of

@@ -15,8 +15,8 @@ from oarlock import Machine, Table, command
 from oarlock.cluster.versions import PAGED_RECORDS_SINCE, RANGES_SINCE
 from oarlock.kv import KvMachine, encode_put
 from oarlock.machine import Command, RecordDamaged
-from oarlock.machine.scrub import Scrub
-from oarlock.machine.verify import inspect
+from oarlock.machine.integrity.scrub import Scrub
+from oarlock.machine.integrity.verify import inspect
 from oarlock.testing import LocalMember
 
 

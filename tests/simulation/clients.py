@@ -23,7 +23,7 @@ from tests.simulation.operations import LISTS, WRITES, Operation, Refusal, recor
 from tests.support.load.linearizability import Decision as Found
 
 from oarlock.kv.commands import encode_delete, encode_put
-from oarlock.kv.query import KeyValue
+from oarlock.kv.reads.query import KeyValue
 from oarlock.machine.records import PAGE_CONTENT_BYTES
 
 if TYPE_CHECKING:

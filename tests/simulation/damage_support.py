@@ -14,7 +14,7 @@ from tests.simulation.scripted import Call, ScriptedCluster, running_cluster
 
 from oarlock import Machine, Table, command, query
 from oarlock.kv.encoding import escape
-from oarlock.machine.verify import Verdict
+from oarlock.machine.integrity.verify import Verdict
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.settings import RetainSnapshots
 

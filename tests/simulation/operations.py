@@ -15,7 +15,7 @@ from tests.simulation.checks.oracles import violated
 from tests.simulation.infrastructure.http_exchange import Request, Response
 
 from oarlock.kv.commands import Put, decode_operation, pack_number
-from oarlock.kv.query import KeyValue
+from oarlock.kv.reads.query import KeyValue
 from oarlock.machine.command import Result, Status
 
 WRITES = ("put", "delete")

@@ -25,7 +25,7 @@ from tests.simulation.infrastructure.process import Process, tracking_lmdb
 from tests.simulation.infrastructure.scheduler import Loop, World
 from tests.support.disk.fake_filesystem import healthy
 
-from oarlock.kv import query
+from oarlock.kv.reads import query
 from oarlock.machine import idempotency
 
 HEALING_SECONDS = 120.0  # of virtual time, in which a healed cluster must be whole

@@ -20,7 +20,7 @@ from tests.simulation.scripted import Call, ScriptedCluster, running_cluster
 
 from oarlock import Machine, Value, command
 from oarlock.machine import Command, Result, Status, execution
-from oarlock.machine.auth import RevokeToken, SwitchAuth
+from oarlock.machine.auth.tokens import RevokeToken, SwitchAuth
 from oarlock.machine.command import MEMBER
 from oarlock.raft import election
 from oarlock.runtime.execution import coordinator

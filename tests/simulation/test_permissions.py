@@ -8,7 +8,7 @@ import pytest
 from tests.simulation.scenario import Scenario, opened
 
 from oarlock.kv import commands
-from oarlock.machine.auth import AuthChange, IssueToken, RevokeToken, SwitchAuth, digest_of, encode_change
+from oarlock.machine.auth.tokens import AuthChange, IssueToken, RevokeToken, SwitchAuth, digest_of, encode_change
 from oarlock.machine.command import MEMBER, Batch, Command, changes_access, encode_batch
 from oarlock.machine.permissions import Permissions
 from oarlock.raft.types import Entry, EntryKind

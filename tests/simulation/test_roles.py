@@ -6,10 +6,10 @@ import pytest
 from tests.simulation.scripted import Call, running_cluster
 
 from oarlock.machine import Status
-from oarlock.machine import user_commands as c
-from oarlock.machine.auth import digest_of
+from oarlock.machine.auth import user_commands as c
+from oarlock.machine.auth.roles import WRITE, Grant
+from oarlock.machine.auth.tokens import digest_of
 from oarlock.machine.command import MEMBER, Command
-from oarlock.machine.roles import WRITE, Grant
 
 SETUP = (
     *(c.AddUser("root", None), c.GrantRole("root", "root"), c.EnableAuth()),

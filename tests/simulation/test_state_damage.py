@@ -28,7 +28,7 @@ from tests.simulation.damage_support import (
 from tests.simulation.scripted import ScriptedCluster, running_cluster
 
 from oarlock.kv.metadata import read_metadata
-from oarlock.machine.verify import Verdict
+from oarlock.machine.integrity.verify import Verdict
 from oarlock.peers.messages import Report
 from oarlock.raft.state import Role
 from oarlock.runtime.integrity import scrubber

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from oarlock.machine import Environment
-from oarlock.machine.scrub import Scrub
+from oarlock.machine.integrity.scrub import Scrub
 
 _PAGE = struct.Struct("=18xHH2x")  # the flags, and the size of the node pointers; see MDB_page in mdb.c
 _NODE = struct.Struct("=IHH")  # the size of the data, the flags, and the size of the key

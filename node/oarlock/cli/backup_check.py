@@ -12,21 +12,21 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from oarlock.machine.verify import StateReport, Verdict
+    from oarlock.machine.integrity.verify import StateReport, Verdict
 
 _PRINTED_KINDS = {"intact": "verified", "damaged": "damaged", "foreign": "unchecked", "unchecked": "unchecked"}
 
 
 def inspect_backup(path: Path, prefix: bytes = b"") -> StateReport:
-    """Reads and verifies a backup of any state machine. Raises the errors of `oarlock.machine.verify.inspect`."""
-    from oarlock.machine.verify import inspect_any
+    """Reads and verifies a backup of any state machine. Raises the errors of `verify.inspect`."""
+    from oarlock.machine.integrity.verify import inspect_any
     from oarlock.verification.inspectors import inspector_for
 
     return inspect_any(path, inspector_for, prefix)
 
 
 def check_backup(path: Path) -> Verdict:
-    from oarlock.machine.verify import CHECK_ERRORS, Verdict, verdict_of
+    from oarlock.machine.integrity.verify import CHECK_ERRORS, Verdict, verdict_of
 
     try:
         inspect_backup(path)

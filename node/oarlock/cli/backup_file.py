@@ -23,7 +23,7 @@ from oarlock.etcd_snapshot.bbolt_reader import is_bbolt
 
 if TYPE_CHECKING:  # Importing the state machine modules takes a third of a second.
     from oarlock.cli.etcd_snapshot_file import EtcdSource
-    from oarlock.machine.verify import StateReport
+    from oarlock.machine.integrity.verify import StateReport
 
 HEAD_BYTES = 64
 PIECE_BYTES = 1 << 20
@@ -81,7 +81,7 @@ def _as_backup(name: str, path: Path, prefix: str, *, with_users: bool) -> Itera
 def verify_backup(name: str, path: Path, prefix: str) -> StateReport:
     """Verifies the backup at `path`, which messages call `name`. Raises CommandError or OSError."""
     from oarlock.machine.errors import CannotApply, CannotRestore, StateOutOfSpace, WrongState
-    from oarlock.machine.verify import FOREIGN
+    from oarlock.machine.integrity.verify import FOREIGN
 
     try:
         return inspect_backup(path, prefix.encode())

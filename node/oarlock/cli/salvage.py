@@ -18,13 +18,13 @@ from oarlock.cli.output import CommandError
 from oarlock.kv import KvMachine
 from oarlock.kv import salvage as kv_salvage
 from oarlock.kv.metadata import REVISIONS
-from oarlock.machine import meta_page
 from oarlock.machine.applied_metadata import StatePosition
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateOutOfSpace, UnknownEntry, WrongState
+from oarlock.machine.file import meta_page
+from oarlock.machine.integrity.salvage import CopyContent, Lose, salvage_state
+from oarlock.machine.integrity.verify import StateReport
 from oarlock.machine.interface import Inspector
-from oarlock.machine.salvage import CopyContent, Lose, salvage_state
-from oarlock.machine.verify import StateReport
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime.startup.crash_recovery import continues_from, entries_after
 from oarlock.storage.checkpoint_record import Checkpoint, read_checkpoint

@@ -11,7 +11,7 @@ from oarlock.etcd_messages import mvccpb, snapshotpb
 from oarlock.etcd_snapshot import layout
 from oarlock.etcd_snapshot.errors import DamagedSnapshot
 from oarlock.kv.encoding import LAST_SUB
-from oarlock.kv.lease_ids import unsigned
+from oarlock.kv.leases.lease_ids import unsigned
 
 MAX_INT64: Final = (1 << 63) - 1
 

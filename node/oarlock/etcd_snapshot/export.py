@@ -17,10 +17,10 @@ from oarlock.etcd_snapshot.users import auth_buckets
 from oarlock.kv import KvMachine, get
 from oarlock.kv.commands import queue_key
 from oarlock.kv.encoding import unescape
-from oarlock.kv.leases import QUEUES, unpack
+from oarlock.kv.leases.leases import QUEUES, unpack
 from oarlock.machine import Trees
-from oarlock.machine.auth import AuthState
-from oarlock.machine.verify import opened_state
+from oarlock.machine.auth.tokens import AuthState
+from oarlock.machine.integrity.verify import opened_state
 
 CHUNK_BYTES: Final = 256 << 10
 DEFAULT_QUOTA_BYTES: Final = 2 << 30  # etcd rejects writes while its database is larger than its quota.

@@ -26,9 +26,9 @@ from oarlock.kv.encoding import (
     record_value,
     unpack_revision,
 )
-from oarlock.kv.history import compact_revision
-from oarlock.kv.leases import LEASES, MAX_LEASES, LeaseRecord, list_leases
+from oarlock.kv.leases.leases import LEASES, MAX_LEASES, LeaseRecord, list_leases
 from oarlock.kv.metadata import KEYS, REVISIONS, read_metadata
+from oarlock.kv.reads.history import compact_revision
 from oarlock.kv.versions import CHANGES, VERSIONS, PlainRecord, check_digest, meta_of
 from oarlock.machine import Trees
 

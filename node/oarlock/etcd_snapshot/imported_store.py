@@ -36,15 +36,15 @@ from oarlock.kv.encoding import (
     unpack_revision,
     version_digest,
 )
-from oarlock.kv.leases import LeaseTable
+from oarlock.kv.leases.leases import LeaseTable
 from oarlock.kv.metadata import KEYS, REVISIONS, StoreMetadata, write_metadata
 from oarlock.machine import Trees, state_records
 from oarlock.machine.applied_metadata import StatePosition, write_position
-from oarlock.machine.auth import AuthSession, AuthState
+from oarlock.machine.auth.tokens import AuthSession, AuthState
+from oarlock.machine.auth.users import store_users
 from oarlock.machine.environment import Environment
 from oarlock.machine.records import activate_checksums
 from oarlock.machine.tree_handles import with_own_trees
-from oarlock.machine.users import store_users
 
 BATCH_VERSIONS: Final = 4096
 BATCH_BYTES: Final = 16 << 20

@@ -24,7 +24,7 @@ from oarlock.etcd_snapshot.errors import BeyondLimits, DamagedSnapshot, Unusable
 from oarlock.etcd_snapshot.imported_store import ImportedStore
 from oarlock.etcd_snapshot.users import Accounts, read_accounts
 from oarlock.kv.encoding import MAX_KEY_BYTES
-from oarlock.kv.leases import MAX_LEASES
+from oarlock.kv.leases.leases import MAX_LEASES
 
 MAX_LISTED: Final = 100
 MIN_TTL_SECONDS: Final = 2

@@ -14,7 +14,7 @@ from typing import IO, Final, TypeAlias
 
 from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
 from oarlock.etcd_snapshot.importer import Progress, read_changes, stored_compact_revision, verify_snapshot
-from oarlock.kv.usage import UsageCounter, UsageReport
+from oarlock.kv.reads.usage import UsageCounter, UsageReport
 
 RUN_BYTES: Final = 64 << 20
 """The changes that are sorted in memory at a time take about this much memory."""

@@ -11,10 +11,10 @@ from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
 from oarlock.etcd_snapshot.bbolt_writer import Buckets, Entry
 from oarlock.etcd_snapshot.decoding import decode_message, quoted
 from oarlock.etcd_snapshot.errors import UnusableUsers
-from oarlock.machine.auth import MAX_NAME_BYTES, MAX_TOKENS, AuthState, Token
-from oarlock.machine.roles import MAX_BOUND_BYTES, MAX_GRANTS, MAX_ROLES, ROOT, Grant, Role, count_grants
-from oarlock.machine.user_commands import MAX_BCRYPT_COST, is_supported_hash
-from oarlock.machine.users import new_user
+from oarlock.machine.auth.roles import MAX_BOUND_BYTES, MAX_GRANTS, MAX_ROLES, ROOT, Grant, Role, count_grants
+from oarlock.machine.auth.tokens import MAX_NAME_BYTES, MAX_TOKENS, AuthState, Token
+from oarlock.machine.auth.user_commands import MAX_BCRYPT_COST, is_supported_hash
+from oarlock.machine.auth.users import new_user
 
 MAX_BYTES: Final = 64 << 20  # the total size of all users, and separately of all roles
 

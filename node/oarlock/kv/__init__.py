@@ -3,7 +3,7 @@
 from oarlock.kv.commands import Compact, Delete, Put, encode_compact, encode_delete, encode_put, result_number
 from oarlock.kv.encoding import MAX_KEY_BYTES, MAX_VALUE_BYTES
 from oarlock.kv.machine import KvMachine
-from oarlock.kv.query import (
+from oarlock.kv.reads.query import (
     Compacted,
     FutureRevision,
     KeyValue,

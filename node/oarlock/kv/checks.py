@@ -11,7 +11,6 @@ from __future__ import annotations
 from hashlib import sha256
 from typing import Final
 
-from oarlock.kv import leases
 from oarlock.kv.commands import queue_key
 from oarlock.kv.encoding import (
     DIGEST_BYTES,
@@ -25,7 +24,8 @@ from oarlock.kv.encoding import (
     record_key,
     unescape,
 )
-from oarlock.kv.leases import ATTACHED_KEYS, LEASE_RECORDS, ORDERED_LEASES, QUEUE_ENTRIES, pack, unpack
+from oarlock.kv.leases import leases
+from oarlock.kv.leases.leases import ATTACHED_KEYS, LEASE_RECORDS, ORDERED_LEASES, QUEUE_ENTRIES, pack, unpack
 from oarlock.kv.metadata import KEYS, KV_RECORDS, read_metadata
 from oarlock.kv.retention import SAMPLES
 from oarlock.kv.versions import CHANGES, VERSIONS, PlainRecord, check_digest, meta_of, value_at

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
 from oarlock.kv.commands import Compare, Operator, RangeCompare, Target
-from oarlock.kv.lease_ids import signed
-from oarlock.kv.query import KeyValue
+from oarlock.kv.leases.lease_ids import signed
+from oarlock.kv.reads.query import KeyValue
 
 Field: TypeAlias = int | bytes
 AnyCompare = TypeVar("AnyCompare", bound=Compare | RangeCompare)

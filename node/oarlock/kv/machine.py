@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import cached_property
 
 from oarlock.cluster.versions import LATEST_VERSION
-from oarlock.kv import checks, compaction, key_count, query, restore, retention
+from oarlock.kv import checks, compaction, restore, retention
 from oarlock.kv.apply.session import KvSession
 from oarlock.kv.commands import encode_compact, pack_number
 from oarlock.kv.encoding import (
@@ -22,10 +22,11 @@ from oarlock.kv.encoding import (
     unpack_revision,
     version_digest,
 )
-from oarlock.kv.history_size import HistoryMeter
-from oarlock.kv.leases import LEASE_TREES, lease_digest
-from oarlock.kv.lessor import Lessor
+from oarlock.kv.leases.leases import LEASE_TREES, lease_digest
+from oarlock.kv.leases.lessor import Lessor
 from oarlock.kv.metadata import KEYS, TREES, read_metadata
+from oarlock.kv.reads import key_count, query
+from oarlock.kv.reads.history_size import HistoryMeter
 from oarlock.kv.versions import VERSIONS
 from oarlock.machine import ContentSummary, MaintenanceLimits, StateSummary, Trees, WithoutVersions
 

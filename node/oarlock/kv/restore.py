@@ -22,12 +22,7 @@ from oarlock.kv.encoding import (
     prefix_end,
     unescape,
 )
-from oarlock.kv.leases import (
-    MAX_LEASES,
-    LeaseTable,
-    keys_of,
-    list_leases,
-)
+from oarlock.kv.leases.leases import MAX_LEASES, LeaseTable, keys_of, list_leases
 from oarlock.kv.metadata import KEYS, read_metadata, write_metadata
 from oarlock.kv.versions import CHANGES, VERSIONS
 from oarlock.machine import Trees

@@ -17,8 +17,8 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from oarlock.kv.history_size import HistoryMeter
 from oarlock.kv.metadata import TIME_SAMPLES, StoreMetadata
+from oarlock.kv.reads.history_size import HistoryMeter
 from oarlock.machine import Trees
 from oarlock.machine.interruption import ReadInterrupted
 from oarlock.machine.records import RecordTree

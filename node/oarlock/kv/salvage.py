@@ -1,4 +1,4 @@
-"""Copies the readable keys and leases of a damaged store. See `machine/salvage.py`.
+"""Copies the readable keys and leases of a damaged store. See `machine/integrity/salvage.py`.
 
 Only current versions are copied, because a restore compacts the history anyway. If the current version of a key is
 damaged, the key is left out. An older version must not take its place, because nobody would notice that.
@@ -23,11 +23,11 @@ from oarlock.kv.encoding import (
     revision_of,
     unescape,
 )
-from oarlock.kv.leases import LEASE_RECORDS, LeaseTable, get_lease, token_of, unpack
+from oarlock.kv.leases.leases import LEASE_RECORDS, LeaseTable, get_lease, token_of, unpack
 from oarlock.kv.metadata import EMPTY, StoreMetadata, read_metadata, write_metadata
 from oarlock.kv.versions import CHANGES, VERSIONS, meta_of, value_at
 from oarlock.machine import RecordDamaged, Trees
-from oarlock.machine.salvage import UNREADABLE, Lose, readable
+from oarlock.machine.integrity.salvage import UNREADABLE, Lose, readable
 
 
 def copy_content(old: Trees, new: Trees, lose: Lose) -> None:

@@ -21,7 +21,9 @@ import msgspec
 
 from oarlock.cluster.versions import AUTH_SINCE, PAGED_RECORDS_SINCE, USERS_SINCE, WRITE_TIME_SINCE
 from oarlock.machine import applied_metadata, state_records
-from oarlock.machine.auth import AuthSession, AuthState
+from oarlock.machine.auth.tokens import AuthSession, AuthState
+from oarlock.machine.auth.user_commands import decode_user_command
+from oarlock.machine.auth.users import apply_user_command
 from oarlock.machine.change_records import BY_CLUSTER, BY_TOKEN, anonymous_record
 from oarlock.machine.command import MEMBER, Command, Result, Status, decode_batch
 from oarlock.machine.errors import CannotApply, UnknownEntry, convert_space_errors
@@ -30,8 +32,6 @@ from oarlock.machine.interface import ApplyContext, StateMachine, StateSummary, 
 from oarlock.machine.records import PAGES, activate_checksums
 from oarlock.machine.shared_transaction import SharedTransaction, abort_if_alive
 from oarlock.machine.tree_handles import with_own_trees
-from oarlock.machine.user_commands import decode_user_command
-from oarlock.machine.users import apply_user_command
 from oarlock.raft.types import Configuration, Entry, EntryKind, PlacedConfiguration
 
 TRANSIENT = (Status.UNKNOWN_COMMAND, Status.NO_VERSION, Status.CONFLICT)

@@ -32,11 +32,10 @@ from typing import NamedTuple
 import lmdb
 
 from oarlock.base import system
-from oarlock.machine import applied_metadata, meta_page
+from oarlock.machine import applied_metadata
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE, Applied
 from oarlock.machine.apply import AppliedState, ApplyJob, OwnTrees
-from oarlock.machine.auth import AuthState, read_auth_state
-from oarlock.machine.compact_copy import write_compact_copy
+from oarlock.machine.auth.tokens import AuthState, read_auth_state
 from oarlock.machine.errors import (
     DAMAGE_ERRORS,
     EnvironmentClosed,
@@ -46,10 +45,12 @@ from oarlock.machine.errors import (
     WrongState,
     convert_space_errors,
 )
+from oarlock.machine.file import meta_page
+from oarlock.machine.file.compact_copy import write_compact_copy
+from oarlock.machine.file.map_size import map_bytes
+from oarlock.machine.file.read_ahead import preload_if_small
 from oarlock.machine.interface import UNCONSTRAINED, MaintenanceLimits, PinnedTrees, StateMachine, Tree, Trees
 from oarlock.machine.interruption import ReadInterrupted, interruptible
-from oarlock.machine.map_size import map_bytes
-from oarlock.machine.read_ahead import preload_if_small
 from oarlock.machine.shared_transaction import Reader, SharedTransaction, Transaction, begin_reading
 from oarlock.machine.thread_reader import ThreadReader
 from oarlock.machine.tree_handles import TreeHandles

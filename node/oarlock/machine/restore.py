@@ -17,14 +17,14 @@ from typing import NamedTuple
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, EXTRACTED_NEEDS_JUMP, MAX_REVISION, RevisionJump, first_revision
 from oarlock.machine.applied_metadata import StatePosition, read_position, write_configuration, write_position
 from oarlock.machine.apply import OwnTrees
-from oarlock.machine.auth import delete_tokens
+from oarlock.machine.auth.tokens import delete_tokens
 from oarlock.machine.environment import Environment, StateContent
 from oarlock.machine.errors import CannotRestore
+from oarlock.machine.file.read_ahead import bounded_read_ahead
 from oarlock.machine.idempotency import LIFETIME_MS, delete_records
+from oarlock.machine.integrity.verify import inspect
 from oarlock.machine.interface import StateMachine, Trees
-from oarlock.machine.read_ahead import bounded_read_ahead
 from oarlock.machine.tree_handles import with_own_trees
-from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration, PlacedConfiguration
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from oarlock.machine.auth import AuthState
+from oarlock.machine.auth.tokens import AuthState
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import RequestError
 

@@ -19,8 +19,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from oarlock.base import system
+from oarlock.machine.integrity.verify import Check, Verdict
 from oarlock.machine.interface import Inspector
-from oarlock.machine.verify import Check, Verdict
 from oarlock.peers.client import PeerClient
 from oarlock.peers.tokens import ClusterTokens
 from oarlock.runtime.command_thread import CommandThread

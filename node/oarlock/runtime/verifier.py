@@ -19,8 +19,8 @@ import msgspec
 
 from oarlock.base import child_process
 from oarlock.base.event_logging import log
+from oarlock.machine.integrity.verify import Check, Verdict, run_check
 from oarlock.machine.interface import Inspector
-from oarlock.machine.verify import Check, Verdict, run_check
 from oarlock.runtime.errors import thread_failure_as_os_error
 
 IN_THREAD_BYTES = 1 << 20

@@ -20,10 +20,10 @@ from typing import Final, NamedTuple
 from oarlock.base.event_logging import log
 from oarlock.kv.encoding import prefix_end
 from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix, upper_bound
-from oarlock.machine.auth import AuthState
+from oarlock.machine.auth.roles import RolePermissions, covers, is_restricted_user
+from oarlock.machine.auth.tokens import AuthState
 from oarlock.machine.command import ANYBODY, MEMBER, Status
 from oarlock.machine.permissions import Permissions
-from oarlock.machine.roles import RolePermissions, covers, is_restricted_user
 from oarlock.runtime.auth_gate import ALONE_SECONDS, UNKNOWN
 from oarlock.runtime.errors import no_leader
 from oarlock.runtime.node import Node

@@ -11,12 +11,12 @@ from copy import copy
 from typing import Final, NamedTuple
 
 from oarlock.cluster.versions import CHANGE_RECORDS_SINCE
-from oarlock.kv import browsing
-from oarlock.kv.browsing import Group, KeySummary, Level, LockSummary, PreviewReader, RecordedChange
 from oarlock.kv.metadata import read_metadata
-from oarlock.kv.query import PAGE_STEPS
+from oarlock.kv.reads import browsing
+from oarlock.kv.reads.browsing import Group, KeySummary, Level, LockSummary, PreviewReader, RecordedChange
+from oarlock.kv.reads.query import PAGE_STEPS
 from oarlock.machine import Trees
-from oarlock.machine.auth import Token
+from oarlock.machine.auth.tokens import Token
 from oarlock.machine.change_records import CallerType, ChangeRecord
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext

@@ -13,7 +13,7 @@ from typing import Any, Protocol, TypeVar
 
 from oarlock.cluster.versions import LARGE_REQUESTS_SINCE, TRANSACTIONS_SINCE
 from oarlock.kv.commands import Fenced, encode
-from oarlock.kv.lessor import LeaseRequest, encode_lease_request
+from oarlock.kv.leases.lessor import LeaseRequest, encode_lease_request
 from oarlock.machine import Result, Status
 from oarlock.machine.command import ANYBODY, MEMBER, Command
 from oarlock.runtime.cold_reads import ColdRead

@@ -8,7 +8,7 @@ from typing import Final
 
 from oarlock.kv import compaction, encode_compact
 from oarlock.kv.metadata import read_metadata
-from oarlock.kv.revision_hash import RevisionHasher
+from oarlock.kv.reads.revision_hash import RevisionHasher
 from oarlock.machine import Status
 from oarlock.machine.interruption import ReadInterrupted, interruptible
 from oarlock.runtime.cold_reads import FaultBudget

@@ -16,10 +16,10 @@ from functools import partial
 from oarlock import kv
 from oarlock.kv import KeyValue, encode_delete, encode_put, result_number
 from oarlock.kv.commands import Compare, DeleteKeys, Operator, PutKey, SeeKey, Target, Txn, encode, numbers_of
-from oarlock.kv.history import last_change, oldest_complete_revision
-from oarlock.kv.query import version_from
+from oarlock.kv.reads.history import last_change, oldest_complete_revision
+from oarlock.kv.reads.query import version_from
 from oarlock.machine import Result, Status
-from oarlock.machine.auth import AuthState
+from oarlock.machine.auth.tokens import AuthState
 from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.runtime.sharing.write_admission import RANGE_STEPS
 from oarlock.service.auth import Caller, check_still_valid

@@ -7,11 +7,11 @@ from typing import Final
 
 from oarlock.kv import result_number
 from oarlock.kv.commands import GrantLease, RevokeLease, encode, numbers_of
-from oarlock.kv.leases import keys_of, leases_granted_after, list_leases, may_use_lease
-from oarlock.kv.lessor import Renew, TimeLeft, encode_lease_request
+from oarlock.kv.leases.leases import keys_of, leases_granted_after, list_leases, may_use_lease
+from oarlock.kv.leases.lessor import Renew, TimeLeft, encode_lease_request
 from oarlock.machine import Result, Status
+from oarlock.machine.auth.roles import is_restricted_user
 from oarlock.machine.permissions import Permissions
-from oarlock.machine.roles import is_restricted_user
 from oarlock.service.consensus import Consensus, check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import check_ok, error_for

@@ -11,7 +11,7 @@
 * A request may return while its entry is still queued. The client can then resume waiting on any member. That member
   only renews the existing entry, so resuming writes nothing to the log.
 
-See `kv/leases.py` for how the queues are stored.
+See `kv/leases/leases.py` for how the queues are stored.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from oarlock.base.event_logging import log
 from oarlock.kv import KeyValue, get
 from oarlock.kv.commands import Enter, Fenced, Hold, Leave, encode, numbers_of, queue_key
 from oarlock.kv.encoding import MAX_KEY_BYTES
-from oarlock.kv.leases import QueueEntry, entry_before, queue_of, token_of
-from oarlock.kv.lessor import Renew, TimeLeft, encode_lease_request
+from oarlock.kv.leases.leases import QueueEntry, entry_before, queue_of, token_of
+from oarlock.kv.leases.lessor import Renew, TimeLeft, encode_lease_request
 from oarlock.machine import Result, Status
 from oarlock.machine.command import MEMBER
 from oarlock.runtime.client_lifecycle import Kind

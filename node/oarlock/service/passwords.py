@@ -22,7 +22,7 @@ from typing import Final
 
 import bcrypt
 
-from oarlock.machine.auth import MAX_TOKENS, NO_SECRET, Token, digest_of, token_text
+from oarlock.machine.auth.tokens import MAX_TOKENS, NO_SECRET, Token, digest_of, token_text
 from oarlock.service.errors import ServiceError, invalid_argument
 
 COST: Final = 10  # etcd's default

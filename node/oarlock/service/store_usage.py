@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 
 from oarlock.kv.encoding import MAX_KEY_BYTES
 from oarlock.kv.metadata import read_metadata
-from oarlock.kv.usage import LARGEST_KEYS, UsageCounter, UsageReport
-from oarlock.kv.version_sizes import read_sizes
+from oarlock.kv.reads.usage import LARGEST_KEYS, UsageCounter, UsageReport
+from oarlock.kv.reads.version_sizes import read_sizes
 from oarlock.machine import Trees
 from oarlock.service.auth import check_still_valid
 from oarlock.service.consensus import Consensus

@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 from oarlock.cluster.versions import REVERT_SINCE
 from oarlock.kv import RevisionUnavailable
 from oarlock.kv.commands import Revert, encode, numbers_of
-from oarlock.kv.history_search import Deletion, Deletions, Position, RevisionTimes, list_deletions, list_times
 from oarlock.kv.key_ranges import end_of_prefix
+from oarlock.kv.reads.history_search import Deletion, Deletions, Position, RevisionTimes, list_deletions, list_times
 from oarlock.machine import Status, Trees
 from oarlock.service.browsing import as_seen_by
 from oarlock.service.consensus import Consensus

@@ -5,9 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from oarlock.cluster.versions import USERS_SINCE
-from oarlock.machine.auth import NO_SECRET, AuthState, digest_of
-from oarlock.machine.command import MEMBER, Command, Status
-from oarlock.machine.user_commands import (
+from oarlock.machine.auth.tokens import NO_SECRET, AuthState, digest_of
+from oarlock.machine.auth.user_commands import (
     DisableAuth,
     Reason,
     RegisterSession,
@@ -18,6 +17,7 @@ from oarlock.machine.user_commands import (
     describe_user_command,
     encode_user_command,
 )
+from oarlock.machine.command import MEMBER, Command, Status
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.auth import ANONYMOUS, audit
 from oarlock.service.consensus import Consensus

@@ -1,12 +1,12 @@
-"""Copies the readable rows of a custom state machine, without its class. See `machine/salvage.py`."""
+"""Copies the readable rows of a custom state machine, without its class. See `machine/integrity/salvage.py`."""
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
 from oarlock.machine.errors import WrongState
+from oarlock.machine.integrity.salvage import UNREADABLE, Lose, readable
 from oarlock.machine.interface import Trees
-from oarlock.machine.salvage import UNREADABLE, Lose, readable
 from oarlock.typed.metadata import read_encoded_schema, read_metadata, write_metadata
 from oarlock.typed.rows.digest import DIGEST_BYTES
 from oarlock.typed.rows.stored import HEAD_RECORDS, ROW_RECORDS, RowWriter

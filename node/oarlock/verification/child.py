@@ -10,7 +10,7 @@ import sys
 
 import msgspec
 
-from oarlock.machine.verify import Check, run_check
+from oarlock.machine.integrity.verify import Check, run_check
 from oarlock.verification.inspectors import inspector_for
 
 

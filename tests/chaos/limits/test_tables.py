@@ -14,7 +14,7 @@ from tests.support.raw_http2 import message
 
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
-from oarlock.kv.lessor import CHECKPOINT_SECONDS
+from oarlock.kv.leases.lessor import CHECKPOINT_SECONDS
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 

@@ -22,7 +22,7 @@ from tests.support.archives import archiving
 from tests.support.process_cluster import cluster, free_ports
 
 from oarlock.kv import KvMachine, list_page
-from oarlock.machine.verify import opened_state
+from oarlock.machine.integrity.verify import opened_state
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 

@@ -15,7 +15,7 @@ from tests.etcd.suites import programs
 from tests.support.etcd_client import EtcdClient
 
 from oarlock.kv import KeyValue
-from oarlock.kv.lease_ids import unsigned
+from oarlock.kv.leases.lease_ids import unsigned
 
 ALL_KEYS = {"key": b"\0", "range_end": b"\0"}
 VERSIONS = ("3.4", pytest.param("3.5", marks=pytest.mark.long), "3.6")

@@ -25,7 +25,7 @@ from tests.support.state_machine_driver import Driver
 from oarlock.cluster.versions import RANGES_SINCE
 from oarlock.etcd_snapshot.export import export_chunks, plan_export
 from oarlock.kv import KeyValue, KvMachine, encode_put
-from oarlock.kv.lease_ids import signed, unsigned
+from oarlock.kv.leases.lease_ids import signed, unsigned
 from oarlock.machine.restore import restore
 from oarlock.raft.types import Configuration
 

@@ -17,11 +17,17 @@ import msgspec
 from tests.golden.kv.replay import Outcome, apply_entry, digest_of, digest_of_trees, new_store
 
 from oarlock.kv import commands as kv
-from oarlock.kv.leases import get_lease, queue_of
-from oarlock.machine import Batch, Command, Environment, auth, encode_batch
+from oarlock.machine import Batch, Command, Environment, encode_batch
 from oarlock.machine.command import MEMBER
 from oarlock.machine.permissions import Permissions
 from oarlock.raft.types import Entry, EntryKind
+
+try:
+    from oarlock.kv.leases.leases import get_lease, queue_of
+    from oarlock.machine.auth import tokens as auth
+except ImportError:  # This program also runs on the sources of release 0.3.0.
+    from oarlock.kv.leases import get_lease, queue_of
+    from oarlock.machine import auth
 
 SCHEDULES = ((0, 1, 1, 1), (1, 2, 2, 2), (2,) * 6, (2,) * 6, (0, 1, 2, 3, 4, 4), (4,) * 6, (4,) * 6, (4,) * 6)
 """For each seed, the cluster version of each stage. The recording has one line for each stage."""

@@ -20,7 +20,7 @@ from tests.support.waiting import wait_until
 
 from oarlock.cli.commands.history import PAGE_CHANGES
 from oarlock.cli.output import FAILED
-from oarlock.kv.browsing import PREVIEW_BYTES
+from oarlock.kv.reads.browsing import PREVIEW_BYTES
 
 
 @pytest.fixture(scope="module")

@@ -33,7 +33,7 @@ from oarlock.cli.undo.plan import BATCH_KEYS, open_plan
 from oarlock.cli.undo.sources import Source, compared
 from oarlock.client.command_client import CommandClient
 from oarlock.kv.encoding import MAX_KEY_BYTES, MAX_VALUE_BYTES
-from oarlock.kv.history_search import SEARCH_STEPS
+from oarlock.kv.reads.history_search import SEARCH_STEPS
 from oarlock.service.undo import SEARCHES_PER_PAGE
 
 

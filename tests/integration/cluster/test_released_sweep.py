@@ -8,8 +8,9 @@ from pathlib import Path
 from tests.support import releases
 from tests.support.state_machine_driver import Driver
 
-from oarlock.kv import KvMachine, encode_compact, encode_delete, encode_put, get, history
+from oarlock.kv import KvMachine, encode_compact, encode_delete, encode_put, get
 from oarlock.kv.metadata import REVISIONS
+from oarlock.kv.reads import history
 
 SWEEP_WITH_THE_RELEASE = """
 import pathlib, sys

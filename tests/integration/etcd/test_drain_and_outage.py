@@ -14,7 +14,7 @@ from tests.support.raw_http2 import connect, message
 
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
-from oarlock.kv.lessor import Renew, encode_lease_request
+from oarlock.kv.leases.lessor import Renew, encode_lease_request
 from oarlock.machine import Status
 from oarlock.runtime import client_gate
 from oarlock.runtime.client_lifecycle import Phase

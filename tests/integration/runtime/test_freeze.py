@@ -12,9 +12,9 @@ import pytest
 from tests.integration.runtime.support import add, bootstrapped, count, handshake, never, running, settings, until
 
 from oarlock.cluster.revision_jump import MARGIN
-from oarlock.kv import query
 from oarlock.kv.commands import encode_put
 from oarlock.kv.machine import KvMachine
+from oarlock.kv.reads import query
 from oarlock.machine import Batch, Command, encode_batch
 from oarlock.peers.handshake import HandshakeResult
 from oarlock.raft.types import Entry, EntryKind

@@ -11,7 +11,7 @@ from tests.support.node_control import crash
 from tests.support.settings import override
 
 from oarlock.kv import KvMachine, encode_put, get
-from oarlock.machine.verify import inspect
+from oarlock.machine.integrity.verify import inspect
 from oarlock.runtime.checkpoints.durable_state import roll_back_offline
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node

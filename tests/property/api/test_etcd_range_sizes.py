@@ -15,7 +15,7 @@ from tests.support.in_process_member import install, running_member
 from oarlock import kv as store
 from oarlock.api.http.limits import Limits
 from oarlock.kv.commands import DeleteRange, RangePut, RangeTxn, encode
-from oarlock.kv.query import MAX_PAGE_KEYS, PAGE_STEPS
+from oarlock.kv.reads.query import MAX_PAGE_KEYS, PAGE_STEPS
 from oarlock.service.reads import counts as range_counts
 
 KEYS = 8000

@@ -27,7 +27,8 @@ from oarlock.api.http.fast_path import MAX_BODY_BYTES
 from oarlock.api.rpc import RpcError
 from oarlock.kv import MAX_KEY_BYTES, KvMachine
 from oarlock.kv import commands as kv
-from oarlock.machine import Command, StateSummary, auth
+from oarlock.machine import Command, StateSummary
+from oarlock.machine.auth import tokens as auth
 from oarlock.machine.command import MEMBER
 from oarlock.machine.permissions import Permissions
 from oarlock.typed import TypedMachine

@@ -14,7 +14,7 @@ from tests.support.raw_http import Connection, Port
 
 from oarlock.api.client_port import ClientApp
 from oarlock.kv import encode_put, get
-from oarlock.kv.leases import queue_of
+from oarlock.kv.leases.leases import queue_of
 
 STREAMS = 150
 

@@ -15,7 +15,7 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.kv import txn, txn_parser
 from oarlock.cluster.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, Operation, PutKey, Txn, encode
-from oarlock.kv.query import MAX_PAGE_KEYS, PAGE_BYTES, PAGE_STEPS
+from oarlock.kv.reads.query import MAX_PAGE_KEYS, PAGE_BYTES, PAGE_STEPS
 from oarlock.service.leases import PAGE_SIZE
 from oarlock.service.locks import MAX_LISTED
 

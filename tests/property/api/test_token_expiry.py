@@ -13,7 +13,7 @@ from tests.simulation.scripted import Call, ScriptedCluster, running_cluster
 
 from oarlock.api.admin.tokens import TokenAdmin
 from oarlock.api.http.limits import Limits
-from oarlock.machine import auth as access
+from oarlock.machine.auth import tokens as access
 from oarlock.runtime.auth_gate import ALONE_SECONDS
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service import auth

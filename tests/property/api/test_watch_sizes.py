@@ -19,7 +19,7 @@ from tests.unit.service.support import Client, subscribe, use_short_steps
 from oarlock.api.kv.responses import KeyResponse, item_json
 from oarlock.api.kv.watch_stream import PIECE_BYTES
 from oarlock.kv.commands import DeleteKeys, PutKey, Txn, encode
-from oarlock.kv.history import PART_BYTES
+from oarlock.kv.reads.history import PART_BYTES
 from oarlock.service.watch import hub as watch_hub
 from oarlock.service.watch.events import SLICE_CHANGES
 from oarlock.service.watch.hub import WatchHub

@@ -14,7 +14,7 @@ from oarlock.archive.reading.reader import Reporter, open_archive
 from oarlock.archive.writing.pack_base import pack_base
 from oarlock.kv import KvMachine, list_page
 from oarlock.machine.command import decode_batch
-from oarlock.machine.verify import opened_state
+from oarlock.machine.integrity.verify import opened_state
 from oarlock.peers.log_page import EntryId
 from oarlock.raft.types import EntryKind
 from oarlock.stores.folder import Folder

@@ -23,12 +23,12 @@ from oarlock.cluster.revision_jump import RevisionJump
 from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.kv import KvMachine, encode_put
 from oarlock.machine import Command
-from oarlock.machine.auth import IssueToken, RevokeToken, SwitchAuth, encode_change
+from oarlock.machine.auth.tokens import IssueToken, RevokeToken, SwitchAuth, encode_change
 from oarlock.machine.command import MEMBER
 from oarlock.machine.errors import CannotRestore
+from oarlock.machine.integrity.verify import inspect
 from oarlock.machine.permissions import Permissions
 from oarlock.machine.restore import restore
-from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration, Entry
 from oarlock.testing import LocalMember
 from oarlock.typed import TypedMachine

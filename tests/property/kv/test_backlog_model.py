@@ -34,8 +34,8 @@ from oarlock.kv.commands import (
     encode,
     queue_key,
 )
-from oarlock.kv.leases import get_lease, queue_of
-from oarlock.kv.lessor import Lessor, Renew, encode_lease_request
+from oarlock.kv.leases.leases import get_lease, queue_of
+from oarlock.kv.leases.lessor import Lessor, Renew, encode_lease_request
 from oarlock.machine import Result, Status
 
 LEASES = range(1, 6)

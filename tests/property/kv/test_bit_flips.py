@@ -15,14 +15,16 @@ from tests.support.state_machine_driver import WALL_MS, Driver, apply, never
 
 from oarlock.cluster.versions import PAGED_RECORDS_SINCE
 from oarlock.etcd_snapshot.export_buckets import buckets_of
-from oarlock.kv import KvMachine, browsing, encode_compact, encode_delete, encode_put, get, history, leases, list_page
+from oarlock.kv import KvMachine, encode_compact, encode_delete, encode_put, get, list_page
 from oarlock.kv.commands import Compare, DeleteKeys, Enter, GrantLease, Operator, RevokeLease, Target, Txn, encode
-from oarlock.kv.revision_hash import RevisionHasher
+from oarlock.kv.leases import leases
+from oarlock.kv.reads import browsing, history
+from oarlock.kv.reads.revision_hash import RevisionHasher
 from oarlock.machine import Batch, Command, Environment, RecordDamaged, StateDamaged, Trees, encode_batch
-from oarlock.machine.auth import IssueToken, encode_change
+from oarlock.machine.auth.tokens import IssueToken, encode_change
 from oarlock.machine.command import MEMBER
+from oarlock.machine.integrity.verify import Check, inspect, run_check
 from oarlock.machine.permissions import Permissions
-from oarlock.machine.verify import Check, inspect, run_check
 from oarlock.raft.types import Entry, EntryKind
 
 FLIPS = 150

@@ -34,14 +34,7 @@ from oarlock.kv.commands import (
     encode,
 )
 from oarlock.kv.encoding import DIGEST_BYTES, DIGEST_MODULUS
-from oarlock.kv.leases import (
-    LEASE_RECORDS,
-    keys_of,
-    lease_digest,
-    list_leases,
-    queue_of,
-    record_digest,
-)
+from oarlock.kv.leases.leases import LEASE_RECORDS, keys_of, lease_digest, list_leases, queue_of, record_digest
 from oarlock.kv.machine import scan_digest
 from oarlock.kv.metadata import read_metadata
 from oarlock.machine import Environment

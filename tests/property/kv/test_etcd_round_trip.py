@@ -13,10 +13,10 @@ from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
 from oarlock.etcd_snapshot.export import export_chunks, plan_export
 from oarlock.etcd_snapshot.importer import import_snapshot
 from oarlock.kv import KvMachine
-from oarlock.kv.leases import queue_of
-from oarlock.machine.auth import SwitchAuth, encode_change
+from oarlock.kv.leases.leases import queue_of
+from oarlock.machine.auth.tokens import SwitchAuth, encode_change
 from oarlock.machine.command import MEMBER, Command
-from oarlock.machine.verify import inspect, opened_state
+from oarlock.machine.integrity.verify import inspect, opened_state
 
 
 def exported(backup: Path) -> bytes:

@@ -13,10 +13,11 @@ from hypothesis import strategies as st
 from tests.support.state_machine_driver import Driver, TickingClock, never
 
 from oarlock.cluster.versions import PAGED_RECORDS_SINCE, RANGES_SINCE
-from oarlock.kv import Compacted, KeyValue, KvMachine, compaction, encode_compact, history, list_page, revision_hash
+from oarlock.kv import Compacted, KeyValue, KvMachine, compaction, encode_compact, list_page
 from oarlock.kv.commands import DeleteRange, RangePut, RangeTxn, encode
 from oarlock.kv.encoding import LAST_SUB
 from oarlock.kv.metadata import REVISIONS, read_metadata
+from oarlock.kv.reads import history, revision_hash
 from oarlock.machine import MaintenanceLimits, PinnedTrees, Trees
 
 keys = st.sampled_from((b"a", b"b", b"c"))

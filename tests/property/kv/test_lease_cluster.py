@@ -8,7 +8,7 @@ import pytest
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.scripted import Call, ScriptedCluster, running_cluster
 
-from oarlock.kv import lessor
+from oarlock.kv.leases import lessor
 from oarlock.runtime import leader_state_requests
 from oarlock.service import locks
 

@@ -12,10 +12,11 @@ from pathlib import Path
 import pytest
 from tests.support.state_machine_driver import WALL_MS, Driver
 
-from oarlock.kv import KvMachine, lessor
+from oarlock.kv import KvMachine
 from oarlock.kv.commands import Enter, GrantLease, Hold, Operation, RevokeLease, decode_operation, encode, numbers_of
-from oarlock.kv.leases import LeaseRecord, list_leases
-from oarlock.kv.lessor import Lessor, Renew, TimeLeft, encode_lease_request
+from oarlock.kv.leases import lessor
+from oarlock.kv.leases.leases import LeaseRecord, list_leases
+from oarlock.kv.leases.lessor import Lessor, Renew, TimeLeft, encode_lease_request
 from oarlock.machine import Batch, Command, Result, encode_batch
 from oarlock.raft.types import EntryKind
 

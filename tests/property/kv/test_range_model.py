@@ -14,7 +14,7 @@ from tests.support.models.range_commands import RangeCommands
 from tests.support.state_machine_driver import Driver, TickingClock, apply
 
 from oarlock.cluster.versions import PAGED_RECORDS_SINCE
-from oarlock.kv import MAX_KEY_BYTES, KeyValue, KvMachine, query, range_page
+from oarlock.kv import MAX_KEY_BYTES, KeyValue, KvMachine, range_page
 from oarlock.kv.commands import (
     Begin,
     Compact,
@@ -29,9 +29,10 @@ from oarlock.kv.commands import (
     queue_key,
 )
 from oarlock.kv.comparisons import holds_for_absent, holds_for_items
-from oarlock.kv.leases import keys_of, list_leases, queue_of
+from oarlock.kv.leases.leases import keys_of, list_leases, queue_of
 from oarlock.kv.machine import scan_digest
 from oarlock.kv.metadata import read_metadata
+from oarlock.kv.reads import query
 from oarlock.machine import Environment, Result, Status, Trees
 
 LEASES = (1, 2**63, 2**64 - 1)  # The last two are negative for etcd's clients.

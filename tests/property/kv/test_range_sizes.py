@@ -11,7 +11,7 @@ import pytest
 from tests.support.models.kv_model import Model
 from tests.support.state_machine_driver import Driver, TickingClock, replay
 
-from oarlock.kv import KeyValue, KvMachine, history, list_page
+from oarlock.kv import KeyValue, KvMachine, list_page
 from oarlock.kv.apply.store import CHUNK_KEYS
 from oarlock.kv.commands import (
     CheckpointLeases,
@@ -30,12 +30,13 @@ from oarlock.kv.commands import (
     encode,
 )
 from oarlock.kv.encoding import LAST_SUB
-from oarlock.kv.leases import MAX_CHECKED_KEYS, keys_of, list_leases, may_use_lease, queue_of
+from oarlock.kv.leases.leases import MAX_CHECKED_KEYS, keys_of, list_leases, may_use_lease, queue_of
 from oarlock.kv.metadata import KEYS
+from oarlock.kv.reads import history
 from oarlock.machine import Environment, Trees
+from oarlock.machine.integrity.verify import inspect
 from oarlock.machine.permissions import Permissions
 from oarlock.machine.restore import restore
-from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration
 
 SIZES = (CHUNK_KEYS - 1, CHUNK_KEYS, CHUNK_KEYS + 1, 2 * CHUNK_KEYS, 2 * CHUNK_KEYS + 1, 4 * CHUNK_KEYS + 3)

@@ -15,10 +15,10 @@ from tests.support.state_machine_driver import Driver
 from oarlock.cluster.versions import PAGED_RECORDS_SINCE
 from oarlock.kv import KvMachine, encode_compact, encode_put, list_page
 from oarlock.kv.commands import encode
-from oarlock.kv.leases import keys_of, queue_of
+from oarlock.kv.leases.leases import keys_of, queue_of
 from oarlock.machine import Trees
+from oarlock.machine.integrity.verify import inspect
 from oarlock.machine.restore import restore
-from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration
 
 PREFIXES = [b"", b"a", b"a/", b"b/1"]

@@ -12,8 +12,8 @@ from tests.support.state_machine_driver import Driver
 from oarlock.cluster.versions import REVERT_SINCE
 from oarlock.kv import KvMachine
 from oarlock.kv import commands as kv
-from oarlock.kv.history_search import list_deletions
-from oarlock.kv.query import list_page
+from oarlock.kv.reads.history_search import list_deletions
+from oarlock.kv.reads.query import list_page
 from oarlock.machine import Status, Trees
 
 KEYS = [b"a/1", b"a/2", b"a/\xff", b"b"]

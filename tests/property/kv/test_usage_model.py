@@ -17,9 +17,9 @@ from oarlock.cluster.versions import PAGED_RECORDS_SINCE, RANGES_SINCE
 from oarlock.etcd_snapshot.export import export_chunks, plan_export
 from oarlock.kv import KvMachine, encode_delete, encode_put, list_page
 from oarlock.kv.commands import GrantLease, RevokeLease, encode
-from oarlock.kv.key_count import stored_key_count
-from oarlock.kv.usage import LARGEST_KEYS, Totals, Usage, UsageCounter
-from oarlock.kv.version_sizes import STEP_VERSIONS, read_sizes
+from oarlock.kv.reads.key_count import stored_key_count
+from oarlock.kv.reads.usage import LARGEST_KEYS, Totals, Usage, UsageCounter
+from oarlock.kv.reads.version_sizes import STEP_VERSIONS, read_sizes
 from oarlock.machine.records import PAGE_CONTENT_BYTES
 
 
@@ -66,7 +66,7 @@ def test_backup_and_its_etcd_export_match_the_readable_history(
     tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("oarlock.etcd_snapshot.usage.RUN_BYTES", 2000)
-    monkeypatch.setattr("oarlock.kv.version_sizes.STEP_VERSIONS", 3)
+    monkeypatch.setattr("oarlock.kv.reads.version_sizes.STEP_VERSIONS", 3)
     backup, exported = tmp_path / "backup", tmp_path / "etcd"
     with closing(Driver(tmp_path / "state", KvMachine())) as driver:
         fill(driver, seed, 120)

@@ -24,7 +24,7 @@ from tests.support.state_machine_driver import Driver
 
 from oarlock.kv import KvMachine, encode_put
 from oarlock.machine.errors import StateDamaged
-from oarlock.machine.verify import inspect
+from oarlock.machine.integrity.verify import inspect
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.runtime.checkpoints.checkpointer import Checkpointer
 from oarlock.runtime.checkpoints.durable_state import DurableState, open_checkpoint

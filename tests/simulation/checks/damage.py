@@ -22,8 +22,8 @@ from tests.simulation.infrastructure.scheduler import World
 from oarlock.machine import Trees
 from oarlock.machine.checksums import SPLIT, WHOLE
 from oarlock.machine.environment import Environment
+from oarlock.machine.integrity.verify import Check, run_check
 from oarlock.machine.tree_handles import with_own_trees
-from oarlock.machine.verify import Check, run_check
 
 LOSSES = {  # Each log event reports lost data if its reason matches the pattern.
     "state_damaged": "",

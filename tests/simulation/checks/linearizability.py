@@ -21,7 +21,7 @@ from oarlock.machine.command import Status
 if TYPE_CHECKING:
     from tests.simulation.operations import Operation as ClientOperation
 
-    from oarlock.kv.query import KeyValue
+    from oarlock.kv.reads.query import KeyValue
     from oarlock.machine.command import Result
 
 SHORT = 40  # operations on a key

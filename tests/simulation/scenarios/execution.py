@@ -21,7 +21,7 @@ from tests.simulation.scenario import HEALING_EVENTS, Scenario
 from tests.simulation.scenarios.chain import SMALL_ENTRY_BYTES, SMALL_PART_BYTES, chain_classes, rows_of
 
 from oarlock.machine import decode_batch, execution, idempotency
-from oarlock.machine.auth import AuthChange, IssueToken, RevokeToken, SwitchAuth, digest_of, encode_change
+from oarlock.machine.auth.tokens import AuthChange, IssueToken, RevokeToken, SwitchAuth, digest_of, encode_change
 from oarlock.machine.command import MEMBER, Command
 from oarlock.machine.environment import Environment
 from oarlock.machine.permissions import ALL_CALLS, Permissions

@@ -21,7 +21,7 @@ from tests.support.disk.fake_filesystem import Crash, healthy
 from tests.support.settings import override
 
 from oarlock.kv import get
-from oarlock.machine.verify import Check, run_check
+from oarlock.machine.integrity.verify import Check, run_check
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.settings import RetainSnapshots
 

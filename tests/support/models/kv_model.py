@@ -36,7 +36,7 @@ from oarlock.kv.commands import (
     pack_number,
     pack_numbers,
 )
-from oarlock.kv.leases import QueueEntry
+from oarlock.kv.leases.leases import QueueEntry
 from oarlock.machine import Status
 
 TESTS = [lambda a, b: a == b, lambda a, b: a != b, lambda a, b: a > b, lambda a, b: a < b, lambda a, b: a in b]

@@ -9,10 +9,11 @@ from tests.support.models.range_commands import RangeCommands
 from tests.support.state_machine_driver import Driver, TickingClock
 
 from oarlock.cluster.versions import PAGED_RECORDS_SINCE, RANGES_SINCE
-from oarlock.kv import MAX_KEY_BYTES, KeyValue, encode_compact, encode_put, history, list_page
+from oarlock.kv import MAX_KEY_BYTES, KeyValue, encode_compact, encode_put, list_page
 from oarlock.kv.commands import Begin, Enter, GrantLease, RevokeLease, encode
-from oarlock.kv.leases import MAX_LEASES, list_leases
+from oarlock.kv.leases.leases import MAX_LEASES, list_leases
 from oarlock.kv.metadata import read_metadata
+from oarlock.kv.reads import history
 from oarlock.machine import Trees
 
 KEYS = (b"\0", b"a", b"a/1", b"a/2", b"abcdefgh", b"b", b"\xff\xff", b"k" * MAX_KEY_BYTES)

@@ -13,8 +13,8 @@ import pytest
 import pytest_asyncio
 from tests.support.in_process_member import RunningMember, running_member
 
-from oarlock.kv.browsing import MAX_COUNTED_WAITERS, MAX_DELETED_IN_GROUP, PREVIEW_BYTES, READ_BYTES
-from oarlock.kv.query import PAGE_STEPS
+from oarlock.kv.reads.browsing import MAX_COUNTED_WAITERS, MAX_DELETED_IN_GROUP, PREVIEW_BYTES, READ_BYTES
+from oarlock.kv.reads.query import PAGE_STEPS
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

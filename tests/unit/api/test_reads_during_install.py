@@ -15,7 +15,8 @@ from tests.support.in_process_member import RunningMember, install, running_memb
 from oarlock.api.client_port import ClientApp
 from oarlock.api.http.asgi import CLIENT_CLOSED, Message
 from oarlock.api.http.counters import HttpCounts
-from oarlock.kv import encode_delete, encode_put, query
+from oarlock.kv import encode_delete, encode_put
+from oarlock.kv.reads import query
 from oarlock.service.reads.selections import Selection
 from oarlock.service.reads.views import PARTS
 

@@ -13,7 +13,7 @@ from tests.unit.service.support import stays_connected
 
 from oarlock.api.server import Listeners, Servers, bind
 from oarlock.kv import encode_compact, encode_delete, encode_put
-from oarlock.kv.version_sizes import STEP_VERSIONS
+from oarlock.kv.reads.version_sizes import STEP_VERSIONS
 from oarlock.service import store_usage
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext

@@ -17,7 +17,7 @@ from oarlock.etcd_snapshot.export_buckets import buckets_of
 from oarlock.kv import KvMachine, encode_compact, encode_put
 from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, PutKey, Txn, encode
 from oarlock.kv.compaction import LARGE_REVISION_CHANGES
-from oarlock.kv.leases import LEASE_TREES
+from oarlock.kv.leases.leases import LEASE_TREES
 from oarlock.machine import MaintenanceLimits
 
 

@@ -26,12 +26,13 @@ from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
 from oarlock.etcd_snapshot.errors import BeyondLimits, UnusableSnapshot
 from oarlock.etcd_snapshot.importer import ImportSummary, import_snapshot
 from oarlock.etcd_snapshot.layout import revision_key
-from oarlock.kv import MAX_KEY_BYTES, MAX_VALUE_BYTES, KeyValue, KvMachine, get, history
-from oarlock.kv.leases import keys_of, list_leases, queue_of
+from oarlock.kv import MAX_KEY_BYTES, MAX_VALUE_BYTES, KeyValue, KvMachine, get
+from oarlock.kv.leases.leases import keys_of, list_leases, queue_of
 from oarlock.kv.metadata import read_metadata
+from oarlock.kv.reads import history
 from oarlock.machine import Trees
 from oarlock.machine.environment import Environment
-from oarlock.machine.verify import inspect
+from oarlock.machine.integrity.verify import inspect
 
 SEVEN_KEYS = [put(revision, b"key%d" % revision, b"value") for revision in range(2, 9)]
 FIRST_LEAF, BRANCH, ROOT = (page * PAGE_BYTES for page in (2, 5, 6))  # These offsets apply to SEVEN_KEYS.

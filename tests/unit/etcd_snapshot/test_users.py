@@ -12,8 +12,8 @@ from oarlock.cli.backup_file import open_backup
 from oarlock.cli.output import CommandError
 from oarlock.etcd_messages import authpb
 from oarlock.etcd_snapshot import users
-from oarlock.machine.roles import MAX_GRANTS, MAX_ROLES
-from oarlock.machine.verify import StateReport
+from oarlock.machine.auth.roles import MAX_GRANTS, MAX_ROLES
+from oarlock.machine.integrity.verify import StateReport
 
 HASH = b"$2a$10$" + b"e" * 53
 

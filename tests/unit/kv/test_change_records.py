@@ -15,11 +15,11 @@ from oarlock.cluster.versions import CHANGE_RECORDS_SINCE, RANGES_SINCE
 from oarlock.kv import KvMachine, encode_compact, encode_delete, encode_put
 from oarlock.kv import commands as kv
 from oarlock.kv.apply.store import CHUNK_KEYS
-from oarlock.kv.browsing import list_versions
 from oarlock.kv.encoding import META, change_record_of
 from oarlock.kv.metadata import KEYS
+from oarlock.kv.reads.browsing import list_versions
 from oarlock.machine import Command, Environment, RecordDamaged
-from oarlock.machine.auth import MAX_NAME_BYTES, AuthChange, IssueToken, RevokeToken, SwitchAuth, encode_change
+from oarlock.machine.auth.tokens import MAX_NAME_BYTES, AuthChange, IssueToken, RevokeToken, SwitchAuth, encode_change
 from oarlock.machine.change_records import ChangeRecord
 from oarlock.machine.checksums import CONTENT, add_checksum
 from oarlock.machine.command import MEMBER

@@ -13,7 +13,7 @@ from oarlock.kv.apply.branches import CHUNK_BYTES
 from oarlock.kv.apply.session import KvSession
 from oarlock.kv.apply.store import CHUNK_KEYS
 from oarlock.kv.commands import Compare, DeleteKeys, Operator, PutKey, Target, Txn, encode, numbers_of
-from oarlock.kv.leases import LeaseTable, list_leases
+from oarlock.kv.leases.leases import LeaseTable, list_leases
 
 KEYS = 3 * CHUNK_KEYS + 1
 

@@ -13,8 +13,9 @@ from tests.support.in_process_member import RunningMember, running_member, until
 from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.apply.session import KvSession
 from oarlock.kv.commands import RevokeLease, encode
-from oarlock.kv.lessor import Lessor, Renew, encode_lease_request
-from oarlock.machine import ApplyContext, Result, Status, Trees, auth
+from oarlock.kv.leases.lessor import Lessor, Renew, encode_lease_request
+from oarlock.machine import ApplyContext, Result, Status, Trees
+from oarlock.machine.auth import tokens as auth
 from oarlock.machine.command import MEMBER, Command
 from oarlock.machine.permissions import Permissions
 from oarlock.raft.roles import become_follower

@@ -19,7 +19,7 @@ from oarlock.kv.commands import (
     encode,
     numbers_of,
 )
-from oarlock.kv.lessor import Lessor, Renew, TimeLeft, encode_lease_request
+from oarlock.kv.leases.lessor import Lessor, Renew, TimeLeft, encode_lease_request
 from oarlock.machine import Result, Status
 
 LEASE = 7

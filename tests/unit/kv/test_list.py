@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 from tests.support.state_machine_driver import Driver
 
-from oarlock.kv import Compacted, KvMachine, Page, encode_compact, encode_delete, encode_put, list_page, query
+from oarlock.kv import Compacted, KvMachine, Page, encode_compact, encode_delete, encode_put, list_page
 from oarlock.kv.encoding import MAX_VALUE_BYTES
+from oarlock.kv.reads import query
 
 
 @pytest.fixture

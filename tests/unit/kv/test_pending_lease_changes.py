@@ -34,7 +34,7 @@ from oarlock.kv.commands import (
     numbers_of,
     queue_key,
 )
-from oarlock.kv.lessor import Lessor, Renew, encode_lease_request
+from oarlock.kv.leases.lessor import Lessor, Renew, encode_lease_request
 from oarlock.machine import Result, Status
 
 TERM = 2

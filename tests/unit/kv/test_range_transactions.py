@@ -31,8 +31,8 @@ from oarlock.kv.commands import (
     encode,
     numbers_of,
 )
-from oarlock.kv.history import changes
-from oarlock.kv.leases import MAX_LEASE_ID, list_leases
+from oarlock.kv.leases.leases import MAX_LEASE_ID, list_leases
+from oarlock.kv.reads.history import changes
 from oarlock.machine import ApplyContext, Result, Status
 from oarlock.machine.permissions import Permissions
 

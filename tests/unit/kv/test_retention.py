@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 from tests.support.state_machine_driver import Driver, never
 
-from oarlock.kv import KvMachine, compaction, encode_compact, encode_delete, encode_put, history, retention
+from oarlock.kv import KvMachine, compaction, encode_compact, encode_delete, encode_put, retention
 from oarlock.kv.commands import DeleteKeys, Txn, encode
 from oarlock.kv.metadata import REVISIONS, read_metadata
+from oarlock.kv.reads import history
 from oarlock.machine import MaintenanceLimits
 
 MIB = 1 << 20

@@ -13,7 +13,15 @@ from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.commands import Enter, GrantLease, PutKey, Txn, encode
 from oarlock.kv.commands import RevokeLease as RevokeLease
 from oarlock.machine import Batch, Command, Result, Status, encode_batch
-from oarlock.machine.auth import STEP_TOKENS, AuthChange, IssueToken, RevokeToken, SwitchAuth, digest_of, encode_change
+from oarlock.machine.auth.tokens import (
+    STEP_TOKENS,
+    AuthChange,
+    IssueToken,
+    RevokeToken,
+    SwitchAuth,
+    digest_of,
+    encode_change,
+)
 from oarlock.machine.command import ANYBODY, MEMBER
 from oarlock.machine.permissions import Permissions
 
@@ -128,7 +136,7 @@ def test_token_replacement_restarts_the_ttl(kv: Driver) -> None:
 
 
 def test_number_of_tokens_is_limited_and_expired_tokens_free_slots(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("oarlock.machine.auth.MAX_TOKENS", 50)
+    monkeypatch.setattr("oarlock.machine.auth.tokens.MAX_TOKENS", 50)
     made = [IssueToken(f"t{n}", bytes(32), Permissions(), 1000 if n else 0) for n in range(50)]
     results = kv.commands(*[Command(encode_change(one), by=MEMBER, of_access=True) for one in made])
     assert {result.status for result in results} == {Status.CREATED}

@@ -18,10 +18,11 @@ from oarlock.base import system
 from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.kv import compaction
 from oarlock.kv.commands import Operator, RangeCompare, RangePut, RangeTxn, Target, encode, encode_compact
-from oarlock.machine import MaintenanceLimits, compact_copy, interruption, read_ahead
+from oarlock.machine import MaintenanceLimits, interruption
 from oarlock.machine.errors import StateDamaged
+from oarlock.machine.file import compact_copy, read_ahead
+from oarlock.machine.integrity.verify import Check, run_check
 from oarlock.machine.interruption import ReadInterrupted
-from oarlock.machine.verify import Check, run_check
 
 PAGES = 200
 

@@ -20,7 +20,7 @@ from pathlib import Path
 resource.setrlimit(resource.RLIMIT_AS, (int(sys.argv[1]), resource.RLIM_INFINITY))
 from oarlock.kv import KvMachine
 from oarlock.machine import Environment
-from oarlock.machine.map_size import map_bytes
+from oarlock.machine.file.map_size import map_bytes
 states = [Environment.open(Path(sys.argv[2], str(number)), KvMachine()) for number in range(3)]
 states[0].copy_to(Path(sys.argv[2], "copy"))
 assert {state._env.info()["map_size"] for state in states} == {map_bytes()}

@@ -14,13 +14,14 @@ from tests.support.record_damage import flipped, overwrite, raw_records, scrub
 from tests.support.state_machine_driver import Driver, never
 
 from oarlock.cluster.versions import PAGED_RECORDS_SINCE, RANGES_SINCE
-from oarlock.kv import KvMachine, compaction, encode_compact, encode_delete, encode_put, get, history, list_page
+from oarlock.kv import KvMachine, compaction, encode_compact, encode_delete, encode_put, get, list_page
 from oarlock.kv.commands import Enter, GrantLease, encode
 from oarlock.kv.encoding import pack_revision
+from oarlock.kv.reads import history
 from oarlock.machine import Command, Environment, RecordDamaged, state_records
 from oarlock.machine.checksums import add_checksum, is_plain
+from oarlock.machine.integrity.verify import inspect
 from oarlock.machine.records import PAGE_CONTENT_BYTES, PAGES, RecordTree
-from oarlock.machine.verify import inspect
 
 KEYED = Command(encode_put(b"once", b"1"), "request", bytes(16))
 

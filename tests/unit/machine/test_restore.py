@@ -18,15 +18,15 @@ from oarlock.cluster.revision_jump import EPOCH_SECONDS, MARGIN, PER_SECOND
 from oarlock.codec.legacy.encoding import pack
 from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.commands import CheckpointLeases, Enter, Fenced, GrantLease, Leave, PutKey, Txn, encode, numbers_of
-from oarlock.kv.leases import keys_of, list_leases, queue_of
-from oarlock.kv.query import Compacted, get, list_page
+from oarlock.kv.leases.leases import keys_of, list_leases, queue_of
+from oarlock.kv.reads.query import Compacted, get, list_page
 from oarlock.machine import CannotRestore, Command, Result, Status, WrongState
-from oarlock.machine.auth import AuthChange, IssueToken, SwitchAuth, digest_of, encode_change
+from oarlock.machine.auth.tokens import AuthChange, IssueToken, SwitchAuth, digest_of, encode_change
+from oarlock.machine.auth.user_commands import AddRole, AddUser, encode_user_command
 from oarlock.machine.command import MEMBER
+from oarlock.machine.integrity.verify import inspect, inspect_any
 from oarlock.machine.permissions import Permissions
 from oarlock.machine.restore import RestoredState, restore
-from oarlock.machine.user_commands import AddRole, AddUser, encode_user_command
-from oarlock.machine.verify import inspect, inspect_any
 from oarlock.raft.types import Configuration, Member
 from oarlock.typed import TypedMachine
 from oarlock.typed.call_encoding import call_of

@@ -14,13 +14,14 @@ from tests.support.state_machine_driver import Driver
 from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.apply.store import CHUNK_KEYS
 from oarlock.kv.commands import Enter, GrantLease, Hold, PutKey, RevokeLease, Txn, encode, numbers_of
-from oarlock.machine import Command, Status, users
-from oarlock.machine import user_commands as c
-from oarlock.machine.auth import AuthChange, IssueToken, SwitchAuth, digest_of, encode_change
+from oarlock.machine import Command, Status
+from oarlock.machine.auth import user_commands as c
+from oarlock.machine.auth import users
+from oarlock.machine.auth.roles import MAX_BOUND_BYTES, READ, READ_WRITE, WRITE, Grant, Role, covers, resolve
+from oarlock.machine.auth.tokens import AuthChange, IssueToken, SwitchAuth, digest_of, encode_change
+from oarlock.machine.auth.user_commands import Reason
 from oarlock.machine.command import ANYBODY, MEMBER
 from oarlock.machine.permissions import Permissions
-from oarlock.machine.roles import MAX_BOUND_BYTES, READ, READ_WRITE, WRITE, Grant, Role, covers, resolve
-from oarlock.machine.user_commands import Reason
 
 APP = Grant(READ_WRITE, b"app/", b"app0")
 WEB = (c.AddUser("web", b"hash"), c.AddRole("app"), c.GrantPermission("app", APP), c.GrantRole("web", "app"))

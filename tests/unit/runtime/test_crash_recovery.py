@@ -16,9 +16,9 @@ from tests.support.state_machine_driver import publish, replay
 from tests.unit.runtime.support import apply, entries
 from tests.unit.storage.support import compress
 
-from oarlock.machine import meta_page
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import CannotApply, StateOutOfSpace
+from oarlock.machine.file import meta_page
 from oarlock.raft.types import Entry, HardState, SnapshotMeta
 from oarlock.runtime.startup import crash_recovery
 from oarlock.runtime.startup.crash_recovery import StartupState, copy_state, newest_state, next_state, recover

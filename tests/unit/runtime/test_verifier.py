@@ -15,7 +15,7 @@ import pytest
 from oarlock.base import child_process
 from oarlock.kv import KvMachine
 from oarlock.machine.environment import Environment
-from oarlock.machine.verify import Check, run_check
+from oarlock.machine.integrity.verify import Check, run_check
 from oarlock.runtime import verifier
 from oarlock.storage.integrity_record import NAME, IntegrityRecord, read_record, write_record
 

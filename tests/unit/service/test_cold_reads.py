@@ -16,7 +16,7 @@ from tests.unit.service.support import stays_connected, watch
 
 from oarlock.api.client_port import ClientApp
 from oarlock.machine.checksums import crc32c
-from oarlock.machine.scrub import Scrub
+from oarlock.machine.integrity.scrub import Scrub
 from oarlock.runtime.cold_reads import FaultBudget
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.service.consensus import Consensus

@@ -9,9 +9,9 @@ from tests.support.in_process_member import install, running_member
 from tests.unit.service.support import put, stays_connected
 
 from oarlock import kv
-from oarlock.kv import revision_hash
 from oarlock.kv.commands import RangePut
 from oarlock.kv.metadata import REVISIONS
+from oarlock.kv.reads import revision_hash
 from oarlock.machine.permissions import Permissions
 from oarlock.runtime import pins
 from oarlock.runtime.pins import PinEnded

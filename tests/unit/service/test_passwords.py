@@ -9,8 +9,8 @@ import bcrypt
 import pytest
 from msgspec.structs import replace
 
-from oarlock.machine.auth import digest_of
-from oarlock.machine.users import new_user
+from oarlock.machine.auth.tokens import digest_of
+from oarlock.machine.auth.users import new_user
 from oarlock.service import passwords
 from oarlock.service.errors import ServiceError
 from oarlock.service.passwords import Passwords, session_token

@@ -13,7 +13,7 @@ from tests.support.in_process_member import running_member, until
 from tests.unit.service.support import use_short_steps
 
 from oarlock.kv.commands import PutKey, Txn, encode, encode_compact, encode_put
-from oarlock.kv.history import KeyChange
+from oarlock.kv.reads.history import KeyChange
 from oarlock.machine.command import MEMBER
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.sharing.memory import MemoryBudget

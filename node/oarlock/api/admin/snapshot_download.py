@@ -17,7 +17,7 @@ from fastapi.responses import Response, StreamingResponse
 
 from oarlock.api.http.asgi import CACHE_CONTROL, Receive, Scope, Send
 from oarlock.api.http.limits import Limits
-from oarlock.machine.verify import summary_of
+from oarlock.machine.integrity.verify import summary_of
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.node import Node
 from oarlock.service.auth import Caller

@@ -21,7 +21,8 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.routing.base_app import CALLER_KEY
 from oarlock.cluster.token import generate_client_token
 from oarlock.machine import Result, Status
-from oarlock.machine.auth import (
+from oarlock.machine.auth.roles import own_permissions
+from oarlock.machine.auth.tokens import (
     NO_SECRET,
     AuthChange,
     IssueToken,
@@ -33,7 +34,6 @@ from oarlock.machine.auth import (
 )
 from oarlock.machine.command import Command
 from oarlock.machine.permissions import Permissions
-from oarlock.machine.roles import own_permissions
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.runtime.sharing.usage import RequestUsage

@@ -13,9 +13,9 @@ from typing import Final
 from oarlock.api.rpc import Code, RpcError
 from oarlock.base.event_logging import log
 from oarlock.cluster.error_codes import http_status
-from oarlock.machine.auth import MAX_NAME_BYTES, MAX_TOKENS
-from oarlock.machine.roles import MAX_BOUND_BYTES, MAX_GRANTS, MAX_ROLES
-from oarlock.machine.user_commands import Reason, UserError
+from oarlock.machine.auth.roles import MAX_BOUND_BYTES, MAX_GRANTS, MAX_ROLES
+from oarlock.machine.auth.tokens import MAX_NAME_BYTES, MAX_TOKENS
+from oarlock.machine.auth.user_commands import Reason, UserError
 from oarlock.runtime.errors import Outcome, RequestError
 from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.errors import ResultTooLarge

@@ -31,7 +31,7 @@ from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES, DEFAULT_TXN_OP
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import MAX_KEY_BYTES, KeyValue
 from oarlock.kv.commands import DeleteRange
-from oarlock.kv.lease_ids import unsigned
+from oarlock.kv.leases.lease_ids import unsigned
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.cold_reads import ColdRead
 from oarlock.runtime.sharing.memory import out_of_memory

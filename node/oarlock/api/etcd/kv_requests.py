@@ -12,7 +12,7 @@ from oarlock.api.etcd.errors import etcd_error, own_error
 from oarlock.api.rpc import Code, RpcError
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.commands import DeleteRange, Operator, RangeCompare, RangePut, Target
-from oarlock.kv.lease_ids import unsigned
+from oarlock.kv.leases.lease_ids import unsigned
 from oarlock.service.long_operations import STEP_ITEMS, Steps, collect
 from oarlock.service.reads.selections import RangeQuery, RevisionFilter
 from oarlock.service.reads.sorting import Order, SortField

@@ -14,7 +14,7 @@ from typing import Final, TypeAlias
 
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import KeyValue
-from oarlock.kv.lease_ids import signed
+from oarlock.kv.leases.lease_ids import signed
 from oarlock.service.long_operations import STEP_ITEMS, Steps
 from oarlock.service.reads.selections import Selection
 from oarlock.service.txn.results import BranchDone, DeleteDone, PutDone, QueryDone, StepDone

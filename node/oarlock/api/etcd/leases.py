@@ -10,7 +10,7 @@ from oarlock.api.etcd.headers import Headers
 from oarlock.api.etcd.request import Procedure, Response, Rpc
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
-from oarlock.kv.lease_ids import signed, unsigned
+from oarlock.kv.leases.lease_ids import signed, unsigned
 from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.service.errors import ServiceError
 from oarlock.service.leases import must_read_keys

@@ -16,7 +16,7 @@ from oarlock.api.etcd.request import Procedure, Response, Rpc
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import mvccpb, v3electionpb, v3lockpb
 from oarlock.kv.commands import queue_key
-from oarlock.kv.lease_ids import signed, unsigned
+from oarlock.kv.leases.lease_ids import signed, unsigned
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
 from oarlock.service.errors import invalid_argument

@@ -12,9 +12,9 @@ from oarlock.api.etcd.headers import Headers
 from oarlock.api.etcd.request import Procedure, Response, Rpc
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
-from oarlock.machine import user_commands as commands
-from oarlock.machine.roles import READ_WRITE, ROOT, Grant
-from oarlock.machine.users import find_role, find_user
+from oarlock.machine.auth import user_commands as commands
+from oarlock.machine.auth.roles import READ_WRITE, ROOT, Grant
+from oarlock.machine.auth.users import find_role, find_user
 from oarlock.service.auth import ANONYMOUS, Authenticator
 from oarlock.service.consensus import Consensus
 from oarlock.service.long_operations import Disconnected

@@ -14,7 +14,7 @@ from oarlock.api.rpc import Call
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.etcd_messages import mvccpb
 from oarlock.kv import KeyValue
-from oarlock.kv.lease_ids import signed
+from oarlock.kv.leases.lease_ids import signed
 from oarlock.service.watch.events import Event, EventBatch
 
 FRAGMENT_BYTES: Final = 1536 << 10  # A larger response is never held in memory, unless it has only one event.

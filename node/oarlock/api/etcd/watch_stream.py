@@ -20,8 +20,8 @@ from oarlock.api.etcd.request import Procedure, Rpc
 from oarlock.api.etcd.watch_output import WatchOutput
 from oarlock.api.etcd.watch_subscriber import EtcdSubscriber
 from oarlock.etcd_messages import etcdserverpb as pb
-from oarlock.kv import history
 from oarlock.kv.key_ranges import NO_END, ONE_KEY
+from oarlock.kv.reads import history
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
 from oarlock.service.errors import WatchCompacted

@@ -24,7 +24,7 @@ from oarlock.api.routing.parameters import CONSISTENCY, MIN_REVISION, REVISION
 from oarlock.api.routing.route import Route, Success, json_of, query_parameter
 from oarlock.kv import Page
 from oarlock.kv.key_ranges import end_of_prefix
-from oarlock.kv.query import MAX_PAGE_KEYS
+from oarlock.kv.reads.query import MAX_PAGE_KEYS
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.reads.selections import RangeQuery, Selection

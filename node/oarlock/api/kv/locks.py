@@ -35,7 +35,7 @@ from oarlock.api.routing.route import (
     path_parameter,
     query_parameter,
 )
-from oarlock.kv.leases import QueueEntry
+from oarlock.kv.leases.leases import QueueEntry
 from oarlock.service.errors import LockHeld
 from oarlock.service.locks import MAX_NAME_BYTES
 from oarlock.service.store import Store

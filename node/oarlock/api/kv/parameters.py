@@ -12,7 +12,7 @@ from oarlock.api.http.errors import bad_request, too_large
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_values import decimal, parse_etag
 from oarlock.kv.commands import Compare, Operator, Target
-from oarlock.kv.leases import MAX_LEASE_ID
+from oarlock.kv.leases.leases import MAX_LEASE_ID
 from oarlock.service.types import UNCONDITIONAL, Conditions, LeaseOption
 
 MAX_TTL_SECONDS: Final = 366 * 24 * 3600

@@ -19,7 +19,7 @@ from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.event_stream import NDJSON
 from oarlock.api.routing.parameters import CONSISTENCY
 from oarlock.api.routing.route import Route, Success, json_of, query_parameter
-from oarlock.kv.usage import Usage, UsageReport
+from oarlock.kv.reads.usage import Usage, UsageReport
 from oarlock.runtime.errors import RequestError
 from oarlock.service.store import Store
 from oarlock.service.store_usage import UsageQuery

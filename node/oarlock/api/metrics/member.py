@@ -12,8 +12,8 @@ from oarlock.api.rpc import Code
 from oarlock.base import stdio
 from oarlock.base.metric_declarations import FLAG, Metric, Section
 from oarlock.kv import KvMachine
-from oarlock.kv.key_count import stored_key_count
-from oarlock.kv.leases import read_lease_metadata
+from oarlock.kv.leases.leases import read_lease_metadata
+from oarlock.kv.reads.key_count import stored_key_count
 from oarlock.raft.errors import REMOTE_ERRORS
 from oarlock.version import __version__
 from oarlock.wire.admin_models import Role, State

@@ -14,8 +14,9 @@ from oarlock.archive.reading.reader import Reader
 from oarlock.archive.reading.replay import replay_from_nearest_base
 from oarlock.archive.reading.targets import Target
 from oarlock.archive.reading.time_search import find_time
-from oarlock.kv import KvMachine, history
+from oarlock.kv import KvMachine
 from oarlock.kv.encoding import LAST_SUB
+from oarlock.kv.reads import history
 from oarlock.machine.change_records import ChangeRecord
 from oarlock.machine.command import MEMBER, Command, Result, decode_batch
 from oarlock.machine.environment import Environment

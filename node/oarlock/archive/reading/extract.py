@@ -12,8 +12,8 @@ from oarlock.archive.reading.targets import Target, find_segment, only_timeline
 from oarlock.archive.reading.time_search import find_time
 from oarlock.base.times import format_time
 from oarlock.machine.applied_metadata import read_last_write_ms, write_archived_revision
-from oarlock.machine.read_ahead import is_large
-from oarlock.machine.verify import inspect_any
+from oarlock.machine.file.read_ahead import is_large
+from oarlock.machine.integrity.verify import inspect_any
 from oarlock.wire.archive_models import Extracted
 
 

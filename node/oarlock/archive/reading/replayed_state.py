@@ -17,7 +17,7 @@ from oarlock.archive.reading.reader import Reader
 from oarlock.archive.scratch import scratch_directory
 from oarlock.machine.command import Batch, Result, changes_access, decode_batch, encode_batch
 from oarlock.machine.environment import Environment
-from oarlock.machine.verify import machine_name
+from oarlock.machine.integrity.verify import machine_name
 from oarlock.raft.log import batch_of
 from oarlock.raft.types import Entry, EntryKind
 

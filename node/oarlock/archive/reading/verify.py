@@ -13,7 +13,7 @@ from oarlock.archive.reading.replay import Replay
 from oarlock.archive.reading.replayed_state import opened_base
 from oarlock.archive.reading.targets import LATEST, Target, find_segment
 from oarlock.machine.errors import WrongState
-from oarlock.machine.verify import inspect_any
+from oarlock.machine.integrity.verify import inspect_any
 
 
 @dataclass(slots=True)

@@ -17,7 +17,7 @@ from oarlock.archive.formats import compress
 from oarlock.archive.machines import machine_named
 from oarlock.archive.names import BaseName
 from oarlock.machine.errors import StateOutOfSpace, WrongState
-from oarlock.machine.verify import inspect_any
+from oarlock.machine.integrity.verify import inspect_any
 
 MAX_SKEW_MS = 60_000  # A last write that is dated further ahead does not change the time of its base.
 

@@ -53,7 +53,7 @@ def share_files(requested: int) -> ConnectionLimits:
 def check_addresses() -> None:
     """Checks that the process has enough virtual address space to map the state file."""
     from oarlock.base.event_logging import log
-    from oarlock.machine.map_size import MAX_BYTES, map_bytes
+    from oarlock.machine.file.map_size import MAX_BYTES, map_bytes
 
     try:
         size = map_bytes()

@@ -20,9 +20,9 @@ from oarlock.cli.undo.differences import Difference, Version, compare
 from oarlock.cli.undo.live_store import LiveStore, is_compacted
 from oarlock.errors import CallError
 from oarlock.kv import KvMachine
-from oarlock.kv.query import list_page
+from oarlock.kv.reads.query import list_page
 from oarlock.machine import Trees
-from oarlock.machine.verify import opened_state
+from oarlock.machine.integrity.verify import opened_state
 
 _OLDER_STATES = "To reach an older state, add --archive URL, or use --from with a backup"
 

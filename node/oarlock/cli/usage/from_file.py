@@ -15,11 +15,11 @@ from oarlock.etcd_snapshot.errors import UnusableSnapshot
 from oarlock.etcd_snapshot.usage import snapshot_usage
 from oarlock.kv import KvMachine
 from oarlock.kv.metadata import read_metadata
-from oarlock.kv.usage import UsageCounter, UsageReport
-from oarlock.kv.version_sizes import read_sizes
+from oarlock.kv.reads.usage import UsageCounter, UsageReport
+from oarlock.kv.reads.version_sizes import read_sizes
 from oarlock.kv.versions import VERSIONS
 from oarlock.machine.errors import WrongState
-from oarlock.machine.verify import opened_state
+from oarlock.machine.integrity.verify import opened_state
 from oarlock.wire.usage_models import UsageResponse
 
 

@@ -24,7 +24,7 @@ from oarlock.kv.commands import (
 )
 from oarlock.kv.comparisons import Column, column, grouped, holds_for_absent, holds_for_all
 from oarlock.kv.encoding import META, REVISION_BYTES, inverted, lease_of, revision_of, unescape
-from oarlock.kv.lease_ids import signed
+from oarlock.kv.leases.lease_ids import signed
 from oarlock.kv.versions import CHANGES, value_at
 from oarlock.machine.interruption import CHECK_STEPS
 

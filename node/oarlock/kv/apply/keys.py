@@ -16,7 +16,7 @@ from oarlock.kv.encoding import (
     pack_revision,
     pack_version,
 )
-from oarlock.kv.history import last_change
+from oarlock.kv.reads.history import last_change
 from oarlock.machine import ApplyContext, Result, Status
 
 # Looking up an enum member is slow, and these three are on the hot path.

@@ -1,6 +1,6 @@
 """Applies the commands that grant, revoke and checkpoint leases, and those that change the queue of a lock.
 
-See safety rule 29 (lease timing). `kv/leases.py` describes how a queue is stored.
+See safety rule 29 (lease timing). `kv/leases/leases.py` describes how a queue is stored.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from oarlock.kv.commands import (
     queue_key,
 )
 from oarlock.kv.encoding import MAX_KEY_BYTES, escape
-from oarlock.kv.leases import MAX_LEASES, keys_of, may_use_lease, token_of
+from oarlock.kv.leases.leases import MAX_LEASES, keys_of, may_use_lease, token_of
 from oarlock.machine import ApplyContext, Result, Status
+from oarlock.machine.auth.roles import is_restricted_user
 from oarlock.machine.change_records import as_lease_expiry
 from oarlock.machine.permissions import Permissions
-from oarlock.machine.roles import is_restricted_user
 
 
 def check_lease(store: WritableStore, lease: int, permissions: Permissions | None, *, new: bool) -> Result | None:

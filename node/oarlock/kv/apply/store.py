@@ -29,7 +29,7 @@ from oarlock.kv.encoding import (
     unescape,
 )
 from oarlock.kv.key_ranges import ONE_KEY, escaped_bounds
-from oarlock.kv.leases import LeaseTable
+from oarlock.kv.leases.leases import LeaseTable
 from oarlock.kv.metadata import KEYS, REVISIONS, StoreMetadata, read_metadata, write_metadata
 from oarlock.kv.versions import VERSIONS, PlainRecord, value_at
 from oarlock.machine import Result, Status, Trees

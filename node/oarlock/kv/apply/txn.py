@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from oarlock.kv import query
 from oarlock.kv.apply.branches import SIGNED_READERS, UNSIGNED_READERS, ChosenStep, choose_steps, load_values
 from oarlock.kv.apply.leases import check_lease
 from oarlock.kv.apply.store import CHUNK_KEYS, RevisionWriter, Work, WritableStore
@@ -30,7 +29,8 @@ from oarlock.kv.commands import (
 from oarlock.kv.comparisons import holds_for_number
 from oarlock.kv.encoding import MAX_KEY_BYTES, end_of, escape, pack_version
 from oarlock.kv.key_ranges import ONE_KEY
-from oarlock.kv.lease_ids import signed
+from oarlock.kv.leases.lease_ids import signed
+from oarlock.kv.reads import query
 from oarlock.machine import ApplyContext, Result, Status
 
 _OK: Final = int(Status.OK)

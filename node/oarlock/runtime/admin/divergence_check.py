@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from oarlock.base.event_logging import log
 from oarlock.machine.errors import StateOutOfSpace
-from oarlock.machine.scrub import Scrub
+from oarlock.machine.integrity.scrub import Scrub
 from oarlock.runtime.admin.reset import restart_participating, stop_participating
 from oarlock.runtime.client_lifecycle import STREAM_END_SECONDS
 from oarlock.runtime.cold_reads import FaultBudget

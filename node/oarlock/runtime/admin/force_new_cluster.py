@@ -17,9 +17,9 @@ from oarlock.base.event_logging import log
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import CannotRestore, StateOutOfSpace, WrongState
+from oarlock.machine.integrity.verify import inspect
 from oarlock.machine.interface import StateMachine
 from oarlock.machine.restore import restore
-from oarlock.machine.verify import inspect
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import NOBODY, Configuration, HardState, Member, NodeId, SnapshotMeta
 from oarlock.runtime.admin.reset import restart_participating, stop_participating

@@ -20,11 +20,11 @@ from pathlib import Path
 import lmdb
 import msgspec
 
-from oarlock.machine import meta_page
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import CannotApply, NewerState, StateDamaged, WrongState
+from oarlock.machine.file import meta_page
+from oarlock.machine.integrity.verify import inspect
 from oarlock.machine.interface import StateMachine
-from oarlock.machine.verify import inspect
 from oarlock.runtime.integrity.crash_check import check_before_opening
 from oarlock.storage.checkpoint_record import Checkpoint, RecordFiles, read_checkpoint
 from oarlock.storage.directory import DataDirectory

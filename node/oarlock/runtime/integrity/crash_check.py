@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from oarlock.base.event_logging import log
 from oarlock.machine.errors import StateDamaged
+from oarlock.machine.integrity.verify import Check, run_check
 from oarlock.machine.interface import Inspector
-from oarlock.machine.verify import Check, run_check
 from oarlock.storage.checkpoint_record import Checkpoint
 from oarlock.storage.integrity_record import read_record, write_record
 

@@ -20,8 +20,8 @@ from weakref import WeakSet, ref
 from oarlock.base.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateDamaged, damage_reason
+from oarlock.machine.integrity.verify import Check
 from oarlock.machine.interface import StateMachine
-from oarlock.machine.verify import Check
 from oarlock.runtime.errors import DamagedState
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters

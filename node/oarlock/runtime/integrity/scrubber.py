@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from oarlock.base.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import DAMAGE_ERRORS, StateDamaged
+from oarlock.machine.integrity.scrub import Scrub
+from oarlock.machine.integrity.verify import Check
 from oarlock.machine.interface import StateMachine
-from oarlock.machine.scrub import Scrub
-from oarlock.machine.verify import Check
 from oarlock.runtime.cold_reads import FaultBudget
 from oarlock.runtime.errors import DamagedState, thread_failure_as_os_error
 from oarlock.runtime.injected_dependencies import Host

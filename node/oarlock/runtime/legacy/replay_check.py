@@ -22,8 +22,8 @@ import msgspec
 from oarlock.machine import applied_metadata
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import CannotApply, WrongState
+from oarlock.machine.integrity.verify import StateReport, inspect
 from oarlock.machine.interface import ContentSummary, StateMachine, StateSummary, Trees
-from oarlock.machine.verify import StateReport, inspect
 from oarlock.raft.types import Entry, EntryKind, SnapshotMeta
 from oarlock.storage.checkpoint_record import Checkpoint
 

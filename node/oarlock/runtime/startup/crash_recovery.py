@@ -23,11 +23,11 @@ from typing import BinaryIO, NamedTuple
 from oarlock.base import system
 from oarlock.base.event_logging import log
 from oarlock.cluster.versions import OPTIONAL_SNAPSHOTS_SINCE
-from oarlock.machine import meta_page
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import DAMAGE_ERRORS, CannotApply, StateDamaged, StateOutOfSpace, out_of_space
+from oarlock.machine.file import meta_page
+from oarlock.machine.file.map_size import map_bytes
 from oarlock.machine.interface import StateMachine
-from oarlock.machine.map_size import map_bytes
 from oarlock.raft.log import base_of
 from oarlock.raft.types import NOBODY, Entry, HardState, LogBase, SnapshotMeta
 from oarlock.runtime.checkpoints.durable_state import (

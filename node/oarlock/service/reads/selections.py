@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from oarlock.kv import KeyValue, Page
 from oarlock.kv.key_ranges import ONE_KEY
-from oarlock.kv.query import MAX_PAGE_KEYS
+from oarlock.kv.reads.query import MAX_PAGE_KEYS
 from oarlock.service.reads.counts import RangeCounts
 from oarlock.service.reads.sorting import Order, SortedItems
 from oarlock.service.reads.views import PARTS, View

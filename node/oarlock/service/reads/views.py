@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 from oarlock import kv
 from oarlock.kv import KeyValue, Page
 from oarlock.kv.key_ranges import ONE_KEY
-from oarlock.kv.query import MAX_PAGE_KEYS, PAGE_BYTES
+from oarlock.kv.reads.query import MAX_PAGE_KEYS, PAGE_BYTES
 from oarlock.machine import Trees
 from oarlock.machine.interruption import current
 from oarlock.runtime.node import Node

@@ -6,9 +6,10 @@ from collections import deque
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from typing import Final, Protocol, TypeVar, TypeVarTuple
 
-from oarlock.kv import KeyValue, history
+from oarlock.kv import KeyValue
 from oarlock.kv.encoding import LAST_SUB
-from oarlock.kv.history import KeyChange
+from oarlock.kv.reads import history
+from oarlock.kv.reads.history import KeyChange
 from oarlock.machine import Trees
 from oarlock.runtime.cold_reads import ColdRead, ColdReads
 from oarlock.runtime.errors import RequestError

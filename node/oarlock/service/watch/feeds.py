@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from oarlock.kv import history
+from oarlock.kv.reads import history
 from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.runtime.errors import DamagedState
 from oarlock.runtime.node import Node

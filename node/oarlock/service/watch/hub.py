@@ -13,9 +13,9 @@ from itertools import takewhile
 from math import inf
 from typing import Final
 
-from oarlock.kv import history
 from oarlock.kv.key_ranges import end_of_prefix
 from oarlock.kv.metadata import read_metadata
+from oarlock.kv.reads import history
 from oarlock.machine import Environment
 from oarlock.runtime.auth_gate import UNKNOWN
 from oarlock.runtime.client_lifecycle import NO_LEADER_SECONDS, Kind

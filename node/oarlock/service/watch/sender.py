@@ -9,9 +9,9 @@ from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from oarlock.kv import history
-from oarlock.kv.history import KeyChange
 from oarlock.kv.metadata import read_metadata
+from oarlock.kv.reads import history
+from oarlock.kv.reads.history import KeyChange
 from oarlock.machine import Trees
 from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.runtime.cold_reads import ColdRead

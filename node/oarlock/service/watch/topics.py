@@ -14,10 +14,10 @@ from typing import Final
 
 from msgspec import Struct
 
-from oarlock.kv import history
 from oarlock.kv.encoding import LAST_SUB
-from oarlock.kv.history import KeyChange
 from oarlock.kv.key_ranges import covering_prefix
+from oarlock.kv.reads import history
+from oarlock.kv.reads.history import KeyChange
 from oarlock.runtime.cold_reads import ColdRead
 from oarlock.service.watch.events import HistoryReader
 from oarlock.service.watch.watchers import Interest, Match, Topic

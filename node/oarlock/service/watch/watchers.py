@@ -10,8 +10,8 @@ from typing import Final, Protocol
 
 from msgspec import Struct
 
-from oarlock.kv.history import KeyChange
 from oarlock.kv.key_ranges import BOUND_BYTES, NO_END, ONE_KEY, end_of_prefix
+from oarlock.kv.reads.history import KeyChange
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.sharing.fair_queue import Flow
 from oarlock.runtime.sharing.memory import Account

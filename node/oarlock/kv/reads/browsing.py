@@ -24,14 +24,14 @@ from oarlock.kv.encoding import (
     revision_of,
     unescape,
 )
-from oarlock.kv.leases import QUEUE_ENTRIES, QUEUES, QueueEntry, queue_of
+from oarlock.kv.leases.leases import QUEUE_ENTRIES, QUEUES, QueueEntry, queue_of
 from oarlock.kv.metadata import KEYS, read_metadata
-from oarlock.kv.query import PAGE_STEPS
+from oarlock.kv.reads.query import PAGE_STEPS
 from oarlock.kv.versions import VERSIONS, value_at
 from oarlock.machine import Trees, interruption
+from oarlock.machine.auth.roles import own_permissions
 from oarlock.machine.change_records import ChangeRecord, decode_change_record
 from oarlock.machine.permissions import Permissions
-from oarlock.machine.roles import own_permissions
 
 PREVIEW_BYTES: Final = 128
 READ_BYTES: Final = 4 << 20

@@ -26,10 +26,10 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.machine import state_records
+from oarlock.machine.auth.roles import Role, own_permissions, resolve
 from oarlock.machine.checksums import damaged, decoded
 from oarlock.machine.command import ANYBODY, MEMBER, Command, Result, Status
 from oarlock.machine.permissions import Permissions
-from oarlock.machine.roles import Role, own_permissions, resolve
 
 if TYPE_CHECKING:
     import lmdb

@@ -27,8 +27,8 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.kv.commands import CheckpointLeases, RevokeLease, decode_operation, encode, pack_numbers, queue_key
-from oarlock.kv.leases import get_lease, leases_granted_after, may_use_lease, queue_of, read_lease_metadata
-from oarlock.kv.pending_lease_changes import LeaseBacklog
+from oarlock.kv.leases.leases import get_lease, leases_granted_after, may_use_lease, queue_of, read_lease_metadata
+from oarlock.kv.leases.pending_lease_changes import LeaseBacklog
 from oarlock.machine import Result, Status, Trees
 from oarlock.machine.permissions import Permissions
 

@@ -14,9 +14,9 @@ from __future__ import annotations
 
 from collections import deque
 
-from oarlock.kv import history
 from oarlock.kv.encoding import LAST_SUB, META, REVISION_BYTES
-from oarlock.kv.history import KeyChange
+from oarlock.kv.reads import history
+from oarlock.kv.reads.history import KeyChange
 from oarlock.machine import Trees, interruption
 
 STEP_CHANGES = 1024

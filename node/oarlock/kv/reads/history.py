@@ -25,7 +25,7 @@ from oarlock.kv.encoding import (
     unpack_revision,
 )
 from oarlock.kv.metadata import REVISIONS, read_metadata
-from oarlock.kv.query import KeyValue, version_from
+from oarlock.kv.reads.query import KeyValue, version_from
 from oarlock.kv.versions import CHANGES, VERSIONS, PlainRecord, check_digest, meta_of
 from oarlock.machine import Trees, interruption
 from oarlock.machine.change_records import ChangeRecord, decode_change_record

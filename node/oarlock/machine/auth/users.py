@@ -12,8 +12,9 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
-from oarlock.machine import user_commands as commands
-from oarlock.machine.auth import (
+from oarlock.machine.auth import user_commands as commands
+from oarlock.machine.auth.roles import MAX_GRANTS, MAX_ROLES, ROOT, Grant, Role, count_grants
+from oarlock.machine.auth.tokens import (
     MAX_FORMER,
     MAX_NAME_BYTES,
     MAX_TOKENS,
@@ -23,10 +24,9 @@ from oarlock.machine.auth import (
     Token,
     with_resolved_roles,
 )
+from oarlock.machine.auth.user_commands import Reason, UserCommand, UserError
 from oarlock.machine.command import MEMBER, Result, Status
 from oarlock.machine.permissions import Permissions
-from oarlock.machine.roles import MAX_GRANTS, MAX_ROLES, ROOT, Grant, Role, count_grants
-from oarlock.machine.user_commands import Reason, UserCommand, UserError
 
 
 def apply_user_command(

@@ -6,7 +6,7 @@ from typing import Final
 
 from oarlock.kv.encoding import INVERSE, RECORD_HEADER_BYTES, REVISION_BYTES, TOMBSTONE, escape, revision_of, unescape
 from oarlock.kv.metadata import REVISIONS
-from oarlock.kv.usage import VersionSize
+from oarlock.kv.reads.usage import VersionSize
 from oarlock.kv.versions import CHANGES, VERSIONS
 from oarlock.machine import Trees, interruption
 from oarlock.machine.checksums import damaged

@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 import msgspec
 from msgspec import Struct
 
-from oarlock.machine.roles import Grant
+from oarlock.machine.auth.roles import Grant
 
 MAX_BCRYPT_COST: Final = 14  # One hash with this cost takes about a second, during which all other logins wait.
 _BCRYPT_HASH: Final = re.compile(rb"\$2[aby]\$(\d\d)\$[./A-Za-z0-9]{21}[.Oeu][./A-Za-z0-9]{31}")

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple, TypeAlias
 
-from oarlock.kv.browsing import KeySummary, PreviewReader
 from oarlock.kv.encoding import (
     TOMBSTONE,
     change_record_of,
@@ -18,7 +17,8 @@ from oarlock.kv.encoding import (
     unpack_revision,
 )
 from oarlock.kv.metadata import read_metadata
-from oarlock.kv.query import check_revision
+from oarlock.kv.reads.browsing import KeySummary, PreviewReader
+from oarlock.kv.reads.query import check_revision
 from oarlock.kv.versions import CHANGES, VERSIONS, WITHOUT_VALUE, PlainRecord, meta_of
 from oarlock.machine import Trees, interruption
 from oarlock.machine.change_records import ChangeRecord, decode_change_record

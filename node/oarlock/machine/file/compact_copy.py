@@ -23,8 +23,8 @@ import lmdb
 
 from oarlock.base import child_process, system
 from oarlock.machine.errors import StateDamaged, is_damage
-from oarlock.machine.map_size import map_bytes
-from oarlock.machine.read_ahead import bounded_read_ahead, is_large, preload_if_small
+from oarlock.machine.file.map_size import map_bytes
+from oarlock.machine.file.read_ahead import bounded_read_ahead, is_large, preload_if_small
 from oarlock.machine.shared_transaction import begin_reading
 
 _STARTED: Final = "copying"  # The child prints this line before it writes to the target.

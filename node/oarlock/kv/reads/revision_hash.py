@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from oarlock.kv.encoding import AFTER_KEY, META, REVISION_BYTES, end_of
 from oarlock.kv.metadata import KEYS, read_metadata
-from oarlock.kv.query import PAGE_STEPS, check_revision
+from oarlock.kv.reads.query import PAGE_STEPS, check_revision
 from oarlock.kv.versions import VERSIONS
 from oarlock.machine import Trees, interruption
 

@@ -37,7 +37,7 @@ from oarlock.kv.commands import (
     queue_key,
 )
 from oarlock.kv.key_ranges import ONE_KEY, covering_prefix
-from oarlock.kv.leases import LeaseRecord, keys_of, token_of
+from oarlock.kv.leases.leases import LeaseRecord, keys_of, token_of
 from oarlock.machine import Trees
 
 MAX_KEYS: Final = 16  # `may_end` searches at most this many keys of a lease for a key that will survive the backlog.

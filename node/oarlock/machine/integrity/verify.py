@@ -23,7 +23,7 @@ from lmdb.verify import VerifyError
 
 from oarlock.machine import applied_metadata, idempotency
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE
-from oarlock.machine.auth import AuthState, read_auth_state
+from oarlock.machine.auth.tokens import AuthState, read_auth_state
 from oarlock.machine.errors import (
     CannotApply,
     NewerState,
@@ -33,9 +33,9 @@ from oarlock.machine.errors import (
     convert_space_errors,
     damage_reason,
 )
+from oarlock.machine.file.read_ahead import bounded_read_ahead
+from oarlock.machine.integrity.page_check import page_problems
 from oarlock.machine.interface import ContentSummary, Inspector, StateSummary, Tree, Trees
-from oarlock.machine.page_check import page_problems
-from oarlock.machine.read_ahead import bounded_read_ahead
 from oarlock.machine.tree_check import check_trees
 from oarlock.raft.types import PlacedConfiguration
 

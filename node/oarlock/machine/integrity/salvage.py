@@ -18,12 +18,13 @@ import lmdb
 import msgspec
 
 from oarlock.cluster.versions import PAGED_RECORDS_SINCE
-from oarlock.machine import applied_metadata, auth, idempotency, records, state_records
+from oarlock.machine import applied_metadata, idempotency, records, state_records
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE, StatePosition
+from oarlock.machine.auth import tokens as auth
 from oarlock.machine.errors import NewerState, WrongState
+from oarlock.machine.file.map_size import map_bytes
+from oarlock.machine.integrity.page_check import read_records
 from oarlock.machine.interface import Inspector, Tree, Trees
-from oarlock.machine.map_size import map_bytes
-from oarlock.machine.page_check import read_records
 from oarlock.machine.records import RecordTree
 from oarlock.machine.tree_check import check_trees
 
