@@ -35,7 +35,6 @@ from oarlock.machine.environment import Environment
 from oarlock.machine.execution import Assignment
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.typed import Machine, TypedMachine
-from oarlock.typed.active_version import ActiveVersion
 from oarlock.typed.call_encoding import SEE_LOG, call_of, query_of, submitted_call, value_of
 from oarlock.typed.calls import Call, accepts_command_keyword
 from oarlock.typed.execution.timer_commands import Handled
@@ -44,6 +43,7 @@ from oarlock.typed.failed_timers import FailedTimers, read_page
 from oarlock.typed.inspection import RowPage
 from oarlock.typed.runtime_state import RuntimeState
 from oarlock.typed.user_errors import describe
+from oarlock.typed.versions.active_version import ActiveVersion
 
 M = TypeVar("M", bound=Machine)
 P = ParamSpec("P")

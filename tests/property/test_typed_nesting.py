@@ -16,7 +16,8 @@ from oarlock.codec.legacy.schema import only_adds_fields
 from oarlock.codec.wire import MAX_DEPTH
 from oarlock.errors import MachineError, Rejected
 from oarlock.testing import LocalMember
-from oarlock.typed import Machine, Table, Value, command, key_codec, log_entries
+from oarlock.typed import Machine, Table, Value, command, log_entries
+from oarlock.typed.keys import key_codec
 
 _numbers = itertools.count()
 

@@ -4,12 +4,12 @@ The Python client uses this package too, so it imports no server code. It import
 involves pydantic or `annotated_types`.
 """
 
-from oarlock.codec.evolution import can_read, same_defaults
-from oarlock.codec.fitting import Misfit
-from oarlock.codec.generated import Generated
+from oarlock.codec.evolution.fitting import Misfit
+from oarlock.codec.evolution.generated import Generated
+from oarlock.codec.evolution.schemas import can_read, same_defaults
 from oarlock.codec.json_schema import exact_schema_of, schema_of
-from oarlock.codec.removal import Removed
 from oarlock.codec.signature import Arguments, InvalidArguments, Signature, documented_schemas
+from oarlock.codec.types.removal import Removed
 from oarlock.codec.values import Codec, Projection
 
 __all__ = [

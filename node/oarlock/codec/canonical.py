@@ -17,11 +17,12 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec import Raw
 
-from oarlock.codec import classes, wire
+from oarlock.codec import wire
 from oarlock.codec.node import Node, Sent, core_of, is_record, too_deep
-from oarlock.codec.records import MISSING, Record
-from oarlock.codec.scalars import SCALARS, constant_of
-from oarlock.codec.unions import Union
+from oarlock.codec.types import classes
+from oarlock.codec.types.records import MISSING, Record
+from oarlock.codec.types.scalars import SCALARS, constant_of
+from oarlock.codec.types.unions import Union
 from oarlock.codec.wire import MAX_DEPTH
 
 # MessagePack never uses this byte. It marks content that release 0.2.0 could not encode, so that the decoder of that
@@ -137,7 +138,7 @@ def _declarations(cls: type) -> Iterator[classes.Declaration]:
     if classes.is_record_class(cls):
         yield from classes.declarations(cls)
     else:
-        from oarlock.codec import models
+        from oarlock.codec.types import models
 
         yield from (models.declaration(name, info) for name, info in models.fields_of(cls).items())
 

@@ -13,14 +13,15 @@ from typing import Annotated, Any
 
 import msgspec
 
-from oarlock.codec import classes, hints, removal
-from oarlock.codec.containers import Collection, Dict, FixedTuple
-from oarlock.codec.limits import Limited, limits_of
+from oarlock.codec import hints
 from oarlock.codec.node import Node, Wrapper, core_of, walk
-from oarlock.codec.records import MISSING, Field, Fielded, Record, TypedMapping
-from oarlock.codec.scalars import BYTES, INTEGER, NONE, SCALARS, STRING, Constants, RawData, Text
-from oarlock.codec.unions import Union
-from oarlock.codec.untyped import ANY, Untyped, is_text_class
+from oarlock.codec.types import classes, removal
+from oarlock.codec.types.containers import Collection, Dict, FixedTuple
+from oarlock.codec.types.limits import Limited, limits_of
+from oarlock.codec.types.records import MISSING, Field, Fielded, Record, TypedMapping
+from oarlock.codec.types.scalars import BYTES, INTEGER, NONE, SCALARS, STRING, Constants, RawData, Text
+from oarlock.codec.types.unions import Union
+from oarlock.codec.types.untyped import ANY, Untyped, is_text_class
 
 # Each entry holds the class that decoding returns by default, and the other classes that the declared type accepts.
 _COLLECTIONS: dict[Any, tuple[type, tuple[type, ...]]] = {
@@ -132,7 +133,7 @@ class Compiler:
             else:
                 node = Limited(node, limits, keywords)
         if checked := [part for part in metadata if _is_for_pydantic(part)]:
-            from oarlock.codec.validators import Validated
+            from oarlock.codec.types.validators import Validated
 
             node = Validated(node, checked)
         return node
@@ -225,7 +226,7 @@ class Compiler:
         return node
 
     def _model(self, declared: Any, cls: type, arguments: tuple[Any, ...], path: str) -> Node:
-        from oarlock.codec import models
+        from oarlock.codec.types import models
 
         fields = models.fields_of(cls)
         if getattr(cls, "__pydantic_root_model__", False):
@@ -366,7 +367,7 @@ def _is_for_pydantic(metadata: Any) -> bool:
 def _pydantic_scalar(cls: type) -> Node | None:
     import pydantic
 
-    from oarlock.codec import validators, withheld
+    from oarlock.codec.types import validators, withheld
 
     if cls in (pydantic.SecretStr, pydantic.SecretBytes):
         return withheld.Hidden(cls, STRING if cls is pydantic.SecretStr else BYTES)

@@ -28,7 +28,7 @@ import msgspec
 
 from oarlock.codec import canonical
 from oarlock.codec.node import Mismatch, Node
-from oarlock.codec.traversal import Traversal
+from oarlock.codec.types.traversal import Traversal
 
 T = TypeVar("T")
 Size = Annotated[int, msgspec.Meta(ge=0, le=sys.maxsize)]
@@ -136,7 +136,7 @@ def _traversal(visit: Callable[[Any, str], Any], *, in_response: bool) -> Traver
 def _visible_fields(cls: type) -> tuple[str, ...]:
     if not hasattr(cls, "__pydantic_fields__"):
         return canonical.field_names(cls)
-    from oarlock.codec import withheld
+    from oarlock.codec.types import withheld
 
     return withheld.visible_fields(cls)
 

@@ -30,14 +30,14 @@ from typing import Any
 import msgspec
 
 from oarlock.codec.compiler import compile_type, crashes_msgspec
-from oarlock.codec.containers import Collection, Dict, FixedTuple
 from oarlock.codec.legacy import schema as legacy_schema
-from oarlock.codec.limits import Constrained, Limited
 from oarlock.codec.node import RESPONSE, STORED, Mismatch, Mode, Node, Wrapper, core_of, walk
-from oarlock.codec.records import MISSING, Field, Fielded
-from oarlock.codec.scalars import NONE, STRING, Binary, Constants
-from oarlock.codec.unions import Union
-from oarlock.codec.untyped import ANY
+from oarlock.codec.types.containers import Collection, Dict, FixedTuple
+from oarlock.codec.types.limits import Constrained, Limited
+from oarlock.codec.types.records import MISSING, Field, Fielded
+from oarlock.codec.types.scalars import NONE, STRING, Binary, Constants
+from oarlock.codec.types.unions import Union
+from oarlock.codec.types.untyped import ANY
 from oarlock.codec.wire import MAX_DEPTH
 
 Schema = dict[str, Any]

@@ -11,7 +11,7 @@ import msgspec
 
 from oarlock.codec import details, wire
 from oarlock.codec.node import RESPONSE, Mismatch, Mode, Node, too_deep
-from oarlock.codec.untyped import ANY, content_of
+from oarlock.codec.types.untyped import ANY, content_of
 from oarlock.codec.values import Converter
 from oarlock.codec.wire import MAX_DEPTH
 

@@ -17,17 +17,17 @@ import msgspec
 from msgspec import UNSET
 
 from oarlock.codec import canonical, details, hints, wire
-from oarlock.codec.classes import Declaration
 from oarlock.codec.compiler import Compiler, compile_type, crashes_msgspec, finish_nodes
-from oarlock.codec.fitting import Fitting
+from oarlock.codec.evolution.fitting import Fitting
 from oarlock.codec.json_schema import Generator, Schema, canonical_schema
 from oarlock.codec.legacy.encoding import LegacySignature, is_immutable, pack
-from oarlock.codec.limits import Constrained, Limited
 from oarlock.codec.node import REQUEST, RESPONSE, Mismatch, Mode, Sent, changed, too_deep, walk
-from oarlock.codec.records import MISSING, Field, Fielded, TypedMapping
-from oarlock.codec.removal import field_labels
 from oarlock.codec.results import Results
-from oarlock.codec.unions import parse_request
+from oarlock.codec.types.classes import Declaration
+from oarlock.codec.types.limits import Constrained, Limited
+from oarlock.codec.types.records import MISSING, Field, Fielded, TypedMapping
+from oarlock.codec.types.removal import field_labels
+from oarlock.codec.types.unions import parse_request
 from oarlock.codec.values import Converter, Projection
 from oarlock.codec.wire import MAX_DEPTH
 
@@ -401,7 +401,7 @@ def _parameter(compiler: Compiler, parameter: inspect.Parameter, declared: Any) 
     if default is parameter.empty:
         declaration = Declaration(name, name)
     elif type(default).__name__ == "FieldInfo" and type(default).__module__.startswith("pydantic"):
-        from oarlock.codec import models
+        from oarlock.codec.types import models
 
         declaration = models.declaration(name, default)
         declared = declared if declared is hints.UNRESOLVED else Annotated[declared, default]

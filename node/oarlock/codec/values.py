@@ -16,15 +16,15 @@ import msgspec
 
 from oarlock.codec import canonical, wire
 from oarlock.codec.compiler import compile_type, crashes_msgspec
-from oarlock.codec.fitting import Fitting, Misfit
-from oarlock.codec.generated import Generated
+from oarlock.codec.evolution.fitting import Fitting, Misfit
+from oarlock.codec.evolution.generated import Generated
 from oarlock.codec.json_schema import canonical_schema
 from oarlock.codec.legacy import schema as legacy_schema
 from oarlock.codec.legacy.encoding import LegacyCodec, pack
 from oarlock.codec.node import STORED, Mismatch, Mode, Node, changed, item_step, too_deep, walk
-from oarlock.codec.records import Record
-from oarlock.codec.removal import is_mark
-from oarlock.codec.scalars import Constants
+from oarlock.codec.types.records import Record
+from oarlock.codec.types.removal import is_mark
+from oarlock.codec.types.scalars import Constants
 from oarlock.codec.wire import MAX_DEPTH
 
 T = TypeVar("T")

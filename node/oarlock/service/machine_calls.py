@@ -26,7 +26,6 @@ from oarlock.service.errors import ServiceError, invalid_argument
 from oarlock.service.query_views import PacedRows, QueryViews
 from oarlock.service.types import PreparedWrite
 from oarlock.typed import Machine, TypedMachine
-from oarlock.typed.active_version import ActiveVersion
 from oarlock.typed.call_encoding import encode_legacy_call, fingerprint_of, submitted_call
 from oarlock.typed.calls import Call
 from oarlock.typed.errors import VersionNotActive
@@ -34,6 +33,7 @@ from oarlock.typed.execution.timer_commands import TIMER_COMMANDS
 from oarlock.typed.log_entries import Wait, decode_failure
 from oarlock.typed.timers import check_cluster_version
 from oarlock.typed.user_errors import contained_exits
+from oarlock.typed.versions.active_version import ActiveVersion
 
 T = TypeVar("T")
 

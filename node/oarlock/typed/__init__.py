@@ -8,7 +8,7 @@ from oarlock.typed.adapter import TypedMachine
 from oarlock.typed.calls import command, query
 from oarlock.typed.command_context import Context
 from oarlock.typed.definition import Machine
-from oarlock.typed.indexes import Index
+from oarlock.typed.indexes.index import Index
 from oarlock.typed.pages import Page
 from oarlock.typed.tables import Table, Value
 from oarlock.typed.timers import Retry

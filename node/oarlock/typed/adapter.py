@@ -8,10 +8,8 @@ from collections.abc import Callable, Iterator
 from oarlock.cluster.versions import EXECUTES_SINCE, LATEST_VERSION
 from oarlock.machine.interface import ContentSummary, MaintenanceLimits, StateSummary, Trees
 from oarlock.typed import metadata, restore
-from oarlock.typed.active_version import ActiveVersion
 from oarlock.typed.apply_session import TypedSession
 from oarlock.typed.command_context import Context
-from oarlock.typed.compatibility import check_version, function_digests
 from oarlock.typed.definition import Machine
 from oarlock.typed.execution.executor import TypedExecutor
 from oarlock.typed.legacy.context import LegacyContext
@@ -22,6 +20,8 @@ from oarlock.typed.rows.source import RowSource
 from oarlock.typed.rows.stored import StoredRows
 from oarlock.typed.runtime_state import KEPT_RESULT_BYTES, RuntimeState
 from oarlock.typed.user_errors import contained_exits
+from oarlock.typed.versions.active_version import ActiveVersion
+from oarlock.typed.versions.compatibility import check_version, function_digests
 
 
 class TypedMachine:

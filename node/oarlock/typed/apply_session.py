@@ -19,11 +19,11 @@ from oarlock.cluster.versions import EXECUTES_SINCE
 from oarlock.machine.command import Result, Status
 from oarlock.machine.interface import ApplyContext, Trees
 from oarlock.typed import metadata
-from oarlock.typed.compatibility import check_version
 from oarlock.typed.legacy.session import LegacySession
 from oarlock.typed.log_entries import Base, Executed, Part, VersionEntry, decode_execution, decode_version_entry
 from oarlock.typed.parts import StagedParts
 from oarlock.typed.runtime_state import RuntimeState
+from oarlock.typed.versions.compatibility import check_version
 
 ROWS_PER_STEP = 256  # the number of rows between two points at which the event loop may run
 

@@ -17,11 +17,11 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from oarlock.codec.removal import without_mark
+from oarlock.codec.types.removal import without_mark
 from oarlock.typed import class_constants
 from oarlock.typed.calls import Call, mark_of
 from oarlock.typed.class_constants import GuardedAttribute
-from oarlock.typed.indexes import Index, IndexField
+from oarlock.typed.indexes.index import Index, IndexField
 from oarlock.typed.tables import Field, Table, TableField, Value, ValueField, format_type
 
 Declaration = Field | Index[Any, Any] | Call | GuardedAttribute

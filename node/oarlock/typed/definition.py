@@ -10,7 +10,7 @@ from oarlock.typed.calls import Call
 from oarlock.typed.class_constants import GuardedAttribute
 from oarlock.typed.command_context import Context
 from oarlock.typed.declarations import Declaration, LegacyDeclarations, own_declarations, resolve
-from oarlock.typed.indexes import IndexBuffer, IndexField
+from oarlock.typed.indexes.index import IndexBuffer, IndexField
 from oarlock.typed.rows.buffer import Rows
 from oarlock.typed.tables import Field, ValueField
 

@@ -14,10 +14,10 @@ import msgspec
 
 from oarlock.codec import Codec
 from oarlock.codec.results import Results
-from oarlock.codec.untyped import ANY
+from oarlock.codec.types.untyped import ANY
 from oarlock.errors import Error
-from oarlock.typed import key_codec
 from oarlock.typed.definition import Machine
+from oarlock.typed.keys import key_codec
 from oarlock.typed.rows.source import FAILED_TIMERS, RowSource, scan
 from oarlock.typed.tables import Field, TableField, ValueField
 from oarlock.typed.timers import PERIODIC, TIMERS, Timer, decode_failed_timer, decode_timer, due_ms_of

@@ -11,13 +11,13 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from oarlock.base.event_logging import log
-from oarlock.typed.active_version import ActiveVersions
 from oarlock.typed.blocked_calls import BlockedCalls
 from oarlock.typed.definition import Machine
 from oarlock.typed.errors import CannotActivate, VersionNotActive
 from oarlock.typed.rows.changed_keys import ChangedKeys
 from oarlock.typed.timers import Timer
 from oarlock.typed.user_errors import describe
+from oarlock.typed.versions.active_version import ActiveVersions
 
 SLOW_SECONDS = 0.1
 LOGGED_TIMER_FAILURES = 100  # the limit per minute for each command and event, unless the timer is removed

@@ -13,8 +13,8 @@ from typing import Any, Generic, TypeAlias, TypeVar, overload
 
 from oarlock.codec import Codec, exact_schema_of, schema_of
 from oarlock.codec.legacy.fallback import LegacyFallbackCodec
-from oarlock.typed import key_codec
-from oarlock.typed.key_prefixes import prefix_checker
+from oarlock.typed.keys import key_codec
+from oarlock.typed.keys.key_prefixes import prefix_checker
 from oarlock.typed.rows.buffer import ABSENT, RowCodec, Rows
 from oarlock.typed.rows.source import end_of_table
 

@@ -20,13 +20,13 @@ from msgspec import Struct
 from oarlock.base.delays import Delay, delay_seconds, to_milliseconds
 from oarlock.cluster.versions import FAILED_TIMERS_SINCE
 from oarlock.errors import Rejected
-from oarlock.typed import key_codec
-from oarlock.typed.active_form import ActiveForm
 from oarlock.typed.calls import call_of
 from oarlock.typed.command_context import Context
 from oarlock.typed.errors import VersionNotActive
+from oarlock.typed.keys import key_codec
 from oarlock.typed.rows.buffer import ABSENT, RAW, Rows
 from oarlock.typed.rows.source import FAILED_TIMERS, Changes, table_of
+from oarlock.typed.versions.active_form import ActiveForm
 
 TIMERS: Final = b"!timer\0"
 TIMER_KEYS: Final = b"!timer-key\0"

@@ -12,7 +12,7 @@ from tests.unit.typed.support import Old, failing, notes, rows, running
 
 from oarlock import Error, Index, MachineError, Rejected, Table, Value
 from oarlock.testing import LocalMember
-from oarlock.typed import compatibility
+from oarlock.typed.versions import compatibility
 
 
 @dataclass

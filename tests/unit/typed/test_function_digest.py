@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from oarlock.codec import Codec
-from oarlock.typed.function_digest import analyze
+from oarlock.typed.indexes.function_digest import analyze
 
 SOURCE = """
 import enum, functools, operator, re

@@ -13,8 +13,8 @@ from structlog.testing import capture_logs
 from oarlock import Index, Machine, MachineError, Page, Rejected, Table, command, query
 from oarlock.codec import Codec
 from oarlock.testing import LocalMember
-from oarlock.typed import indexes
-from oarlock.typed.index_key_types import key_type
+from oarlock.typed.indexes import index as indexes
+from oarlock.typed.indexes.index_key_types import key_type
 
 
 @dataclass

@@ -12,8 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from oarlock.typed import key_codec
-from oarlock.typed.key_codec import KeyTooLong, checker, decode, decoder, encode
+from oarlock.typed.keys import key_codec
+from oarlock.typed.keys.key_codec import KeyTooLong, checker, decode, decoder, encode
 
 
 class Color(enum.Enum):

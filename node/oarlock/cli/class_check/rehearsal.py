@@ -21,9 +21,10 @@ from oarlock.machine.environment import Environment
 from oarlock.machine.errors import CannotApply
 from oarlock.machine.execution import NEVER_MS, Assignment
 from oarlock.raft.types import Entry, EntryKind
-from oarlock.typed import Machine, TypedMachine, key_codec
+from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.errors import CannotActivate, VersionNotActive
-from oarlock.typed.indexes import IndexField
+from oarlock.typed.indexes.index import IndexField
+from oarlock.typed.keys import key_codec
 from oarlock.typed.metadata import read_metadata
 from oarlock.typed.rows.source import RowSource, scan
 from oarlock.typed.rows.stored import StoredRows

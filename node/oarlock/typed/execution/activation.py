@@ -11,21 +11,21 @@ from collections.abc import Mapping
 from typing import Any
 
 from oarlock.codec import InvalidArguments
-from oarlock.typed.active_form import ActiveForm
-from oarlock.typed.active_version import UNFILLED, ActiveVersion, unfilled_key
 from oarlock.typed.command_context import Context
-from oarlock.typed.compatibility import DELETED, EXACT, RETIRED, kind_of, stored_types
 from oarlock.typed.definition import Machine
 from oarlock.typed.errors import CannotActivate
 from oarlock.typed.execution.default_fill import generated_defaults
 from oarlock.typed.execution.invocation import allow_timers
 from oarlock.typed.execution.removals import removed_data
-from oarlock.typed.indexes import ENTRY_VALUE, IndexField, prefix_of
+from oarlock.typed.indexes.index import ENTRY_VALUE, IndexField, prefix_of
 from oarlock.typed.rows.buffer import Rows
 from oarlock.typed.rows.overlay import Overlay
 from oarlock.typed.rows.source import Changes, RowSource, scan
 from oarlock.typed.tables import Field, TableField
 from oarlock.typed.timers import PERIODIC, TIMERS, decode_timer
+from oarlock.typed.versions.active_form import ActiveForm
+from oarlock.typed.versions.active_version import UNFILLED, ActiveVersion, unfilled_key
+from oarlock.typed.versions.compatibility import DELETED, EXACT, RETIRED, kind_of, stored_types
 
 
 def activation_changes(active: ActiveVersion, source: RowSource, context: Context) -> Overlay:

@@ -17,11 +17,11 @@ from itertools import islice
 from typing import Final
 
 from oarlock.base.event_logging import log
-from oarlock.typed.active_version import UNFILLED, ActiveVersion
 from oarlock.typed.execution.removals import without_removed
 from oarlock.typed.rows.source import Changes, RowSource, end_of_table, scan
 from oarlock.typed.tables import Field, ValueField
 from oarlock.typed.user_errors import describe
+from oarlock.typed.versions.active_version import UNFILLED, ActiveVersion
 
 STEP_ROWS: Final = 256
 STEP_BYTES: Final = 128 << 10

@@ -19,7 +19,6 @@ from oarlock.machine.execution import NEVER_MS, Assignment, Round, Ticket
 from oarlock.machine.thread_reader import ThreadReader
 from oarlock.typed import metadata
 from oarlock.typed.blocked_calls import HELD_THE_GIL, TOO_LONG, Timeout
-from oarlock.typed.compatibility import is_recorded
 from oarlock.typed.execution.own_work import OwnWork, Postponed
 from oarlock.typed.execution.round_runner import RoundRunner, Running, Unapplied
 from oarlock.typed.execution.round_writer import RoundWriter
@@ -30,6 +29,7 @@ from oarlock.typed.rows.source import RowSource
 from oarlock.typed.rows.stored import RoundRows, StoredRows
 from oarlock.typed.runtime_state import RuntimeState
 from oarlock.typed.timers import TIMERS
+from oarlock.typed.versions.compatibility import is_recorded
 
 # At most this many unapplied rounds may contain timers or other background work, so that a backlog of timers does not
 # delay clients.

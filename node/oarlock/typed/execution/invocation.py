@@ -14,23 +14,23 @@ from msgspec import Struct
 
 from oarlock.base.event_logging import log
 from oarlock.codec import InvalidArguments
-from oarlock.codec.assignments import Assignments
+from oarlock.codec.evolution.assignments import Assignments
 from oarlock.codec.legacy.encoding import pack
 from oarlock.errors import NotYet, Rejected
 from oarlock.machine.command import Status
-from oarlock.typed.active_form import ActiveForm
-from oarlock.typed.active_version import ActiveVersion
 from oarlock.typed.calls import Call
 from oarlock.typed.command_context import Context
 from oarlock.typed.errors import VersionNotActive
-from oarlock.typed.indexes import IndexBuffer
+from oarlock.typed.indexes.index import IndexBuffer
+from oarlock.typed.indexes.partial_reads import MissedChange
 from oarlock.typed.log_entries import encode_failure
-from oarlock.typed.partial_reads import MissedChange
 from oarlock.typed.rows.buffer import ABSENT, Rows
 from oarlock.typed.rows.source import Changes, RowSource, table_of
 from oarlock.typed.runtime_state import KEPT_RESULT_BYTES
 from oarlock.typed.timers import TimerBuffer
 from oarlock.typed.user_errors import is_a, plain_rejection
+from oarlock.typed.versions.active_form import ActiveForm
+from oarlock.typed.versions.active_version import ActiveVersion
 
 
 class Outcome(Struct, frozen=True):
@@ -54,7 +54,8 @@ def invoke(
 ) -> Outcome:
     """Runs a command. It runs twice if it has used rows with a generated field that the active version lacks.
 
-    Such a field is not stored. The second run shows whether the command depends on it (see `codec/generated.py`).
+    Such a field is not stored. The second run shows whether the command depends on it (see
+    `codec/evolution/generated.py`).
     """
     first = ActiveForm(active)
     outcome = _invoke_once(first, source, call, arguments, context, keyed=keyed)

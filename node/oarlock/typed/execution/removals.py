@@ -12,12 +12,12 @@ from msgspec.structs import replace
 
 from oarlock.codec import wire
 from oarlock.codec.node import walk
-from oarlock.codec.removal import field_labels
-from oarlock.typed.active_version import value_schema
+from oarlock.codec.types.removal import field_labels
 from oarlock.typed.definition import Machine
 from oarlock.typed.rows.source import FAILED_TIMERS, Changes, RowSource, scan
 from oarlock.typed.tables import Field, ValueField
 from oarlock.typed.timers import TIMERS, Timer, decode_failed_timer, decode_timer
+from oarlock.typed.versions.active_version import value_schema
 
 
 def removed_data(cls: type[Machine], source: RowSource) -> Changes:

@@ -14,10 +14,8 @@ from oarlock.machine.command import Command, Result, Status
 from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.machine.execution import NEVER_MS, Assignment, Ticket
 from oarlock.machine.thread_reader import ThreadReader
-from oarlock.typed.active_version import ActiveVersion
 from oarlock.typed.calls import Call
 from oarlock.typed.command_context import Context
-from oarlock.typed.compatibility import next_schema
 from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.execution.activation import activation_changes
 from oarlock.typed.execution.invocation import Outcome, failure, invoke
@@ -38,6 +36,8 @@ from oarlock.typed.rows.reads import RecordingRows
 from oarlock.typed.rows.source import RowSource
 from oarlock.typed.runtime_state import SLOW_SECONDS, RuntimeState
 from oarlock.typed.user_errors import is_a, retry_after_ms
+from oarlock.typed.versions.active_version import ActiveVersion
+from oarlock.typed.versions.compatibility import next_schema
 
 COMMAND_SECONDS: Final = 0.008  # A round takes no further commands after this time.
 

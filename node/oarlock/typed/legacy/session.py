@@ -27,7 +27,6 @@ from oarlock.machine.command import Result, Status
 from oarlock.machine.interface import ApplyContext
 from oarlock.typed import metadata
 from oarlock.typed.calls import Call
-from oarlock.typed.compatibility import check_version
 from oarlock.typed.definition import Machine
 from oarlock.typed.legacy.context import LegacyContext
 from oarlock.typed.legacy.migration import run_migration
@@ -38,6 +37,7 @@ from oarlock.typed.rows.buffer import Rows
 from oarlock.typed.rows.source import Changes
 from oarlock.typed.runtime_state import KEPT_RESULT_BYTES, RuntimeState
 from oarlock.typed.user_errors import is_a, text_attribute
+from oarlock.typed.versions.compatibility import check_version
 
 
 class LegacySession:

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from oarlock.codec import wire
-from oarlock.codec.removal import count_removed, stored_part
+from oarlock.codec.types.removal import count_removed, stored_part
 
 Schema = dict[str, Any]
 

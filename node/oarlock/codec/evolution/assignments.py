@@ -15,10 +15,10 @@ from types import FrameType
 from typing import Any
 
 from oarlock.codec import canonical, wire
-from oarlock.codec.fitting import Added
-from oarlock.codec.generated import Generated
-from oarlock.codec.records import Field
-from oarlock.codec.traversal import Traversal
+from oarlock.codec.evolution.fitting import Added
+from oarlock.codec.evolution.generated import Generated
+from oarlock.codec.types.records import Field
+from oarlock.codec.types.traversal import Traversal
 
 _MODEL_FACTORIES = ("model_construct", "model_copy", "model_validate", "model_validate_json")
 

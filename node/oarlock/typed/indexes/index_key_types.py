@@ -18,8 +18,8 @@ from typing import Any, Final
 
 from oarlock.codec import wire
 from oarlock.codec.node import Node
-from oarlock.codec.records import Record
-from oarlock.typed import key_codec
+from oarlock.codec.types.records import Record
+from oarlock.typed.keys import key_codec
 
 _MAX_BRANCHES: Final = 8
 _STRING_METHODS: Final = ("casefold", "lower", "strip", "upper")

@@ -19,9 +19,17 @@ from uuid import UUID
 import msgspec
 
 from oarlock.codec import wire
-from oarlock.codec.containers import COLLECTIONS, as_map, as_object, with_class, write_items, write_pairs, write_values
 from oarlock.codec.node import Mismatch, Mode, Node, changed, is_record, too_deep, user_code
-from oarlock.codec.scalars import FLOAT, PRIMITIVES, SCALARS, Datetime, constant_of
+from oarlock.codec.types.containers import (
+    COLLECTIONS,
+    as_map,
+    as_object,
+    with_class,
+    write_items,
+    write_pairs,
+    write_values,
+)
+from oarlock.codec.types.scalars import FLOAT, PRIMITIVES, SCALARS, Datetime, constant_of
 
 MASK = "**********"
 # A stored pydantic model has these keys in addition to its fields.

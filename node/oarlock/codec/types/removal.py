@@ -11,10 +11,10 @@ from typing import Annotated, Any, Final, TypeAlias, TypeVar
 
 import msgspec
 
-from oarlock.codec.containers import Collection, Dict
-from oarlock.codec.limits import Limited
 from oarlock.codec.node import Node, Wrapper, walk
-from oarlock.codec.records import Field, Fielded
+from oarlock.codec.types.containers import Collection, Dict
+from oarlock.codec.types.limits import Limited
+from oarlock.codec.types.records import Field, Fielded
 
 T = TypeVar("T")
 

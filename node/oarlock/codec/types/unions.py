@@ -33,8 +33,8 @@ from oarlock.codec.node import (
     changed,
     core_of,
 )
-from oarlock.codec.records import Fielded
-from oarlock.codec.scalars import BOOLEAN, INTEGER, NONE, STRING, Binary, Constants
+from oarlock.codec.types.records import Fielded
+from oarlock.codec.types.scalars import BOOLEAN, INTEGER, NONE, STRING, Binary, Constants
 
 parse_request = msgspec.json.Decoder(float_hook=Decimal).decode
 

@@ -8,12 +8,12 @@ no trace, and a removed field is never stored again.
 from __future__ import annotations
 
 from oarlock.codec import Arguments, Generated, Misfit
-from oarlock.codec.assignments import Assignments
-from oarlock.typed.active_version import ActiveVersion, RowForm
+from oarlock.codec.evolution.assignments import Assignments
 from oarlock.typed.calls import Call
 from oarlock.typed.rows.buffer import Rows
 from oarlock.typed.rows.source import Changes, table_of
 from oarlock.typed.tables import TableField
+from oarlock.typed.versions.active_version import ActiveVersion, RowForm
 
 
 def _is_same_row(form: RowForm, origin: bytes | None, after: bytes) -> bool:
@@ -28,7 +28,7 @@ class ActiveForm:
     """Converts the writes of one run of a command. Its methods raise VersionNotActive if data would be lost.
 
     `generated` collects the omitted fields that have a default factory. The caller must check that the command has not
-    assigned their values (see `codec/generated.py`). `assignments` observes the run, if it is the second run.
+    assigned their values (see `codec/evolution/generated.py`). `assignments` observes the run, if it is the second run.
     """
 
     def __init__(self, active: ActiveVersion, assignments: Assignments | None = None) -> None:

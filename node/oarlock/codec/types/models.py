@@ -15,8 +15,6 @@ import msgspec
 import pydantic
 from pydantic.fields import FieldInfo
 
-from oarlock.codec import withheld
-from oarlock.codec.classes import CONSTANT_FACTORIES, Declaration
 from oarlock.codec.node import (
     RESPONSE,
     TYPE_KEY,
@@ -32,11 +30,13 @@ from oarlock.codec.node import (
     user_code,
     walk,
 )
-from oarlock.codec.records import MISSING, Field, Record
-from oarlock.codec.removal import is_removed
-from oarlock.codec.scalars import Constants
-from oarlock.codec.untyped import ANY, EXTRA_KEY, PRIVATE_KEY, RESPONSE_KEY, UNSET_KEY, with_floats
-from oarlock.codec.validators import Validated, pydantic_code
+from oarlock.codec.types import withheld
+from oarlock.codec.types.classes import CONSTANT_FACTORIES, Declaration
+from oarlock.codec.types.records import MISSING, Field, Record
+from oarlock.codec.types.removal import is_removed
+from oarlock.codec.types.scalars import Constants
+from oarlock.codec.types.untyped import ANY, EXTRA_KEY, PRIVATE_KEY, RESPONSE_KEY, UNSET_KEY, with_floats
+from oarlock.codec.types.validators import Validated, pydantic_code
 from oarlock.codec.wire import MAX_DEPTH
 
 _encode_json = msgspec.json.Encoder(decimal_format="number").encode

@@ -14,13 +14,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar
 
 from oarlock.errors import Rejected
-from oarlock.typed import key_codec
 from oarlock.typed.errors import VersionNotActive
-from oarlock.typed.function_digest import analyze
-from oarlock.typed.index_key_types import key_type
-from oarlock.typed.key_prefixes import prefix_checker
+from oarlock.typed.indexes.function_digest import analyze
+from oarlock.typed.indexes.index_key_types import key_type
+from oarlock.typed.indexes.partial_reads import MissedChange, PartialReads
+from oarlock.typed.keys import key_codec
+from oarlock.typed.keys.key_prefixes import prefix_checker
 from oarlock.typed.pages import Page, decode_cursor, encode_cursor
-from oarlock.typed.partial_reads import MissedChange, PartialReads
 from oarlock.typed.rows.buffer import ABSENT, RAW, Rows
 from oarlock.typed.rows.source import Changes, table_of
 from oarlock.typed.tables import Prefix, TableField, keys_between, range_of

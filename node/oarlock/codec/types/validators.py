@@ -16,11 +16,11 @@ import annotated_types
 import pydantic
 from pydantic.fields import FieldInfo
 
-from oarlock.codec.limits import Constrained, limits_of
 from oarlock.codec.node import Mismatch, Mode, Node, core_of, item_step, user_code
-from oarlock.codec.scalars import SCALARS, Scalar
-from oarlock.codec.unions import Union
-from oarlock.codec.untyped import with_floats
+from oarlock.codec.types.limits import Constrained, limits_of
+from oarlock.codec.types.scalars import SCALARS, Scalar
+from oarlock.codec.types.unions import Union
+from oarlock.codec.types.untyped import with_floats
 
 _FUNCTIONS = (pydantic.AfterValidator, pydantic.BeforeValidator, pydantic.WrapValidator, pydantic.PlainValidator)
 _SERIALIZERS = (pydantic.PlainSerializer, pydantic.WrapSerializer)

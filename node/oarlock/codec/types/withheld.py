@@ -14,8 +14,8 @@ import pydantic
 
 from oarlock.codec import wire
 from oarlock.codec.node import Mode, Node, Withheld
-from oarlock.codec.traversal import Traversal
-from oarlock.codec.untyped import MASK
+from oarlock.codec.types.traversal import Traversal
+from oarlock.codec.types.untyped import MASK
 
 
 class MaskText(str):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from oarlock.codec.records import Field
+from oarlock.codec.types.records import Field
 
 
 class Generated(NamedTuple):

@@ -7,15 +7,15 @@ import json
 from typing import Any, NamedTuple
 
 from oarlock.codec import wire
-from oarlock.codec.containers import Collection, Dict, FixedTuple
-from oarlock.codec.evolution import Alternative, Schema, alternatives_of
+from oarlock.codec.evolution.schemas import Alternative, Schema, alternatives_of
 from oarlock.codec.json_schema import LENGTH_SUFFIXES, NUMBER_KEYWORDS, definition_name
-from oarlock.codec.limits import violation
 from oarlock.codec.node import Mismatch, Mode, Node, Wrapper, core_of
-from oarlock.codec.records import Field, Fielded, Record
-from oarlock.codec.removal import is_removed, stored_part
-from oarlock.codec.scalars import Binary, Constants, constant_of
-from oarlock.codec.unions import Union, identifies_itself
+from oarlock.codec.types.containers import Collection, Dict, FixedTuple
+from oarlock.codec.types.limits import violation
+from oarlock.codec.types.records import Field, Fielded, Record
+from oarlock.codec.types.removal import is_removed, stored_part
+from oarlock.codec.types.scalars import Binary, Constants, constant_of
+from oarlock.codec.types.unions import Union, identifies_itself
 from oarlock.codec.wire import MAX_DEPTH
 
 _CHECK_EVERY_ELEMENT = Mode()

@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from oarlock.codec.containers import COLLECTIONS
 from oarlock.codec.node import is_record
-from oarlock.codec.scalars import PRIMITIVES, SCALARS
+from oarlock.codec.types.containers import COLLECTIONS
+from oarlock.codec.types.scalars import PRIMITIVES, SCALARS
 
 
 class Traversal(NamedTuple):

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from oarlock.codec.records import MISSING, Record
+from oarlock.codec.types.records import MISSING, Record
 
 Factory = Callable[[dict[str, Any]], Any]
 

@@ -16,7 +16,16 @@ from typing import Final, NamedTuple
 
 from oarlock.codec import Arguments, Misfit, Projection, same_defaults
 from oarlock.typed.calls import Call
-from oarlock.typed.compatibility import (
+from oarlock.typed.definition import Machine
+from oarlock.typed.errors import VersionNotActive
+from oarlock.typed.indexes.function_digest import analyze
+from oarlock.typed.indexes.index import IndexBuffer, IndexField
+from oarlock.typed.metadata import decode_schema
+from oarlock.typed.rows.buffer import Rows
+from oarlock.typed.rows.source import RowSource, end_of_table
+from oarlock.typed.tables import Field, TableField
+from oarlock.typed.user_errors import is_ctrl_c
+from oarlock.typed.versions.compatibility import (
     DELETED,
     EXECUTED,
     FUNCTION,
@@ -25,15 +34,6 @@ from oarlock.typed.compatibility import (
     kind_of,
     stored_types,
 )
-from oarlock.typed.definition import Machine
-from oarlock.typed.errors import VersionNotActive
-from oarlock.typed.function_digest import analyze
-from oarlock.typed.indexes import IndexBuffer, IndexField
-from oarlock.typed.metadata import decode_schema
-from oarlock.typed.rows.buffer import Rows
-from oarlock.typed.rows.source import RowSource, end_of_table
-from oarlock.typed.tables import Field, TableField
-from oarlock.typed.user_errors import is_ctrl_c
 
 UNFILLED: Final = b"!unfilled\0"
 """The key prefix of an internal table that tracks the backfill of default values into stored rows.

@@ -30,8 +30,8 @@ from oarlock.codec.node import (
     too_deep,
     user_code,
 )
-from oarlock.codec.scalars import Constants
-from oarlock.codec.untyped import ANY
+from oarlock.codec.types.scalars import Constants
+from oarlock.codec.types.untyped import ANY
 from oarlock.codec.wire import MAX_DEPTH
 from oarlock.errors import Error
 

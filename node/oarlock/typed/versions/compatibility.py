@@ -24,9 +24,9 @@ from collections.abc import Mapping
 from typing import Final, Literal
 
 from oarlock.codec import can_read
-from oarlock.codec.evolution import missing_fields
+from oarlock.codec.evolution.schemas import missing_fields
 from oarlock.codec.legacy.schema import is_same, only_adds_fields
-from oarlock.codec.removal import count_removed
+from oarlock.codec.types.removal import count_removed
 from oarlock.machine.errors import CannotApply
 from oarlock.typed.definition import Machine
 from oarlock.typed.tables import Field
