@@ -20,7 +20,7 @@ from tests.console.data_support import (
     save,
 )
 
-from oarlock.service.browsing import MAX_EXAMINED
+from oarlock.service.kv.browsing import MAX_EXAMINED
 
 
 async def test_keys_are_listed_by_level_in_pages_and_stay_current(console: Console, store: Served) -> None:

@@ -22,7 +22,7 @@ from oarlock.api.peer_port import PeerApp
 from oarlock.kv import KvMachine
 from oarlock.machine import Batch, Command, Environment, StateMachine, encode_batch
 from oarlock.raft.types import Entry, EntryKind
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings, Tuning
 

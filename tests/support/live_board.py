@@ -15,7 +15,7 @@ from oarlock.service.auth import ANONYMOUS, Caller
 from oarlock.service.consensus import Consensus
 from oarlock.service.live.hub import LiveQueryHub
 from oarlock.service.live.subscriptions import QueryResult, Subscription
-from oarlock.service.machine_calls import MachineCalls
+from oarlock.service.machines.calls import MachineCalls
 from oarlock.typed import TypedMachine
 
 

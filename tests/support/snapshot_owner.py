@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from oarlock.machine.environment import Environment
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.event_history import EventHistory
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.settings import NodeSettings
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from oarlock.api.transport.connections import Connection
 from oarlock.base.event_logging import log
-from oarlock.runtime.client_lifecycle import REJECT, Kind
+from oarlock.runtime.clients.client_lifecycle import REJECT, Kind
 from oarlock.runtime.node import Node
 
 POLL_SECONDS: Final = 0.01

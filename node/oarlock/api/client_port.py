@@ -26,7 +26,7 @@ from oarlock.api.machine_app import MachineApp, is_machine_path
 from oarlock.api.routing.base_app import CALLER_KEY, RawApp
 from oarlock.api.rpc import Code
 from oarlock.runtime.auth_gate import UNKNOWN
-from oarlock.runtime.client_lifecycle import WAIT, Kind
+from oarlock.runtime.clients.client_lifecycle import WAIT, Kind
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.runtime.replica.types import ReplicaLimits

@@ -7,7 +7,7 @@ from urllib.parse import parse_qsl
 
 from oarlock.api.http.errors import bad_request
 from oarlock.api.routing.route import query_parameter
-from oarlock.service.machine_calls import MAX_WAIT_SECONDS
+from oarlock.service.machines.calls import MAX_WAIT_SECONDS
 
 COMMAND_OPTIONS = (
     query_parameter(

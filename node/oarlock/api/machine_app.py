@@ -46,7 +46,7 @@ from oarlock.runtime.queries.jobs import Group
 from oarlock.service.errors import error_for
 from oarlock.service.live.hub import LiveQueryHub
 from oarlock.service.long_operations import WaitingClient
-from oarlock.service.machine_calls import LAST_ATTEMPT, MachineCalls
+from oarlock.service.machines.calls import LAST_ATTEMPT, MachineCalls
 from oarlock.service.types import Freshness
 from oarlock.typed import TypedMachine
 from oarlock.typed.call_encoding import machine_error

@@ -17,8 +17,8 @@ from oarlock.api.http.responses import json_response
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import IDEMPOTENCY, LIMIT, page_limit
 from oarlock.api.routing.route import Route, Success, json_of, path_parameter, query_parameter
-from oarlock.service.machine_calls import MachineCalls
-from oarlock.service.machine_state import MachineState
+from oarlock.service.machines.calls import MachineCalls
+from oarlock.service.machines.state import MachineState
 from oarlock.typed.calls import Call
 from oarlock.typed.execution.timer_commands import DISCARD, MAX_ID, RETRY
 from oarlock.typed.inspection import RowPage

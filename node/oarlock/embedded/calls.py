@@ -38,7 +38,7 @@ from oarlock.runtime.node import Node
 from oarlock.runtime.queries.jobs import Group
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
-from oarlock.service.machine_calls import LAST_ATTEMPT, MAX_WAIT_SECONDS, MachineCalls
+from oarlock.service.machines.calls import LAST_ATTEMPT, MAX_WAIT_SECONDS, MachineCalls
 from oarlock.typed import Machine, failed_timers
 from oarlock.typed.call_encoding import bound_arguments, call_of, not_yet_error, query_of, value_of
 from oarlock.typed.calls import Call

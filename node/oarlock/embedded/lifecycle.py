@@ -21,7 +21,7 @@ from oarlock.embedded.discovery import Discovery
 from oarlock.embedded.host_server import HostServer
 from oarlock.errors import Error, MachineError
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings
 from oarlock.storage.errors import DirectoryInUse, StorageError

@@ -22,7 +22,7 @@ from oarlock.service.auth import CLUSTER
 from oarlock.service.consensus import Consensus
 from oarlock.service.live.hub import LiveQueryHub
 from oarlock.service.live.subscriptions import QueryFailed, QueryResult, Subscription
-from oarlock.service.machine_calls import MachineCalls
+from oarlock.service.machines.calls import MachineCalls
 from oarlock.typed.call_encoding import bound_arguments, query_of
 from oarlock.typed.calls import Call
 from oarlock.typed.errors import VersionNotActive

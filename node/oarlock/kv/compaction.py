@@ -3,7 +3,8 @@
 A version becomes garbage when a later change supersedes it. The deletion process, called the sweep, therefore visits
 the changes in order. The sweep continues where it last stopped, and runs until it reaches a target revision. The target
 is normally the compaction revision (`floor`). If a request is still reading an older revision, the target is the oldest
-such revision (see `runtime/pins.py`). The cost is proportional to the number of changes, not to the number of keys.
+such revision (see `runtime/clients/pins.py`). The cost is proportional to the number of changes, not to the number of
+keys.
 
 * For each change before the target, the sweep deletes the previous version of the same key. If the change is a
   tombstone, the sweep deletes the change too. The record `swept` stores the position of the last change that was

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 class PinnedTrees(Trees):
     """A view of the state for a request that has pinned a revision, which protects that revision from deletion.
 
-    This view can read compacted revisions that have not been deleted yet. See `runtime/pins.py`.
+    This view can read compacted revisions that have not been deleted yet. See `runtime/clients/pins.py`.
     """
 
     __slots__ = ()
@@ -50,7 +50,7 @@ class PinnedTrees(Trees):
 class MaintenanceLimits(NamedTuple):
     """Tells `maintain` which revisions it must keep for running requests, and whether the disk is low on space."""
 
-    pinned: int | None = None  # This revision and all later ones must remain readable. See `runtime/pins.py`.
+    pinned: int | None = None  # This revision and all later ones must remain readable. See `runtime/clients/pins.py`.
     low_on_space: bool = False
     check_faults: Callable[[], None] = never  # It raises ReadInterrupted if the step has waited too long for the disk.
 

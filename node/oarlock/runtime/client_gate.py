@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 from oarlock.base.event_logging import log
 from oarlock.raft.state import Role
 from oarlock.runtime.auth_gate import UNKNOWN
-from oarlock.runtime.client_lifecycle import (
+from oarlock.runtime.clients.client_lifecycle import (
     ACTIONS,
     DISCOVERY_SECONDS,
     ELECTION_TIMEOUTS,

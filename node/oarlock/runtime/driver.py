@@ -48,16 +48,18 @@ from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, HardState, LogBase, Member, NodeId, SnapshotMeta
 from oarlock.runtime.applier import Applier
 from oarlock.runtime.checkpoints.checkpointer import Checkpointer
-from oarlock.runtime.cold_reads import FaultBudget
+from oarlock.runtime.clients.cold_reads import FaultBudget
+from oarlock.runtime.clients.leader_state_requests import LeaderRequests
 from oarlock.runtime.defragmentation.defragmenter import Defragmenter
 from oarlock.runtime.driver_callbacks import ChangeNotifier, DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabled_by, stopping
 from oarlock.runtime.event_history import EventHistory
 from oarlock.runtime.execution.coordinator import ExecutionCoordinator
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
+from oarlock.runtime.host.timer import Timer
+from oarlock.runtime.host.wal_thread import Durable, Submission
 from oarlock.runtime.integrity.monitor import Integrity
 from oarlock.runtime.integrity.scrubber import Scrubber
-from oarlock.runtime.leader_state_requests import LeaderRequests
 from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
@@ -73,8 +75,6 @@ from oarlock.runtime.snapshots.installation import install
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
 from oarlock.runtime.snapshots.state_repair import StateRepair
 from oarlock.runtime.startup.crash_recovery import StartupState
-from oarlock.runtime.timer import Timer
-from oarlock.runtime.wal_thread import Durable, Submission
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.frame import Frame

@@ -18,7 +18,7 @@ from oarlock.machine.interruption import interruptible
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.admin import cluster_operations, restore
-from oarlock.runtime.cold_reads import FaultBudget
+from oarlock.runtime.clients.cold_reads import FaultBudget
 from oarlock.runtime.disk_space import ballast_fits, is_low, state_budget
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState, RequestError

@@ -42,11 +42,13 @@ from oarlock.runtime.admin.reset import reset, restart_participating, stop_parti
 from oarlock.runtime.admin.restore import RestoreSource, receive_backup, restore_cluster
 from oarlock.runtime.auth_gate import AuthGate
 from oarlock.runtime.client_gate import ClientDrain, ClientGate
-from oarlock.runtime.cold_reads import ColdReads, PageLoader
+from oarlock.runtime.clients.cold_reads import ColdReads, PageLoader
+from oarlock.runtime.clients.pins import Pins
 from oarlock.runtime.defragmentation.defragmenter import Defragmented
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.driver_callbacks import DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, DamagedState, Disabled, RequestError, disabled_by, disk_error
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.housekeeping import (
     DiskUsage,
     ReportedProblems,
@@ -55,10 +57,8 @@ from oarlock.runtime.housekeeping import (
     run_housekeeping,
 )
 from oarlock.runtime.identity_writer import IdentityWriter
-from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.integrity import result_check
 from oarlock.runtime.metrics import Counters
-from oarlock.runtime.pins import Pins
 from oarlock.runtime.queries.runner import QueryRunner
 from oarlock.runtime.replica.types import ReadWaiter, ResultWaiter
 from oarlock.runtime.settings import NodeSettings

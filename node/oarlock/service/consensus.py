@@ -16,7 +16,7 @@ from oarlock.kv.commands import Fenced, encode
 from oarlock.kv.leases.lessor import LeaseRequest, encode_lease_request
 from oarlock.machine import Result, Status
 from oarlock.machine.command import ANYBODY, MEMBER, Command
-from oarlock.runtime.cold_reads import ColdRead
+from oarlock.runtime.clients.cold_reads import ColdRead
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.auth import ANONYMOUS, check_still_valid

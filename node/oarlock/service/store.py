@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from oarlock.service.batches import Batches
-from oarlock.service.browsing import Browsing
 from oarlock.service.consensus import Consensus
-from oarlock.service.elections import Elections
-from oarlock.service.history import History
-from oarlock.service.keys import Keys
-from oarlock.service.leases import Leases
-from oarlock.service.locks import Locks
+from oarlock.service.kv.batches import Batches
+from oarlock.service.kv.browsing import Browsing
+from oarlock.service.kv.elections import Elections
+from oarlock.service.kv.history import History
+from oarlock.service.kv.keys import Keys
+from oarlock.service.kv.leases import Leases
+from oarlock.service.kv.locks import Locks
+from oarlock.service.kv.store_usage import StoreUsage
+from oarlock.service.kv.undo import Undo
 from oarlock.service.reads.ranges import Ranges
-from oarlock.service.store_usage import StoreUsage
 from oarlock.service.txn.transactions import Transactions
-from oarlock.service.undo import Undo
 from oarlock.service.watch.hub import WatchHub
 
 

@@ -1,4 +1,4 @@
-"""Verifies a state file in a child process of a member. See `runtime/verifier.py`.
+"""Verifies a state file in a child process of a member. See `runtime/host/verifier.py`.
 
 The arguments are the name of the state machine and those of its trees. The process reads a `Check` as one line of JSON,
 and prints a `Verdict`. It creates no files.

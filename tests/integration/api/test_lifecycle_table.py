@@ -18,7 +18,7 @@ from oarlock.api.grpc.frames import PREFACE
 from oarlock.api.http.limits import Limits
 from oarlock.machine.errors import StateDamaged
 from oarlock.runtime import client_gate
-from oarlock.runtime.client_lifecycle import Kind, Phase
+from oarlock.runtime.clients.client_lifecycle import Kind, Phase
 from oarlock.runtime.node import Node
 
 BOUND_SECONDS = 1.5

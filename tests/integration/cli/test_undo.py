@@ -34,7 +34,7 @@ from oarlock.cli.undo.sources import Source, compared
 from oarlock.client.command_client import CommandClient
 from oarlock.kv.encoding import MAX_KEY_BYTES, MAX_VALUE_BYTES
 from oarlock.kv.reads.history_search import SEARCH_STEPS
-from oarlock.service.undo import SEARCHES_PER_PAGE
+from oarlock.service.kv.undo import SEARCHES_PER_PAGE
 
 
 @dataclass

@@ -9,7 +9,7 @@ from tests.integration.support.shared_cluster import SharedCluster, eventually, 
 from tests.support.etcd_client import EtcdClient, status_of
 
 from oarlock.api.etcd.leases import MAX_PENDING_KEEPALIVES
-from oarlock.service.leases import PAGE_SIZE
+from oarlock.service.kv.leases import PAGE_SIZE
 
 
 @pytest.fixture(scope="module")

@@ -8,7 +8,7 @@ import pytest
 from tests.support.etcd_client import EtcdClient
 from tests.support.process_cluster import cluster
 
-from oarlock.service.leases import PAGE_SIZE
+from oarlock.service.kv.leases import PAGE_SIZE
 
 
 async def test_the_hash_of_an_empty_store_is_not_zero(tmp_path: Path) -> None:

@@ -16,8 +16,8 @@ from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.metadata import REVISIONS
 from oarlock.peers.handshake import Handshake, HandshakeKind
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.housekeeping import run_housekeeping
-from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
 from oarlock.runtime.settings import NodeSettings, Tuning
 from oarlock.storage.filesystem import FileSystem, RealFiles

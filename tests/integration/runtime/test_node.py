@@ -35,8 +35,8 @@ from oarlock.peers.handshake import HandshakeResult
 from oarlock.peers.messages import Diverged
 from oarlock.raft.types import EntryKind
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.housekeeping import run_housekeeping
-from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
 from oarlock.runtime.startup import crash_recovery
 from oarlock.storage.ballast import Ballast

@@ -16,8 +16,8 @@ from oarlock.api.kv import txn, txn_parser
 from oarlock.cluster.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, Operation, PutKey, Txn, encode
 from oarlock.kv.reads.query import MAX_PAGE_KEYS, PAGE_BYTES, PAGE_STEPS
-from oarlock.service.leases import PAGE_SIZE
-from oarlock.service.locks import MAX_LISTED
+from oarlock.service.kv.leases import PAGE_SIZE
+from oarlock.service.kv.locks import MAX_LISTED
 
 NDJSON = {"accept": "application/x-ndjson"}
 

@@ -9,8 +9,8 @@ from tests.simulation.infrastructure.process import Process
 from tests.simulation.scripted import Call, ScriptedCluster, running_cluster
 
 from oarlock.kv.leases import lessor
-from oarlock.runtime import leader_state_requests
-from oarlock.service import locks
+from oarlock.runtime.clients import leader_state_requests
+from oarlock.service.kv import locks
 
 LATE = 0.75  # seconds by which a lease may outlive its TTL on an undisturbed leader
 

@@ -28,7 +28,7 @@ from oarlock.machine.integrity.verify import inspect
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.runtime.checkpoints.checkpointer import Checkpointer
 from oarlock.runtime.checkpoints.durable_state import DurableState, open_checkpoint
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.settings import Tuning
 from oarlock.storage import checkpoint_record

@@ -19,7 +19,7 @@ from tests.simulation.infrastructure.scheduler import THREAD_SECONDS, Loop
 from tests.simulation.infrastructure.state_files import PAGE_BYTES, StateFile, StateFiles
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, _File, healthy
 
-from oarlock.runtime.wal_thread import Durable, Item, Submission, WalThread
+from oarlock.runtime.host.wal_thread import Durable, Item, Submission, WalThread
 from oarlock.storage.compressed import compressed_path, decompress
 from oarlock.storage.snapshots import STATE_FILE
 from oarlock.storage.wal import Wal

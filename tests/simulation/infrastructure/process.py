@@ -36,10 +36,10 @@ from oarlock.kv.machine import KvMachine, KvSession
 from oarlock.kv.metadata import KV
 from oarlock.machine import ApplyContext, Result, StateMachine, StateOutOfSpace, StateSummary, Trees
 from oarlock.machine.environment import Environment
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
+from oarlock.runtime.host.verifier import verify_in_thread
 from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings, Tuning
-from oarlock.runtime.verifier import verify_in_thread
 from oarlock.storage.errors import Corrupt, StorageError
 from oarlock.typed import TypedMachine
 

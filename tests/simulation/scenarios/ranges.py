@@ -26,9 +26,9 @@ from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.kv import Compacted, KeyValue, range_page
 from oarlock.kv.commands import Begin, GrantLease, Operation, RangeTxn, decode_operation, encode
 from oarlock.machine import ApplyContext, Result, Status, Trees
+from oarlock.runtime.clients.pins import PinEnded
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
-from oarlock.runtime.pins import PinEnded
 
 KEYS = tuple(b"r/%d" % number for number in range(6))
 BOUNDS = (*KEYS, b"r0")  # No range reaches the keys of the coordination clients.

@@ -105,7 +105,7 @@ async def test_level_skips_groups_and_limits_the_search_through_deleted_keys(
     page = await read(member, "browse", prefix="many/group/")
     assert ([one["key"] for one in page["entries"]], page["examined"]) == (["many/group/last"], len(inner) + 1)
 
-    monkeypatch.setattr("oarlock.service.browsing.MAX_EXAMINED", 2 * PAGE_STEPS)
+    monkeypatch.setattr("oarlock.service.kv.browsing.MAX_EXAMINED", 2 * PAGE_STEPS)
     page = await read(member, "browse", prefix="many/group/")
     assert (page["entries"], page["examined"]) == ([], 2 * PAGE_STEPS)
     page = await read(member, "browse", prefix="many/group/", start=page["next_start"])

@@ -14,10 +14,10 @@ from tests.unit.service.support import stays_connected
 from oarlock.api.server import Listeners, Servers, bind
 from oarlock.kv import encode_compact, encode_delete, encode_put
 from oarlock.kv.reads.version_sizes import STEP_VERSIONS
-from oarlock.service import store_usage
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
-from oarlock.service.store_usage import StoreUsage, UsageQuery
+from oarlock.service.kv import store_usage
+from oarlock.service.kv.store_usage import StoreUsage, UsageQuery
 from oarlock.service.types import LINEARIZABLE
 from oarlock.typed import TypedMachine
 

@@ -20,7 +20,7 @@ from oarlock.kv.encoding import escape, invert_revision
 from oarlock.machine.environment import Environment
 from oarlock.machine.restore import restore
 from oarlock.raft.types import Configuration
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings, Tuning
 from oarlock.typed import TypedMachine

@@ -20,8 +20,8 @@ from oarlock.machine.command import MEMBER, Command
 from oarlock.machine.permissions import Permissions
 from oarlock.raft.roles import become_follower
 from oarlock.raft.types import NOBODY
+from oarlock.runtime.clients.leader_state_requests import MAX_SERVED, PREVIEW_BYTES
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.leader_state_requests import MAX_SERVED, PREVIEW_BYTES
 
 HEAVY = encode_put(b"heavy", b"")
 

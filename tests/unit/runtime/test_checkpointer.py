@@ -21,7 +21,7 @@ from oarlock.runtime.checkpoints import checkpointer
 from oarlock.runtime.checkpoints.checkpointer import Checkpointer
 from oarlock.runtime.checkpoints.durable_state import DurableState
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.settings import Tuning
 from oarlock.storage.checkpoint_record import COPIES, Checkpoint, read_checkpoint

@@ -13,10 +13,10 @@ from tests.support.disk.fake_filesystem import SimulatedFiles
 from tests.support.models.wal_model import frame, meta, open_wal
 from tests.support.raft.cluster import CoreCluster, node_id
 
+from oarlock.runtime.host.wal_thread import WalThread
 from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.settings import NodeSettings, Tuning
-from oarlock.runtime.wal_thread import WalThread
 from oarlock.storage.errors import LogUnavailable
 
 A, C = node_id("a"), node_id("c")

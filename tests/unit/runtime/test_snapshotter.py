@@ -22,7 +22,7 @@ from oarlock.machine.environment import Environment
 from oarlock.raft.progress import PeerProgress
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.snapshots import snapshotter
 from oarlock.runtime.snapshots.schedule import PIN_CAP_BYTES
 from oarlock.runtime.snapshots.snapshotter import Snapshotter

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from oarlock.runtime.timer import Timer
+from oarlock.runtime.host.timer import Timer
 
 
 class Handle:

@@ -16,7 +16,7 @@ from oarlock.base import child_process
 from oarlock.kv import KvMachine
 from oarlock.machine.environment import Environment
 from oarlock.machine.integrity.verify import Check, run_check
-from oarlock.runtime import verifier
+from oarlock.runtime.host import verifier
 from oarlock.storage.integrity_record import NAME, IntegrityRecord, read_record, write_record
 
 
@@ -100,7 +100,7 @@ def test_fatal_signal_is_found_at_the_next_start(tmp_path) -> None:
     write_record(tmp_path, record := IntegrityRecord("state-1.mdb"))
     program = (
         "import os, sys\nfrom oarlock.base import system\n"
-        "from oarlock.runtime.injected_dependencies import trace_faults\n"
+        "from oarlock.runtime.host.injected_dependencies import trace_faults\n"
         "system.disable_core_dumps()\nwith trace_faults(sys.argv[1]): os.abort()"
     )
     variables = {**os.environ, "PYTHONFAULTHANDLER": "", "PYTHONDEVMODE": ""}

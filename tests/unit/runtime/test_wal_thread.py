@@ -14,8 +14,8 @@ from tests.support.disk.fake_filesystem import SimulatedFiles
 from oarlock.raft.effects import PersistToken
 from oarlock.raft.log import size_of
 from oarlock.raft.types import Entry, HardState
-from oarlock.runtime import wal_thread
-from oarlock.runtime.wal_thread import Durable, Submission, WalThread
+from oarlock.runtime.host import wal_thread
+from oarlock.runtime.host.wal_thread import Durable, Submission, WalThread
 from oarlock.storage.errors import WalFailed
 from oarlock.storage.frame import Frame
 from oarlock.storage.wal import Wal

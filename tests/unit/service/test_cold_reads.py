@@ -17,8 +17,8 @@ from tests.unit.service.support import stays_connected, watch
 from oarlock.api.client_port import ClientApp
 from oarlock.machine.checksums import crc32c
 from oarlock.machine.integrity.scrub import Scrub
-from oarlock.runtime.cold_reads import FaultBudget
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.clients.cold_reads import FaultBudget
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.store import Store

@@ -13,8 +13,8 @@ from oarlock.kv.commands import RangePut
 from oarlock.kv.metadata import REVISIONS
 from oarlock.kv.reads import revision_hash
 from oarlock.machine.permissions import Permissions
-from oarlock.runtime import pins
-from oarlock.runtime.pins import PinEnded
+from oarlock.runtime.clients import pins
+from oarlock.runtime.clients.pins import PinEnded
 from oarlock.service.auth import Caller
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext

@@ -23,14 +23,14 @@ from oarlock.api.rpc import Call, Code, Method
 from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES
 from oarlock.etcd_messages import POOL
 from oarlock.etcd_messages import etcdserverpb as pb
-from oarlock.runtime.client_lifecycle import Kind, Phase
+from oarlock.runtime.clients.client_lifecycle import Kind, Phase
 from oarlock.runtime.errors import no_leader
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.memory import REQUEST_COPIES, out_of_memory
 from oarlock.runtime.sharing.usage import CALL_BYTES
 from oarlock.service.auth import ANONYMOUS, Authenticator, Caller, check_certificate, unknown_certificate
 from oarlock.service.consensus import Consensus, check_large_request
-from oarlock.service.first_revision import FirstRevision
+from oarlock.service.kv.first_revision import FirstRevision
 from oarlock.service.long_operations import Disconnected, run_steps, share_loop
 from oarlock.service.store import Store
 
@@ -199,7 +199,7 @@ def _secret_of(credentials: bytes) -> bytes:
 
 
 class OpenStreams:
-    """Ends the open streams of etcd's API when the lifecycle table rejects them (`runtime/client_lifecycle.py`).
+    """Ends the open streams of etcd's API when the lifecycle table rejects them (`client_lifecycle.py`).
 
     Without this class, an idle stream would not notice that the member is stopping or has no leader. Examples of idle
     streams are a watch stream without watchers, and a keepalive stream between two requests.

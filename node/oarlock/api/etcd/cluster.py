@@ -17,13 +17,13 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.raft.types import Member
-from oarlock.runtime.client_lifecycle import Kind
+from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.status import NodeStatus
 from oarlock.service.auth import audit
 from oarlock.service.consensus import Consensus
 from oarlock.service.deadlines import DeadlineExceeded
-from oarlock.service.first_revision import FirstRevision
+from oarlock.service.kv.first_revision import FirstRevision
 from oarlock.service.long_operations import Disconnected
 
 

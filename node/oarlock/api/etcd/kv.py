@@ -32,8 +32,8 @@ from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import MAX_KEY_BYTES, KeyValue
 from oarlock.kv.commands import DeleteRange
 from oarlock.kv.leases.lease_ids import unsigned
-from oarlock.runtime.client_lifecycle import Kind
-from oarlock.runtime.cold_reads import ColdRead
+from oarlock.runtime.clients.client_lifecycle import Kind
+from oarlock.runtime.clients.cold_reads import ColdRead
 from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.runtime.sharing.usage import LARGE_BYTES
 from oarlock.service.auth import check_still_valid

@@ -13,7 +13,7 @@ from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.leases.lease_ids import signed, unsigned
 from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.service.errors import ServiceError
-from oarlock.service.leases import must_read_keys
+from oarlock.service.kv.leases import must_read_keys
 from oarlock.service.long_operations import LongOperation
 from oarlock.service.store import Store
 from oarlock.service.types import LINEARIZABLE, STALE

@@ -17,10 +17,10 @@ from oarlock.api.rpc import Code
 from oarlock.etcd_messages import mvccpb, v3electionpb, v3lockpb
 from oarlock.kv.commands import queue_key
 from oarlock.kv.leases.lease_ids import signed, unsigned
-from oarlock.runtime.client_lifecycle import Kind
+from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
 from oarlock.service.errors import invalid_argument
-from oarlock.service.locks import MAX_NAME_BYTES
+from oarlock.service.kv.locks import MAX_NAME_BYTES
 from oarlock.service.store import Store
 from oarlock.service.types import LINEARIZABLE, Contender, LockRequest, LockResult
 

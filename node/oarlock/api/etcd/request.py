@@ -18,11 +18,11 @@ from google.protobuf.message import DecodeError, Message
 from oarlock.api.etcd.errors import etcd_error, own_error, to_retried_status, to_status, to_stream_status
 from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.rpc import Call, Code, RpcError
-from oarlock.runtime.client_lifecycle import Kind
-from oarlock.runtime.cold_reads import ColdRead
+from oarlock.runtime.clients.client_lifecycle import Kind
+from oarlock.runtime.clients.cold_reads import ColdRead
+from oarlock.runtime.clients.pins import Pin
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
-from oarlock.runtime.pins import Pin
 from oarlock.runtime.sharing.usage import CALL_BYTES
 from oarlock.service.auth import ANONYMOUS, check_still_valid
 from oarlock.service.context import RequestContext

@@ -23,9 +23,9 @@ from oarlock.api.etcd.watch_stream import WatchService
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import FILES
-from oarlock.runtime.client_lifecycle import Kind
+from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.service.consensus import Consensus
-from oarlock.service.first_revision import FirstRevision
+from oarlock.service.kv.first_revision import FirstRevision
 from oarlock.service.store import Store
 from oarlock.service.users import Users
 

@@ -19,7 +19,7 @@ from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.etcd_snapshot.export_process import ExportFailed, RunningExport, SnapshotDamaged, running_export
 from oarlock.etcd_snapshot.layout import SHA256_BYTES
 from oarlock.raft.types import SnapshotMeta
-from oarlock.runtime.client_lifecycle import Kind
+from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError, overloaded
 from oarlock.runtime.node import Node
 from oarlock.service.backups import opened_backup

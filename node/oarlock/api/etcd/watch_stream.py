@@ -22,7 +22,7 @@ from oarlock.api.etcd.watch_subscriber import EtcdSubscriber
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.key_ranges import NO_END, ONE_KEY
 from oarlock.kv.reads import history
-from oarlock.runtime.client_lifecycle import Kind
+from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
 from oarlock.service.errors import WatchCompacted
 from oarlock.service.store import Store

@@ -26,7 +26,7 @@ from oarlock.api.etcd.watch_responses import (
 )
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
-from oarlock.runtime.cold_reads import ColdRead
+from oarlock.runtime.clients.cold_reads import ColdRead
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.service.errors import WatchCompacted

@@ -20,7 +20,7 @@ from oarlock.api.grpc.port import GrpcPort
 from oarlock.api.http.connection import BoundedProtocol
 from oarlock.api.transport.connections import SHUTDOWN_GRACE_SECONDS
 from oarlock.runtime.client_gate import ClientGate
-from oarlock.runtime.client_lifecycle import REJECT, SERVE, Action, Kind
+from oarlock.runtime.clients.client_lifecycle import REJECT, SERVE, Action, Kind
 
 WAIT_SECONDS: Final = 20.0  # gRPC's libraries give a connection attempt up after this time.
 

@@ -24,7 +24,7 @@ from oarlock.api.http.header_bytes import HeaderBytes, encode_headers
 from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.http.request_headers import NO_HEADERS, RequestHeaders
 from oarlock.base.event_logging import log
-from oarlock.runtime.cold_reads import ColdRead
+from oarlock.runtime.clients.cold_reads import ColdRead
 from oarlock.runtime.sharing.usage import LARGE_BYTES, RequestUsage
 from oarlock.service.deadlines import DeadlineExceeded, Deadlines
 from oarlock.service.types import Prepared

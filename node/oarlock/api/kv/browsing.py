@@ -19,7 +19,7 @@ from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import LIMIT, page_limit
 from oarlock.api.routing.route import Route, Success, json_of, query_parameter
 from oarlock.kv.reads.browsing import MAX_COUNTED_WAITERS, Group, KeySummary, LockSummary, Preview, RecordedChange
-from oarlock.service.browsing import CallerType
+from oarlock.service.kv.browsing import CallerType
 from oarlock.service.store import Store
 
 

@@ -37,7 +37,7 @@ from oarlock.api.routing.route import (
 )
 from oarlock.kv.leases.leases import QueueEntry
 from oarlock.service.errors import LockHeld
-from oarlock.service.locks import MAX_NAME_BYTES
+from oarlock.service.kv.locks import MAX_NAME_BYTES
 from oarlock.service.store import Store
 from oarlock.service.types import LockRequest, LockResult
 

@@ -25,9 +25,9 @@ from oarlock.kv import KeyValue
 from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.runtime.sharing.usage import LARGE_BYTES, RequestUsage
-from oarlock.service.batches import check_batch
 from oarlock.service.consensus import check_large_request
 from oarlock.service.context import RequestContext
+from oarlock.service.kv.batches import check_batch
 from oarlock.service.long_operations import Steps, collect, complete, run_steps
 from oarlock.service.store import Store
 from oarlock.service.txn.formats import PREFIX_FORMAT

@@ -23,7 +23,7 @@ from oarlock.api.routing.route import Route, Success, json_of, query_parameter
 from oarlock.cluster.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.kv.commands import Revert, RevertKey
 from oarlock.kv.reads.history_search import Deletion, Position
-from oarlock.service.browsing import CallerType
+from oarlock.service.kv.browsing import CallerType
 from oarlock.service.long_operations import Steps, run_steps
 from oarlock.service.store import Store
 

@@ -21,8 +21,8 @@ from oarlock.api.routing.parameters import CONSISTENCY
 from oarlock.api.routing.route import Route, Success, json_of, query_parameter
 from oarlock.kv.reads.usage import Usage, UsageReport
 from oarlock.runtime.errors import RequestError
+from oarlock.service.kv.store_usage import UsageQuery
 from oarlock.service.store import Store
-from oarlock.service.store_usage import UsageQuery
 from oarlock.wire.usage_models import (
     DEFAULT_DEPTH,
     DEFAULT_LIMIT,

@@ -14,7 +14,7 @@ from msgspec import UNSET, Struct, UnsetType
 from oarlock.api.http.json_values import OptionalText, text_fields
 from oarlock.api.kv.responses import KeyResponse, item_json
 from oarlock.api.routing.event_stream import PIECE_BYTES, EventStream
-from oarlock.runtime.cold_reads import ColdRead
+from oarlock.runtime.clients.cold_reads import ColdRead
 from oarlock.service.watch.events import Event, EventBatch
 
 

@@ -42,7 +42,7 @@ from oarlock.api.http.request_values import NO_PARAMETERS, content_length, parse
 from oarlock.api.routing.dispatch import Endpoint, Request
 from oarlock.api.routing.route import QueryCheck
 from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES
-from oarlock.runtime.client_lifecycle import Kind
+from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.errors import no_leader
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.usage import NO_CONNECTION, RequestUsage

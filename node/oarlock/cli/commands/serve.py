@@ -76,9 +76,9 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
     from oarlock.api.server import Listeners, Servers, TlsPolicies, bind
     from oarlock.base.event_logging import log
     from oarlock.peers.client import PeerClient
-    from oarlock.runtime.command_thread import ExitingCommandThread
-    from oarlock.runtime.freeze_record import FreezeRecord
-    from oarlock.runtime.injected_dependencies import Host
+    from oarlock.runtime.host.command_thread import ExitingCommandThread
+    from oarlock.runtime.host.freeze_record import FreezeRecord
+    from oarlock.runtime.host.injected_dependencies import Host
     from oarlock.runtime.node import Node
     from oarlock.storage.errors import StorageError
     from oarlock.version import __version__

@@ -5,8 +5,8 @@ compaction revision, and `FutureRevision` if the revision does not exist yet. Bo
 state, so all members at the same applied index return the same result.
 
 There is one exception. A request can pin a revision, which protects that revision from deletion (see
-`runtime/pins.py`). A read of a pinned revision raises `Compacted` only if this member has already deleted some of the
-revision's data.
+`runtime/clients/pins.py`). A read of a pinned revision raises `Compacted` only if this member has already deleted some
+of the revision's data.
 """
 
 from __future__ import annotations

@@ -15,8 +15,8 @@ from oarlock.base.event_logging import log
 from oarlock.machine.errors import StateOutOfSpace
 from oarlock.machine.integrity.scrub import Scrub
 from oarlock.runtime.admin.reset import restart_participating, stop_participating
-from oarlock.runtime.client_lifecycle import STREAM_END_SECONDS
-from oarlock.runtime.cold_reads import FaultBudget
+from oarlock.runtime.clients.client_lifecycle import STREAM_END_SECONDS
+from oarlock.runtime.clients.cold_reads import FaultBudget
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState
 from oarlock.runtime.integrity.result_check import DIVERGED, raise_alarm

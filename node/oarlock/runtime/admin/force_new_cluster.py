@@ -25,7 +25,7 @@ from oarlock.raft.types import NOBODY, Configuration, HardState, Member, NodeId,
 from oarlock.runtime.admin.reset import restart_participating, stop_participating
 from oarlock.runtime.checkpoints.durable_state import DurableState, open_checkpoint, roll_back
 from oarlock.runtime.errors import OUTDATED, RequestError, disabled_by, disk_error, stopping
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.replica.state_hash_comparison import job_length
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.startup.crash_recovery import OpenedLog, copy_snapshot, open_log

@@ -25,7 +25,7 @@ from oarlock.raft.types import Entry
 from oarlock.runtime.checkpoints import schedule
 from oarlock.runtime.checkpoints.durable_state import DurableState
 from oarlock.runtime.errors import stopping, thread_failure_as_os_error
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.integrity.monitor import Integrity
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.settings import NodeSettings

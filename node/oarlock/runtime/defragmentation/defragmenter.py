@@ -23,12 +23,12 @@ from oarlock.raft.state import Role
 from oarlock.runtime.applier import Applier
 from oarlock.runtime.catch_up import CatchUpOwner, catch_up, write_back
 from oarlock.runtime.checkpoints.checkpointer import Checkpointer
+from oarlock.runtime.clients.pins import Pins
 from oarlock.runtime.defragmentation import schedule
 from oarlock.runtime.disk_space import SLACK_BYTES
 from oarlock.runtime.errors import RequestError, stopping
 from oarlock.runtime.integrity.monitor import Integrity
 from oarlock.runtime.metrics import Counters
-from oarlock.runtime.pins import Pins
 from oarlock.runtime.replica.defragmentation_turns import Stage
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.settings import NodeSettings

@@ -17,10 +17,10 @@ from oarlock.peers.messages import ClusterTime, ExecutionMessage, StopWaiting, W
 from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, EntryKind, NodeId
-from oarlock.runtime.command_thread import CommandThread, Job
 from oarlock.runtime.execution.cluster_clock import ANNOUNCE_SECONDS, ClusterClock
 from oarlock.runtime.execution.pipeline import Pipeline, PipelineOwner
 from oarlock.runtime.execution.tickets import MAX_WAITING, Tickets
+from oarlock.runtime.host.command_thread import CommandThread, Job
 from oarlock.runtime.settings import NodeSettings
 
 CHECKPOINT_MS = 600_000

@@ -30,9 +30,9 @@ from oarlock.machine.execution import OWN, Assignment, Executor, PlannedEntry, R
 from oarlock.machine.thread_reader import ThreadReader
 from oarlock.raft.errors import Busy
 from oarlock.raft.types import EntryKind
-from oarlock.runtime.command_thread import CommandThread, Job
 from oarlock.runtime.errors import DamagedState, RequestError
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.command_thread import CommandThread, Job
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.replica.forwarding import PendingWrite
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.settings import NodeSettings

@@ -23,7 +23,7 @@ from oarlock.machine.errors import StateDamaged, damage_reason
 from oarlock.machine.integrity.verify import Check
 from oarlock.machine.interface import StateMachine
 from oarlock.runtime.errors import DamagedState
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.replica import Replica
 

@@ -20,9 +20,9 @@ from oarlock.machine.errors import DAMAGE_ERRORS, StateDamaged
 from oarlock.machine.integrity.scrub import Scrub
 from oarlock.machine.integrity.verify import Check
 from oarlock.machine.interface import StateMachine
-from oarlock.runtime.cold_reads import FaultBudget
+from oarlock.runtime.clients.cold_reads import FaultBudget
 from oarlock.runtime.errors import DamagedState, thread_failure_as_os_error
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.integrity.monitor import Integrity
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.replica import Replica

@@ -14,7 +14,7 @@ from pathlib import Path
 from oarlock.base.event_logging import log
 from oarlock.machine.errors import StateDamaged
 from oarlock.raft.types import NodeId, SnapshotMeta
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.snapshots.inventory import Inventory
 from oarlock.runtime.snapshots.owner import SnapshotOwner

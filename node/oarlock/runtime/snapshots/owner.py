@@ -11,7 +11,7 @@ from oarlock.machine.interface import StateMachine
 from oarlock.raft.core import Core
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.event_history import EventHistory
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.sharing.scheduler import Scheduler

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.storage.filesystem import FileSystem
 
 BYTES_PER_SECOND = 64 << 20  # a rate that a disk can sustain without delaying writes to the log

@@ -21,7 +21,7 @@ from oarlock.raft.types import NOBODY, NodeId, SnapshotMeta
 from oarlock.runtime.applier import Applier
 from oarlock.runtime.catch_up import CatchUpOwner, catch_up
 from oarlock.runtime.checkpoints.checkpointer import Checkpointer
-from oarlock.runtime.client_lifecycle import STREAM_END_SECONDS
+from oarlock.runtime.clients.client_lifecycle import STREAM_END_SECONDS
 from oarlock.runtime.integrity import result_check
 from oarlock.runtime.integrity.monitor import Integrity
 from oarlock.runtime.integrity.result_check import describe_difference, is_sole_voter, mark_of

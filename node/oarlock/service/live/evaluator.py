@@ -23,8 +23,8 @@ from oarlock.runtime.errors import RequestError
 from oarlock.runtime.queries.jobs import Group, Outcome, QueryJob
 from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError, invalid_argument
 from oarlock.service.live.subscriptions import QueryFailed, QueryResult, SharedQuery
-from oarlock.service.machine_calls import MachineCalls
-from oarlock.service.query_views import QueryViews
+from oarlock.service.machines.calls import MachineCalls
+from oarlock.service.machines.query_views import QueryViews
 from oarlock.typed.calls import Call
 from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.rows.changed_keys import ChangedKeys

@@ -23,7 +23,7 @@ from math import inf
 from typing import Any, Final
 
 from oarlock.runtime.auth_gate import UNKNOWN
-from oarlock.runtime.client_lifecycle import NO_LEADER_SECONDS, Kind
+from oarlock.runtime.clients.client_lifecycle import NO_LEADER_SECONDS, Kind
 from oarlock.runtime.errors import RequestError, no_leader
 from oarlock.runtime.queries.jobs import Outcome
 from oarlock.runtime.sharing.fair_queue import Flow
@@ -32,7 +32,7 @@ from oarlock.service.auth import Caller, check_still_valid, invalidation_error, 
 from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError
 from oarlock.service.live.evaluator import Evaluator
 from oarlock.service.live.subscriptions import QuerySubscriber, SharedQuery, Subscription
-from oarlock.service.machine_calls import MachineCalls
+from oarlock.service.machines.calls import MachineCalls
 from oarlock.service.watch.hub import SLOW_SECONDS, TICK_SECONDS
 from oarlock.service.watch.workers import HOUSEKEEPING
 from oarlock.typed.calls import Call

@@ -1,8 +1,8 @@
 """Reads the store at fixed revisions over several iterations of the event loop.
 
 Invariants:
-* A request pins its revision, which keeps that revision readable even if it is compacted (see `runtime/pins.py`). Every
-  read uses this pin, so a compaction during the request cannot make the read fail.
+* A request pins its revision, which keeps that revision readable even if it is compacted (see
+  `runtime/clients/pins.py`). Every read uses this pin, so a compaction during the request cannot make the read fail.
 * A request reads one page in each step of the scheduler (safety rule 25, short read transactions). A small read
   therefore never has to wait until a large read has finished.
 * A large read holds no page while it waits for memory (safety rule 53, fair sharing).
@@ -21,8 +21,8 @@ from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.kv.reads.query import MAX_PAGE_KEYS, PAGE_BYTES
 from oarlock.machine import Trees
 from oarlock.machine.interruption import current
+from oarlock.runtime.clients.pins import Pin
 from oarlock.runtime.node import Node
-from oarlock.runtime.pins import Pin
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.errors import revision_error
 from oarlock.service.long_operations import LongOperation, WaitForDisconnect

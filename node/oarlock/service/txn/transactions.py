@@ -22,7 +22,7 @@ from oarlock.kv.commands import RangeCompare, RangePut, RangeTxn, Target, encode
 from oarlock.kv.comparisons import grouped, holds_for_absent, holds_for_items
 from oarlock.kv.metadata import read_metadata
 from oarlock.machine import Result, Status
-from oarlock.runtime.pins import Pin
+from oarlock.runtime.clients.pins import Pin
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.consensus import Consensus, check_version
 from oarlock.service.context import RequestContext

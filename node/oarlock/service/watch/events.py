@@ -11,7 +11,7 @@ from oarlock.kv.encoding import LAST_SUB
 from oarlock.kv.reads import history
 from oarlock.kv.reads.history import KeyChange
 from oarlock.machine import Trees
-from oarlock.runtime.cold_reads import ColdRead, ColdReads
+from oarlock.runtime.clients.cold_reads import ColdRead, ColdReads
 from oarlock.runtime.errors import RequestError
 
 T = TypeVar("T")

@@ -14,7 +14,7 @@ from oarlock.kv.reads import history
 from oarlock.kv.reads.history import KeyChange
 from oarlock.machine import Trees
 from oarlock.machine.errors import DAMAGE_ERRORS
-from oarlock.runtime.cold_reads import ColdRead
+from oarlock.runtime.clients.cold_reads import ColdRead
 from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.node import Node
 from oarlock.service.errors import WatchCompacted

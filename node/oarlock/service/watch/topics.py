@@ -18,7 +18,7 @@ from oarlock.kv.encoding import LAST_SUB
 from oarlock.kv.key_ranges import covering_prefix
 from oarlock.kv.reads import history
 from oarlock.kv.reads.history import KeyChange
-from oarlock.runtime.cold_reads import ColdRead
+from oarlock.runtime.clients.cold_reads import ColdRead
 from oarlock.service.watch.events import HistoryReader
 from oarlock.service.watch.watchers import Interest, Match, Topic
 

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from oarlock.machine import Environment
-from oarlock.runtime.cold_reads import ColdReads
+from oarlock.runtime.clients.cold_reads import ColdReads
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.fair_queue import FairQueue, Flow
 from oarlock.runtime.sharing.scheduler import STEP_SECONDS

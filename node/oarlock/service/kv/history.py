@@ -11,7 +11,7 @@ from oarlock.kv.metadata import read_metadata
 from oarlock.kv.reads.revision_hash import RevisionHasher
 from oarlock.machine import Status
 from oarlock.machine.interruption import ReadInterrupted, interruptible
-from oarlock.runtime.cold_reads import FaultBudget
+from oarlock.runtime.clients.cold_reads import FaultBudget
 from oarlock.runtime.sharing.scheduler import SWEEPING
 from oarlock.service.auth import audit
 from oarlock.service.consensus import Consensus

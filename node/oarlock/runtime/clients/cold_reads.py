@@ -18,7 +18,7 @@ from typing import Any, Final, Protocol, TypeVar, TypeVarTuple
 
 from oarlock.machine import Environment, Trees
 from oarlock.machine.interruption import ReadInterrupted, current, never
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 
 T = TypeVar("T")

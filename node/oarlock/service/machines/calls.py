@@ -17,13 +17,13 @@ from oarlock.machine import Result, Status
 from oarlock.machine.environment import Environment
 from oarlock.machine.interface import Trees
 from oarlock.machine.thread_reader import ThreadReader
-from oarlock.runtime.client_lifecycle import Kind
+from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.execution.coordinator import ExecutionCoordinator
 from oarlock.runtime.queries.jobs import Group, Outcome, QueryJob
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError, invalid_argument
-from oarlock.service.query_views import PacedRows, QueryViews
+from oarlock.service.machines.query_views import PacedRows, QueryViews
 from oarlock.service.types import PreparedWrite
 from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.call_encoding import encode_legacy_call, fingerprint_of, submitted_call

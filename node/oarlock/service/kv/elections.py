@@ -14,7 +14,7 @@ from oarlock.service.consensus import Consensus, check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.errors import ServiceError, check_ok
-from oarlock.service.locks import Locks
+from oarlock.service.kv.locks import Locks
 from oarlock.service.long_operations import Disconnected, WaitForDisconnect, WaitingClient
 from oarlock.service.types import Contender, Freshness, LockResult
 from oarlock.service.watch.hub import WatchHub

@@ -23,10 +23,10 @@ from oarlock.machine.integrity.verify import Check, Verdict
 from oarlock.machine.interface import Inspector
 from oarlock.peers.client import PeerClient
 from oarlock.peers.tokens import ClusterTokens
-from oarlock.runtime.command_thread import CommandThread
+from oarlock.runtime.host.command_thread import CommandThread
+from oarlock.runtime.host.verifier import verify_file
+from oarlock.runtime.host.wal_thread import WalThread
 from oarlock.runtime.queries.threads import QueryThreads
-from oarlock.runtime.verifier import verify_file
-from oarlock.runtime.wal_thread import WalThread
 from oarlock.storage.filesystem import FileSystem, RealFiles
 from oarlock.storage.frame import NONCE_BYTES
 

@@ -33,7 +33,7 @@ from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime.errors import DamagedState, RequestError, leader_changed
-from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
 from oarlock.runtime.replica.types import ResultWaiter
 from oarlock.runtime.sharing.fair_queue import Flow

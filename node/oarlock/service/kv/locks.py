@@ -29,7 +29,7 @@ from oarlock.kv.leases.leases import QueueEntry, entry_before, queue_of, token_o
 from oarlock.kv.leases.lessor import Renew, TimeLeft, encode_lease_request
 from oarlock.machine import Result, Status
 from oarlock.machine.command import MEMBER
-from oarlock.runtime.client_lifecycle import Kind
+from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
 from oarlock.service.auth import Caller
 from oarlock.service.consensus import Consensus, check_version

@@ -20,7 +20,7 @@ from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.errors import check_ok, invalid_argument
-from oarlock.service.keys import put_result
+from oarlock.service.kv.keys import put_result
 from oarlock.service.long_operations import complete, share_loop
 from oarlock.service.txn.plans import TxnRequest, TxnStep, check_permissions
 from oarlock.service.types import DeleteResult, PutResult

@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager
 from oarlock.machine import Status
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError, error_for, invalid_argument
-from oarlock.service.machine_calls import MachineCalls
+from oarlock.service.machines.calls import MachineCalls
 from oarlock.service.types import LINEARIZABLE
 from oarlock.typed import inspection
 from oarlock.typed.calls import Call

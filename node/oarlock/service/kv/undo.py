@@ -15,7 +15,6 @@ from oarlock.kv.commands import Revert, encode, numbers_of
 from oarlock.kv.key_ranges import end_of_prefix
 from oarlock.kv.reads.history_search import Deletion, Deletions, Position, RevisionTimes, list_deletions, list_times
 from oarlock.machine import Status, Trees
-from oarlock.service.browsing import as_seen_by
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import (
@@ -26,6 +25,7 @@ from oarlock.service.errors import (
     invalid_argument,
     revision_error,
 )
+from oarlock.service.kv.browsing import as_seen_by
 from oarlock.service.long_operations import share_loop
 from oarlock.service.types import LINEARIZABLE
 
