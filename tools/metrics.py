@@ -10,7 +10,7 @@ from tools.markdown import GENERATED
 from oarlock.api.metrics.etcd import ETCD_METRICS
 from oarlock.api.metrics.machine import MACHINE_METRICS
 from oarlock.api.metrics.member import MEMBER_METRICS
-from oarlock.api.prometheus import COUNTER_CLASSES
+from oarlock.api.metrics.prometheus import COUNTER_CLASSES
 from oarlock.archive.metrics import ARCHIVER_METRICS
 from oarlock.base.metric_declarations import Metric, Section, exported_fields
 from oarlock_operator.metrics import Metrics

@@ -9,11 +9,11 @@ from typing import cast
 from fastapi.routing import APIRoute
 from tools.reference import MARKED
 
-from oarlock.api import machine_app
 from oarlock.api.client_routes import client_app
 from oarlock.api.framework.app_factory import STRICT_QUERY
-from oarlock.api.http.limits import Limits
 from oarlock.api.kv import app as kv_app
+from oarlock.api.limits import Limits
+from oarlock.api.machine import app as machine_app
 from oarlock.api.routing.route import QueryCheck, Route
 from oarlock.runtime.node import Node
 

@@ -31,9 +31,9 @@ from tests.unit.peers.support import EXAMPLE_IDS, EXAMPLES
 from oarlock import Machine, Value, command
 from oarlock.api.http import request_values
 from oarlock.api.http.errors import ApiError
-from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_headers import RequestHeaders, fence_of
 from oarlock.api.kv import keys, listing, parameters, watch
+from oarlock.api.limits import Limits
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.client.responses import error_of
 from oarlock.cluster.token import decode_token

@@ -18,7 +18,7 @@ from tests.support.state_machine_driver import Driver
 
 from oarlock.api.admin.snapshot_download import CHUNK_BYTES
 from oarlock.api.admin.tokens import TokenAdmin
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.kv import KvMachine, encode_put, list_page
 from oarlock.machine.restore import restore
 from oarlock.raft.types import Configuration

@@ -11,8 +11,8 @@ from tests.support.encoding import payload_of
 from tests.support.in_process_member import running_member
 from tests.support.state_machine_driver import Driver
 
-from oarlock.api.http import header_cache
 from oarlock.api.kv.parameters import MAX_ETAGS
+from oarlock.api.transport.http1 import header_cache
 from oarlock.codec.legacy.encoding import pack
 from oarlock.kv import KvMachine
 from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, PutKey, RevokeLease, Txn, encode

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
+from oarlock.api.counters import HttpCounts
 from oarlock.api.etcd.adapter import EtcdAdapter
-from oarlock.api.http.counters import HttpCounts
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.api.rpc import RpcError
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.runtime.node import Node

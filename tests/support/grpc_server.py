@@ -11,16 +11,16 @@ from functools import partial
 
 from tests.support.waiting import async_wait_until
 
-from oarlock.api.grpc.detection import ProtocolDetector
-from oarlock.api.grpc.port import GrpcPort
-from oarlock.api.http.acceptor import TlsPolicy
+from oarlock.api.counters import HttpCounts
 from oarlock.api.http.asgi import App, Receive, Scope, Send, respond
-from oarlock.api.http.connection import SharedInput
-from oarlock.api.http.counters import HttpCounts
-from oarlock.api.http.limits import Limits
-from oarlock.api.http.server import EmbeddedConfig, PortServer, configuration
+from oarlock.api.limits import Limits
 from oarlock.api.rpc import Call, Method
 from oarlock.api.server import bind
+from oarlock.api.transport.acceptor import TlsPolicy
+from oarlock.api.transport.http1.connection import SharedInput
+from oarlock.api.transport.http1.server import EmbeddedConfig, PortServer, configuration
+from oarlock.api.transport.http2.detection import ProtocolDetector
+from oarlock.api.transport.http2.port import GrpcPort
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.runtime.sharing.scheduler import Scheduler

@@ -15,8 +15,8 @@ import httpx
 from tests.support.state_machine_driver import apply
 
 from oarlock.api.client_port import ClientApp
-from oarlock.api.http.counters import HttpCounts
-from oarlock.api.http.limits import Limits
+from oarlock.api.counters import HttpCounts
+from oarlock.api.limits import Limits
 from oarlock.api.ops_port import OpsApp
 from oarlock.api.peer_port import PeerApp
 from oarlock.kv import KvMachine

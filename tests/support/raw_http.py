@@ -10,9 +10,9 @@ from tests.support.in_process_member import PATIENCE_SECONDS
 from uvicorn.server import ServerState
 
 from oarlock.api.http.asgi import App
-from oarlock.api.http.connection import BoundedProtocol
-from oarlock.api.http.limits import Limits
-from oarlock.api.http.server import configuration
+from oarlock.api.limits import Limits
+from oarlock.api.transport.http1.connection import BoundedProtocol
+from oarlock.api.transport.http1.server import configuration
 
 DATE = b"Thu, 01 Jan 2026 00:00:00 GMT"
 

@@ -22,8 +22,8 @@ from uvicorn.protocols.http.flow_control import FlowControl
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResponseCycle
 from uvicorn.server import ServerState
 
-from oarlock.api.http.connection import BoundedProtocol
-from oarlock.api.http.server import EmbeddedConfig, PortServer
+from oarlock.api.transport.http1.connection import BoundedProtocol
+from oarlock.api.transport.http1.server import EmbeddedConfig, PortServer
 from oarlock_operator.k8s import kubeconfig
 
 ROOT = Path(__file__).parents[2]

@@ -17,10 +17,10 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from tests.support.tls_files import read_certificate, read_credentials
 from tests.unit.tls_support import listening
 
-from oarlock.api.http import acceptor as accepting
-from oarlock.api.http.acceptor import NEEDS_TLS
 from oarlock.api.http.asgi import CERTIFICATE, Message, Receive, Scope, Send, respond
 from oarlock.api.peer_port import RequireCertificate
+from oarlock.api.transport import acceptor as accepting
+from oarlock.api.transport.acceptor import NEEDS_TLS
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.cli.process.cert_reload import CertificateReloader
 from oarlock.peers.handshake import HEADER_NAME, Handshake, HandshakeKind, encode_handshake

@@ -7,7 +7,7 @@ import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from oarlock.api.http.acceptor import Acceptor, TlsPolicy
+from oarlock.api.transport.acceptor import Acceptor, TlsPolicy
 from oarlock.cli.process.cert_reload import CertificateReloader
 from oarlock.tls import Mode, TlsFiles
 

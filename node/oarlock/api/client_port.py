@@ -7,7 +7,7 @@ applications. FastAPI serves the remaining routes and the documentation (see `cl
 
 from __future__ import annotations
 
-from oarlock.api.client_metrics import ClientMetrics
+from oarlock.api.counters import OTHER, HttpCounts
 from oarlock.api.etcd.adapter import EtcdAdapter
 from oarlock.api.etcd.errors import own_error
 from oarlock.api.etcd.gateway import probes, routes
@@ -16,13 +16,13 @@ from oarlock.api.framework.lazy_app import LazyApp
 from oarlock.api.framework.middleware import RequestGuard
 from oarlock.api.http.asgi import CERTIFICATE_NAME, App, Receive, Scope, Send, respond_problem
 from oarlock.api.http.browser_writes import browser_write_error
-from oarlock.api.http.counters import OTHER, HttpCounts
 from oarlock.api.http.errors import ApiError, to_problem
-from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_headers import is_cross_origin, parse_headers
 from oarlock.api.kv.app import RESOURCES, KvApp
 from oarlock.api.kv.keys import PREFIX
-from oarlock.api.machine_app import MachineApp, is_machine_path
+from oarlock.api.limits import Limits
+from oarlock.api.machine.app import MachineApp, is_machine_path
+from oarlock.api.metrics.client_metrics import ClientMetrics
 from oarlock.api.routing.base_app import CALLER_KEY, RawApp
 from oarlock.api.rpc import Code
 from oarlock.runtime.auth_gate import UNKNOWN

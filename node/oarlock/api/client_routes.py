@@ -30,7 +30,7 @@ from oarlock.api.framework.app_factory import (
 )
 from oarlock.api.http.asgi import CACHE_CONTROL
 from oarlock.api.http.errors import ApiError, Headers
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.api.openapi.kv import KV_TAGS, add_kv_paths
 from oarlock.api.openapi.machine import MACHINE_TAGS, add_machine_paths
 from oarlock.api.overview.collector import OverviewCollector

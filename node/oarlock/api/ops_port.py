@@ -13,10 +13,10 @@ from __future__ import annotations
 
 from time import perf_counter
 
+from oarlock.api.counters import OTHER, HttpCounts
 from oarlock.api.http.asgi import NO_STORE, Receive, Scope, Send, respond, respond_problem
-from oarlock.api.http.counters import OTHER, HttpCounts
 from oarlock.api.http.errors import ApiError, Headers
-from oarlock.api.prometheus import CONTENT_TYPE, Exposition
+from oarlock.api.metrics.prometheus import CONTENT_TYPE, Exposition
 from oarlock.runtime.node import Node
 from oarlock.runtime.status import state_of
 

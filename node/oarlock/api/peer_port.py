@@ -15,6 +15,7 @@ from pydantic import BaseModel
 
 from oarlock.api.admin.backup_upload import BACKUPS, ReceiveBackup
 from oarlock.api.admin.status import events_response, member_status
+from oarlock.api.counters import HttpCounts
 from oarlock.api.framework.lazy_app import LazyApp
 from oarlock.api.framework.middleware import RequestGuard, RequireToken, RouteName
 from oarlock.api.http.asgi import (
@@ -29,10 +30,9 @@ from oarlock.api.http.asgi import (
     respond,
     respond_problem,
 )
-from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import ApiError
-from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_values import number, parse_query
+from oarlock.api.limits import Limits
 from oarlock.api.load.report import REPORT_PATH, own_report, parse_seconds
 from oarlock.base.event_logging import log
 from oarlock.peers.handshake import HEADER_NAME, BadHandshake, decode_handshake, split_url

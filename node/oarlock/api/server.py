@@ -1,6 +1,6 @@
 """Runs the HTTP servers of the client port, the peer port and the metrics port in one event loop.
 
-* The client port also serves gRPC (see `oarlock.api.grpc`).
+* The client port also serves gRPC (see `oarlock.api.transport.http2`).
 * The sockets are bound before the member starts, so a port conflict is detected immediately. Binding early also lets
   the startup probe succeed while the log is still being replayed.
 """
@@ -15,17 +15,17 @@ from functools import partial
 
 from oarlock.api.client_connections import ClientConnections
 from oarlock.api.client_port import ClientApp
-from oarlock.api.grpc.detection import ProtocolDetector
-from oarlock.api.grpc.port import GrpcPort
-from oarlock.api.http.acceptor import TlsPolicy
+from oarlock.api.counters import HttpCounts
 from oarlock.api.http.asgi import App
-from oarlock.api.http.connection import SharedInput
-from oarlock.api.http.counters import HttpCounts
-from oarlock.api.http.limits import Limits
-from oarlock.api.http.server import Detector, EmbeddedConfig, PortServer, configuration
+from oarlock.api.limits import Limits
 from oarlock.api.ops_port import OpsApp
 from oarlock.api.peer_port import PeerApp
+from oarlock.api.transport.acceptor import TlsPolicy
 from oarlock.api.transport.connections import sweep_connections
+from oarlock.api.transport.http1.connection import SharedInput
+from oarlock.api.transport.http1.server import Detector, EmbeddedConfig, PortServer, configuration
+from oarlock.api.transport.http2.detection import ProtocolDetector
+from oarlock.api.transport.http2.port import GrpcPort
 from oarlock.base import system
 from oarlock.runtime.node import Node
 from oarlock.tls import ClientCa, Credentials, Mode

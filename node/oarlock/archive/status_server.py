@@ -10,7 +10,7 @@ from prometheus_client.registry import Collector
 
 from oarlock.api.http.asgi import JSON, Receive, Scope, Send, respond, respond_problem
 from oarlock.api.http.errors import ApiError
-from oarlock.api.prometheus import CONTENT_TYPE, build_family
+from oarlock.api.metrics.prometheus import CONTENT_TYPE, build_family
 from oarlock.archive.metrics import ARCHIVER_METRICS
 from oarlock.archive.writing.state import ArchiverState
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.cli.inputs import argument_text, ip_argument
 from oarlock.cli.keep_revisions import KEEP_REVISIONS_HELP, parse_keep_revisions
 from oarlock.cli.output import USAGE, CommandError

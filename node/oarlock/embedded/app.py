@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from functools import partial
 
+from oarlock.api.counters import HttpCounts
 from oarlock.api.framework.lazy_app import LazyApp
 from oarlock.api.framework.middleware import RequestGuard, RequireToken
 from oarlock.api.http.asgi import App, Receive, Scope, Send
 from oarlock.api.http.asgi_stream import serve_with_streams
-from oarlock.api.http.counters import HttpCounts
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.api.peer_port import PeerApp
 from oarlock.runtime.auth_gate import UNKNOWN
 from oarlock.runtime.clients.client_lifecycle import WAIT, Kind

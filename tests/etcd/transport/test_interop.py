@@ -17,7 +17,7 @@ from tests.etcd.transport.interop_service import METHODS
 from tests.support.grpc_server import serving, until
 from tests.support.tls_files import read_credentials
 
-from oarlock.api.http.acceptor import TlsPolicy
+from oarlock.api.transport.acceptor import TlsPolicy
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.tls import Mode
 

@@ -13,7 +13,7 @@ from tests.support.client_certificates import certifying_member
 from tests.support.curl import Curl
 from tests.support.raw_http2 import MAX_WINDOW, Client, connect
 
-from oarlock.api.grpc.http_response import MAX_QUEUED_BYTES
+from oarlock.api.transport.http2.http_response import MAX_QUEUED_BYTES
 from oarlock.runtime.clients.client_lifecycle import Phase
 
 

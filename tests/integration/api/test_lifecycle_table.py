@@ -13,9 +13,9 @@ import pytest
 from tests.integration.support.served_cluster import ServedMember, eventually, served_pair
 from tests.support.etcd_client import EtcdClient
 
-from oarlock.api.grpc import detection
-from oarlock.api.grpc.frames import PREFACE
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
+from oarlock.api.transport.http2 import detection
+from oarlock.api.transport.http2.frames import PREFACE
 from oarlock.machine.errors import StateDamaged
 from oarlock.runtime import client_gate
 from oarlock.runtime.clients.client_lifecycle import Kind, Phase

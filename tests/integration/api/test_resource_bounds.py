@@ -20,7 +20,7 @@ import pytest
 from tests.support.load.flood import NUMBER_BYTES, Writer
 from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster, pause, resume
 
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.api.server import Listeners, Servers, bind
 from oarlock.kv import KvMachine
 from oarlock.machine import idempotency

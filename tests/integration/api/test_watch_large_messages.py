@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 
 from tests.support.process_cluster import cluster
 
-from oarlock.api.http.response_writer import KERNEL_BUFFER_BYTES
+from oarlock.api.transport.http1.response_writer import KERNEL_BUFFER_BYTES
 
 
 async def test_watchers_that_stall_in_different_messages_receive_their_own(tmp_path: pathlib.Path) -> None:

@@ -13,7 +13,7 @@ from tests.support.in_process_member import TOKEN, settings, without_gc_tuning
 from tests.support.process_cluster import free_ports
 from tests.support.waiting import async_wait_until
 
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.api.server import Listeners, Servers, bind
 from oarlock.kv import KvMachine
 from oarlock.raft.types import Member

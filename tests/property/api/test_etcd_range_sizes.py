@@ -13,7 +13,7 @@ from tests.support.etcd_kv import KvCaller, put
 from tests.support.in_process_member import install, running_member
 
 from oarlock import kv as store
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.kv.commands import DeleteRange, RangePut, RangeTxn, encode
 from oarlock.kv.reads.query import MAX_PAGE_KEYS, PAGE_STEPS
 from oarlock.service.reads import counts as range_counts

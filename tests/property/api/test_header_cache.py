@@ -7,7 +7,7 @@ import random
 import httptools
 import pytest
 
-from oarlock.api.http.header_cache import HeaderCache
+from oarlock.api.transport.http1.header_cache import HeaderCache
 
 KNOWN = (
     b"PUT /v1/kv/some/key HTTP/1.1\r\nHost: a:2379\r\nUser-Agent: x\r\nContent-Length: 5\r\nAccept: */*\r\n\r\nvalue",

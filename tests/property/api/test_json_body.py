@@ -16,13 +16,13 @@ from tests.property.fuzz_support import bends, mutated
 from oarlock.api.http import json_body
 from oarlock.api.http.errors import ApiError, to_problem
 from oarlock.api.http.json_body import decode_body
-from oarlock.api.http.limits import Limits
 from oarlock.api.kv.elections import CampaignBody, ProclaimBody
 from oarlock.api.kv.keys import CompactBody
 from oarlock.api.kv.leases import GrantBody
 from oarlock.api.kv.locks import LockBody, TokenBody, lock_request
 from oarlock.api.kv.txn import BatchBody
 from oarlock.api.kv.txn_parser import Body, parse, parse_batch
+from oarlock.api.limits import Limits
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError
 from oarlock.service.long_operations import complete

@@ -21,9 +21,9 @@ from tests.support.in_process_member import TOKEN, RunningMember, running_member
 
 from oarlock.api.client_port import ClientApp
 from oarlock.api.http.asgi import Message
-from oarlock.api.http.limits import Limits
 from oarlock.api.kv import keys, listing
 from oarlock.api.kv.app import ROUTES
+from oarlock.api.limits import Limits
 from oarlock.api.peer_port import PeerApp
 
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 from tests.support.in_process_member import RunningMember, running_member
 
-from oarlock.api.http.limits import Limits
 from oarlock.api.kv import txn, txn_parser
+from oarlock.api.limits import Limits
 from oarlock.cluster.request_limits import DEFAULT_TXN_OPERATIONS
 from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, Operation, PutKey, Txn, encode
 from oarlock.kv.reads.query import MAX_PAGE_KEYS, PAGE_BYTES, PAGE_STEPS

@@ -12,7 +12,7 @@ import pytest
 from tests.simulation.scripted import Call, ScriptedCluster, running_cluster
 
 from oarlock.api.admin.tokens import TokenAdmin
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.machine.auth import tokens as access
 from oarlock.runtime.auth_gate import ALONE_SECONDS
 from oarlock.runtime.sharing.usage import RequestUsage

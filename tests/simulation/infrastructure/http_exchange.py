@@ -1,7 +1,8 @@
 """One HTTP request to a member, on its loop: the real application of its client port, under a connection in memory.
 
-Rule of this module: what uvicorn and `oarlock.api.http.connection` do around the application is done here in a few
-lines; whatever the answer says is the application's. To others on its loop, a turn that it leaves to them takes time.
+Rule of this module: what uvicorn and `oarlock.api.transport.http1.connection` do around the application is done here in
+a few lines; whatever the answer says is the application's. To others on its loop, a turn that it leaves to them takes
+time.
 """
 
 from __future__ import annotations

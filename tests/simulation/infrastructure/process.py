@@ -25,11 +25,11 @@ from tests.simulation.infrastructure.query_threads import SimulatedQueryThreads
 from tests.simulation.infrastructure.scheduler import RATES, Loop, Violated, World
 from tests.support.settings import override
 
+from oarlock.api.counters import HttpCounts
 from oarlock.api.etcd.adapter import EtcdAdapter
-from oarlock.api.http.counters import HttpCounts
-from oarlock.api.http.limits import Limits
 from oarlock.api.kv.app import KvApp
-from oarlock.api.machine_app import MachineApp
+from oarlock.api.limits import Limits
+from oarlock.api.machine.app import MachineApp
 from oarlock.api.routing.base_app import RawApp
 from oarlock.kv import retention
 from oarlock.kv.machine import KvMachine, KvSession

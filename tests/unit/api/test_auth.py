@@ -17,7 +17,7 @@ from tests.support.in_process_member import RunningMember, running_member, until
 from tests.unit.api.support import issued
 from tests.unit.service.support import Client, subscribe
 
-from oarlock.api.http.counters import HttpCounts
+from oarlock.api.counters import HttpCounts
 from oarlock.api.kv.app import ROUTES, KvApp
 from oarlock.service.auth import Caller
 from oarlock.service.watch.watchers import WatchRequest

@@ -10,7 +10,7 @@ from tests.support.grpc_server import DUPLEX, UNARY, serving, until
 from tests.support.in_process_member import running_member
 from tests.support.raw_http2 import connect, message
 
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.api.rpc import Call, Code, Method, RpcError
 
 

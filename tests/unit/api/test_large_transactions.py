@@ -7,8 +7,8 @@ from tests.chaos.limits.clients import nest, put_txn
 
 from oarlock.api.etcd.large_txn import MAX_TOTAL_OPERATIONS, check_total_operations
 from oarlock.api.http.errors import ApiError
-from oarlock.api.http.limits import Limits
 from oarlock.api.kv.txn_parser import MAX_NESTING, Body, Then, parse
+from oarlock.api.limits import Limits
 from oarlock.api.rpc import RpcError
 from oarlock.service.long_operations import complete
 

@@ -13,8 +13,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from tests.support.in_process_member import PATIENCE_SECONDS, RunningMember, running_member
 
 from oarlock.api.client_port import ClientApp
-from oarlock.api.http.limits import Limits
-from oarlock.api.prometheus import Exposition
+from oarlock.api.limits import Limits
+from oarlock.api.metrics.prometheus import Exposition
 from oarlock.raft.state import Role
 from oarlock.runtime.metrics import FAST_SECONDS, Histogram
 from oarlock.runtime.snapshots.transfers import MAX_READERS

@@ -13,8 +13,8 @@ import pytest
 from tests.support.in_process_member import RunningMember, install, running_member
 
 from oarlock.api.client_port import ClientApp
+from oarlock.api.counters import HttpCounts
 from oarlock.api.http.asgi import CLIENT_CLOSED, Message
-from oarlock.api.http.counters import HttpCounts
 from oarlock.kv import encode_delete, encode_put
 from oarlock.kv.reads import query
 from oarlock.service.reads.selections import Selection

@@ -20,7 +20,7 @@ from tools.metrics import declared_metrics
 from oarlock import Machine, command
 from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.metrics.etcd import ETCD_METRICS
-from oarlock.api.prometheus import Exposition
+from oarlock.api.metrics.prometheus import Exposition
 from oarlock.archive.status_server import StatusApp
 from oarlock.archive.writing.state import ArchiverState
 from oarlock.cli.commands.dev_ca import DevCa

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import typer
 
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.cli.app import build_app
 from oarlock.cli.serve_options import ServeConfiguration, read_configuration
 from oarlock.runtime.settings import NodeSettings

@@ -15,7 +15,7 @@ from tests.support.live_board import LiveBoard, Recorder, live_board
 from tests.unit.service.support import use_short_steps
 
 from oarlock import Rejected
-from oarlock.api.query_stream import stream_type
+from oarlock.api.machine.query_stream import stream_type
 from oarlock.runtime.errors import RequestError
 from oarlock.service.auth import CLUSTER
 from oarlock.service.live import evaluator, hub

@@ -14,7 +14,7 @@ from typing import Final
 from oarlock.api.framework.middleware import RouteName
 from oarlock.api.http.asgi import NO_BODY_TIMEOUT, Receive, Scope, Send, respond
 from oarlock.api.http.errors import BodyRejected
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.service.long_operations import Disconnected

@@ -30,7 +30,7 @@ from oarlock.api.framework.app_factory import (
 )
 from oarlock.api.http.asgi import CERTIFICATE
 from oarlock.api.http.errors import bad_request
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.peers.handshake import BadHandshake, split_url
 from oarlock.peers.log_page import CLUSTER_HEADER
 from oarlock.raft.types import Member

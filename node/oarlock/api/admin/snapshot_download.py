@@ -16,7 +16,7 @@ from pathlib import Path
 from fastapi.responses import Response, StreamingResponse
 
 from oarlock.api.http.asgi import CACHE_CONTROL, Receive, Scope, Send
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.machine.integrity.verify import summary_of
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.node import Node

@@ -17,7 +17,7 @@ from starlette.requests import Request
 from oarlock.api.framework.app_factory import json_response, with_timeout
 from oarlock.api.http.asgi import CACHE_CONTROL, usage_of
 from oarlock.api.http.errors import ApiError
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.api.routing.base_app import CALLER_KEY
 from oarlock.cluster.token import generate_client_token
 from oarlock.machine import Result, Status

@@ -11,14 +11,14 @@ from collections import deque
 from functools import partial
 from typing import Any, Final
 
+from oarlock.api.counters import HttpCounts
 from oarlock.api.etcd.errors import etcd_error, own_error
 from oarlock.api.etcd.headers import Headers
 from oarlock.api.etcd.large_txn import check_total_operations
 from oarlock.api.etcd.request import Procedure, Remainder, Response, Rpc
 from oarlock.api.etcd.services import all_procedures
-from oarlock.api.http.counters import HttpCounts
-from oarlock.api.http.limits import Limits
 from oarlock.api.http.recording import RequestRecorder
+from oarlock.api.limits import Limits
 from oarlock.api.rpc import Call, Code, Method
 from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES
 from oarlock.etcd_messages import POOL

@@ -13,7 +13,7 @@ from functools import partial
 from oarlock.api.etcd.errors import etcd_error, own_error
 from oarlock.api.etcd.headers import ETCD_CLUSTER_VERSION, ETCD_VERSION, Headers, member_id
 from oarlock.api.etcd.request import Procedure, Response, Rpc
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.raft.types import Member

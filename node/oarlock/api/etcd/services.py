@@ -20,7 +20,7 @@ from oarlock.api.etcd.request import Procedure, Rpc
 from oarlock.api.etcd.snapshot import SnapshotService
 from oarlock.api.etcd.users import AuthService, UserService
 from oarlock.api.etcd.watch_stream import WatchService
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import FILES
 from oarlock.runtime.clients.client_lifecycle import Kind

@@ -12,7 +12,7 @@ from typing import BinaryIO, Final
 from oarlock.api.etcd.errors import own_error
 from oarlock.api.etcd.headers import ETCD_CLUSTER_VERSION
 from oarlock.api.etcd.request import Procedure, Rpc
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.api.rpc import Code
 from oarlock.base.event_logging import log
 from oarlock.etcd_messages import etcdserverpb as pb

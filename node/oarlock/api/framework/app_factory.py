@@ -24,7 +24,7 @@ from starlette.requests import ClientDisconnect
 from oarlock.api.http.asgi import CACHE_CONTROL, CLIENT_CLOSED
 from oarlock.api.http.errors import ApiError, bad_request, problem_body, to_problem
 from oarlock.api.http.json_body import DuplicateKey, loads
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.api.routing.route import reference_to
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node

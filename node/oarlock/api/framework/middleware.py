@@ -9,8 +9,8 @@ from __future__ import annotations
 from time import perf_counter
 from typing import NamedTuple
 
+from oarlock.api.counters import OTHER, HttpCounts
 from oarlock.api.http.asgi import App, Message, Receive, Scope, Send, body_too_large, reject_body, respond_problem
-from oarlock.api.http.counters import OTHER, HttpCounts
 from oarlock.api.http.errors import CHALLENGE, ApiError, BodyRejected, to_problem, too_large
 from oarlock.peers.tokens import ClusterTokens
 

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, MutableMapping
 from functools import partial
 from typing import Any, Protocol, TypeAlias
 
-from oarlock.api.http.counters import HttpCounts
+from oarlock.api.counters import HttpCounts
 from oarlock.api.http.errors import CONTENT_TYPE, ApiError, BodyRejected, Headers, problem_body, too_large
 from oarlock.runtime.sharing.memory import REQUEST_COPIES, out_of_memory
 from oarlock.runtime.sharing.usage import LARGE_BYTES, NO_CONNECTION, RequestUsage

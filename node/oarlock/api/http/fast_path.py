@@ -17,8 +17,8 @@ from collections.abc import Callable
 from time import perf_counter
 from typing import Any, Protocol, TypeAlias
 
+from oarlock.api.counters import OTHER
 from oarlock.api.http.asgi import NO_STORE, Scope, WriteResponse
-from oarlock.api.http.counters import OTHER
 from oarlock.api.http.errors import CONTENT_TYPE, problem_body, to_problem
 from oarlock.api.http.header_bytes import HeaderBytes, encode_headers
 from oarlock.api.http.recording import RequestRecorder

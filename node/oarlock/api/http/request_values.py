@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from urllib.parse import unquote_to_bytes
 
 from oarlock.api.http.errors import ApiError, bad_request, too_large
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.service.types import Freshness
 
 MAX_PARAMETERS = 32

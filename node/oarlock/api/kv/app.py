@@ -10,15 +10,15 @@ from typing import Final
 from urllib.parse import quote, urlencode
 
 from oarlock.api import permissions
+from oarlock.api.counters import HttpCounts
 from oarlock.api.http.asgi import Scope
-from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import ApiError, bad_request
 from oarlock.api.http.fast_path import FastRequest, PreparedCall, has_no_body, is_small
-from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_headers import RequestHeaders
 from oarlock.api.http.request_values import decode_base64, parse_query, unescape
 from oarlock.api.kv import browsing, elections, keys, leases, listing, locks, txn, undo, usage, watch
 from oarlock.api.kv.keys import PREFIX
+from oarlock.api.limits import Limits
 from oarlock.api.load import routes as load
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Endpoint, bind_routes, index_endpoints, method_not_allowed

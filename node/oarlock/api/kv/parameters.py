@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from oarlock.api.http.errors import bad_request, too_large
-from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_values import decimal, parse_etag
+from oarlock.api.limits import Limits
 from oarlock.kv.commands import Compare, Operator, Target
 from oarlock.kv.leases.leases import MAX_LEASE_ID
 from oarlock.service.types import UNCONDITIONAL, Conditions, LeaseOption

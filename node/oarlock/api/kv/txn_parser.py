@@ -8,9 +8,9 @@ import msgspec
 from msgspec import UNSET, Struct, UnsetType
 
 from oarlock.api.http.errors import bad_request, too_large
-from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_values import MAX_REVISION, checked_key, decode_base64
 from oarlock.api.kv.parameters import parse_lease
+from oarlock.api.limits import Limits
 from oarlock.kv.commands import DeleteRange, Operator, RangeCompare, RangePut, Target
 from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix
 from oarlock.service.long_operations import Steps, collect, complete

@@ -11,11 +11,11 @@ from oarlock.api.http.errors import bad_request, too_large
 from oarlock.api.http.fast_path import Response
 from oarlock.api.http.json_body import MAX_PARTS, decode_in_steps
 from oarlock.api.http.json_values import OptionalText, text_fields
-from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_values import MAX_REVISION, checked_key, decode_base64, number
 from oarlock.api.http.responses import json_response
 from oarlock.api.kv.browsing import preview_fields
 from oarlock.api.kv.parameters import checked_prefix
+from oarlock.api.limits import Limits
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import FENCE, IDEMPOTENCY, LIMIT, page_limit

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from oarlock.api.http.counters import HttpCounts
+from oarlock.api.counters import HttpCounts
 from oarlock.runtime.node import Node
 from oarlock.wire.admin_models import Role
 

@@ -6,7 +6,7 @@ import inspect
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from oarlock.api.machine_app import COMMAND, GET_QUERY, ROUTES, CallResponse
+from oarlock.api.machine.app import COMMAND, GET_QUERY, ROUTES, CallResponse
 from oarlock.api.openapi.routes import add_routes
 from oarlock.api.routing.route import SCHEMA_REFERENCE, Schema, reference_to
 from oarlock.codec import documented_schemas

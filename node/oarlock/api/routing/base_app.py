@@ -12,6 +12,7 @@ from time import perf_counter
 from typing import Final
 from urllib.parse import quote
 
+from oarlock.api.counters import ERROR_STATUSES, OTHER, HttpCounts
 from oarlock.api.http.asgi import (
     ACCOUNT,
     CERTIFICATE_NAME,
@@ -31,14 +32,13 @@ from oarlock.api.http.asgi import (
     respond_problem,
     usage_of,
 )
-from oarlock.api.http.counters import ERROR_STATUSES, OTHER, HttpCounts
 from oarlock.api.http.errors import CHALLENGE, ApiError, BodyRejected, Headers, after_effect, bad_request, to_problem
 from oarlock.api.http.fast_path import FastRequest, PreparedCall
 from oarlock.api.http.header_bytes import HeaderBytes, decode_headers
-from oarlock.api.http.limits import Limits
 from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.http.request_headers import ID_LINE, NO_HEADERS, RequestHeaders, bearer_token, parse_headers
 from oarlock.api.http.request_values import NO_PARAMETERS, content_length, parse_query
+from oarlock.api.limits import Limits
 from oarlock.api.routing.dispatch import Endpoint, Request
 from oarlock.api.routing.route import QueryCheck
 from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES

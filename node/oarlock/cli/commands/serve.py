@@ -16,7 +16,7 @@ import sys
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.base import stdio
 from oarlock.cli.output import CommandError, fail
 from oarlock.cli.process.log_setup import LogFormat, configure

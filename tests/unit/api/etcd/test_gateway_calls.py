@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 from tests.support.waiting import async_wait_until
 
+from oarlock.api.counters import HttpCounts
 from oarlock.api.etcd.gateway import responder
 from oarlock.api.etcd.gateway.app import Gateway
 from oarlock.api.etcd.gateway.routes import ROUTES
 from oarlock.api.http.asgi import ACCOUNT
-from oarlock.api.http.counters import HttpCounts
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.api.rpc import Call, Code, Method, RpcError
 from oarlock.api.server import Servers, bind
 from oarlock.etcd_messages import POOL

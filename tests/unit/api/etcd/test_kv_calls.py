@@ -11,7 +11,7 @@ from tests.support.etcd_kv import KvCaller, get, put, values
 from tests.support.in_process_member import running_member, until
 
 from oarlock.api.etcd import kv_output
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.runtime.clients import pins
 from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.service.reads import sorting

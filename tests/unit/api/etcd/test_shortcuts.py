@@ -10,7 +10,7 @@ from tests.support.in_process_member import running_member
 from oarlock.api.etcd.headers import Headers
 from oarlock.api.etcd.kv_requests import transaction_of, update_of
 from oarlock.api.etcd.kv_responses import puts_response
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import MAX_KEY_BYTES
 from oarlock.kv.commands import RangeTxn, encode

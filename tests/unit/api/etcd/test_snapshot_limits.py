@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.support.in_process_member import running_member
 
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.api.rpc import Code
 from oarlock.runtime.errors import RequestError
 

@@ -9,9 +9,9 @@ from ngh2 import ErrorCode
 from tests.support.grpc_server import DUPLEX, ECHO, RESPONSES, UNARY, serving, until
 from tests.support.raw_http2 import DATA, END_STREAM, RST_STREAM, connect, frame, headers_frame, message
 
-from oarlock.api.grpc.call import MAX_BACKLOG_BYTES
-from oarlock.api.grpc.http2 import STREAM_WINDOW_BYTES
 from oarlock.api.rpc import Call, Code, Method, RpcError
+from oarlock.api.transport.http2.call import MAX_BACKLOG_BYTES
+from oarlock.api.transport.http2.session import STREAM_WINDOW_BYTES
 
 
 @pytest.mark.parametrize("size", [0, 1, 5000, 2 << 20])

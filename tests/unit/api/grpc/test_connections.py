@@ -7,11 +7,11 @@ from ngh2 import ErrorCode
 from tests.support.grpc_server import DUPLEX, ECHO, UNARY, serving, until
 from tests.support.raw_http2 import DATA, END_STREAM, PING, connect, frame, headers_frame, message
 
-from oarlock.api.grpc.connection import GrpcConnection
-from oarlock.api.grpc.frames import PREFACE
-from oarlock.api.http.connection import BoundedProtocol
 from oarlock.api.rpc import Code
 from oarlock.api.transport.connections import MIN_IDLE_SECONDS
+from oarlock.api.transport.http1.connection import BoundedProtocol
+from oarlock.api.transport.http2.connection import GrpcConnection
+from oarlock.api.transport.http2.frames import PREFACE
 
 POST = b"POST / HTTP/1.1\r\nhost: test\r\ncontent-length: 0\r\n\r\n"
 ANY_STREAM = (1 << 31) - 1
@@ -81,8 +81,8 @@ async def test_idle_timeout_closes_only_a_connection_without_streams() -> None:
 
 
 async def test_shutdown_serves_requests_in_transit_and_ends_streams(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("oarlock.api.grpc.connection.SHUTDOWN_GRACE_SECONDS", 60)
-    monkeypatch.setattr("oarlock.api.grpc.connection.SHUTDOWN_SECONDS", 60)
+    monkeypatch.setattr("oarlock.api.transport.http2.connection.SHUTDOWN_GRACE_SECONDS", 60)
+    monkeypatch.setattr("oarlock.api.transport.http2.connection.SHUTDOWN_SECONDS", 60)
     async with serving() as server, connect(server.port) as client:
         stream = await client.call(DUPLEX, end=False)
         await server.started()
@@ -98,7 +98,7 @@ async def test_shutdown_serves_requests_in_transit_and_ends_streams(monkeypatch:
 
 async def test_request_above_the_last_stream_id_never_starts(monkeypatch: pytest.MonkeyPatch) -> None:
     """The late request arrives after the server has chosen the last stream ID, but before it has sent the GOAWAY."""
-    monkeypatch.setattr("oarlock.api.grpc.connection.SHUTDOWN_GRACE_SECONDS", 60)
+    monkeypatch.setattr("oarlock.api.transport.http2.connection.SHUTDOWN_GRACE_SECONDS", 60)
     async with serving() as server, connect(server.port) as client:
         await client.call(UNARY, message(b""))
         await server.started()
@@ -110,7 +110,7 @@ async def test_request_above_the_last_stream_id_never_starts(monkeypatch: pytest
 
 
 async def test_shutdown_does_not_wait_for_an_unresponsive_client(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("oarlock.api.grpc.connection.SHUTDOWN_SECONDS", 0.4)
+    monkeypatch.setattr("oarlock.api.transport.http2.connection.SHUTDOWN_SECONDS", 0.4)
     async with serving() as server, connect(server.port) as client:
         response = await client.call(UNARY, message(b""))
         recorded = await server.started()

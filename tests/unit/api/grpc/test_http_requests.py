@@ -10,10 +10,10 @@ from ngh2 import ErrorCode
 from tests.support.grpc_server import ECHO, serving, until
 from tests.support.raw_http2 import DATA, END_STREAM, connect, frame, message
 
-from oarlock.api.grpc.http2 import STREAM_WINDOW_BYTES
-from oarlock.api.grpc.http_request import REQUEST_BYTES
-from oarlock.api.grpc.http_response import MAX_QUEUED_BYTES
 from oarlock.api.http.asgi import NO_BODY_TIMEOUT, respond
+from oarlock.api.transport.http2.http_request import REQUEST_BYTES
+from oarlock.api.transport.http2.http_response import MAX_QUEUED_BYTES
+from oarlock.api.transport.http2.session import STREAM_WINDOW_BYTES
 
 PART, PARTS = bytes(range(256)) * 128, 40
 

@@ -25,9 +25,9 @@ from tests.support.raw_http2 import (
     message,
 )
 
-from oarlock.api.grpc import http2
-from oarlock.api.grpc.frames import PREFACE, FrameTracker
 from oarlock.api.rpc import Call, Code, Method
+from oarlock.api.transport.http2 import session as http2
+from oarlock.api.transport.http2.frames import PREFACE, FrameTracker
 
 MIB = 1 << 20
 TOO_MANY = (Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests", "not_applied")

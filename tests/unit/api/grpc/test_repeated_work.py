@@ -4,9 +4,9 @@ import pytest
 from tests.support.grpc_server import ECHO, UNARY, serving
 from tests.support.raw_http2 import connect, message
 
-from oarlock.api.grpc import bandwidth_pings
-from oarlock.api.grpc.bandwidth_pings import ACKNOWLEDGMENT, DELAY_SECONDS, BandwidthPings
-from oarlock.api.grpc.connection import MAX_KEPT_FIELDS
+from oarlock.api.transport.http2 import bandwidth_pings
+from oarlock.api.transport.http2.bandwidth_pings import ACKNOWLEDGMENT, DELAY_SECONDS, BandwidthPings
+from oarlock.api.transport.http2.connection import MAX_KEPT_FIELDS
 
 GRPC_GO_PING = bytes((2, 4, 16, 16, 9, 14, 7, 7))
 

@@ -4,8 +4,8 @@ import pytest
 from tests.support.grpc_server import UNARY, serving
 from tests.support.raw_http2 import DATA, END_HEADERS, END_STREAM, HEADERS, SETTINGS, connect, frame, message
 
-from oarlock.api.grpc.frames import PREFACE, FrameTracker
-from oarlock.api.grpc.url_authority import without_url_authority
+from oarlock.api.transport.http2.frames import PREFACE, FrameTracker
+from oarlock.api.transport.http2.url_authority import without_url_authority
 
 # These Huffman-coded strings are www.example.com with each scheme, and without one.
 HTTPS = bytes.fromhex("9d29ad171863c78f0b97c8e9ae82ae43d3")

@@ -12,9 +12,9 @@ from typing import Any
 from uvicorn.config import Config
 from uvicorn.server import ServerState
 
-from oarlock.api.http.connection import BoundedProtocol
-from oarlock.api.http.limits import Limits
-from oarlock.api.http.server import configuration
+from oarlock.api.limits import Limits
+from oarlock.api.transport.http1.connection import BoundedProtocol
+from oarlock.api.transport.http1.server import configuration
 
 LIMITS = Limits(max_head_bytes=1024, max_connections=2, head_seconds=10, body_seconds=30, stalled_write_seconds=30)
 

@@ -12,11 +12,11 @@ import pytest
 import uvloop
 from structlog.testing import capture_logs
 
-from oarlock.api.http import acceptor as accepting
-from oarlock.api.http.acceptor import Acceptor, TlsPolicy
-from oarlock.api.http.limits import Limits
-from oarlock.api.http.server import PortServer, configuration
+from oarlock.api.limits import Limits
 from oarlock.api.server import bind
+from oarlock.api.transport import acceptor as accepting
+from oarlock.api.transport.acceptor import Acceptor, TlsPolicy
+from oarlock.api.transport.http1.server import PortServer, configuration
 from oarlock.tls import Mode
 
 
@@ -115,7 +115,7 @@ def test_stopping_a_permissive_port_leaves_no_plaintext_connection_behind(turns)
 
 
 async def test_server_updates_the_date_header_until_it_is_stopped(monkeypatch):
-    monkeypatch.setattr("oarlock.api.http.server.DATE_SECONDS", 0.001)
+    monkeypatch.setattr("oarlock.api.transport.http1.server.DATE_SECONDS", 0.001)
     server = PortServer(configuration(lambda scope, receive, send: None, Limits(), {}), None, Limits(), {})
     serving = asyncio.create_task(server.main_loop())
     await asyncio.sleep(0)

@@ -8,7 +8,7 @@ import pytest
 from tests.unit.api.http.support import LIMITS, Port
 
 from oarlock.api.http.asgi import UNTIL_CLOSED
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.api.transport.connections import MIN_IDLE_SECONDS
 
 GET = b"GET /v1/kv/a HTTP/1.1\r\nhost: x\r\n\r\n"
@@ -353,7 +353,7 @@ async def test_connection_over_the_limit_is_rejected_with_503() -> None:
 
 async def test_request_that_arrives_during_shutdown_gets_a_response(monkeypatch: pytest.MonkeyPatch) -> None:
     """Cut off, a write would have an unknown outcome. The answer is the last one there; an idle connection ends."""
-    monkeypatch.setattr("oarlock.api.http.connection.SHUTDOWN_GRACE_SECONDS", 0)
+    monkeypatch.setattr("oarlock.api.transport.http1.connection.SHUTDOWN_GRACE_SECONDS", 0)
     port = Port()
     busy, responded = port.connect()
     idle, silent = port.connect()

@@ -13,9 +13,9 @@ from tests.support.in_process_member import RunningMember, running_member
 from tests.unit.api.http.support import Port, Transport
 
 from oarlock.api.client_port import ClientApp
-from oarlock.api.http.counters import HttpCounts
+from oarlock.api.counters import HttpCounts
 from oarlock.api.http.fast_path import MAX_BODY_BYTES
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.runtime.errors import stopping
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

@@ -14,10 +14,10 @@ from tests.unit.api.http.support import Port
 from tests.unit.api.support import issued
 
 from oarlock.api.client_port import ClientApp
-from oarlock.api.http.connection import MAX_CACHE_MISSES
-from oarlock.api.http.counters import HttpCounts
+from oarlock.api.counters import HttpCounts
 from oarlock.api.http.fast_path import FastRequest
-from oarlock.api.http.response_writer import MAX_BATCHED_BODY_BYTES
+from oarlock.api.transport.http1.connection import MAX_CACHE_MISSES
+from oarlock.api.transport.http1.response_writer import MAX_BATCHED_BODY_BYTES
 from oarlock.runtime.sharing.usage import RequestUsage
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

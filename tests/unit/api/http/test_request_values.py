@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from oarlock import kv
 from oarlock.api.http import request_values
 from oarlock.api.http.errors import ApiError
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 
 LIMITS = Limits()
 KNOWN = frozenset({"prefix", "limit", "after"})

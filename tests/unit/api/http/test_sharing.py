@@ -13,9 +13,9 @@ import pytest
 import uvloop
 from tests.support.grpc_server import serving, until
 
-from oarlock.api.http import connection
-from oarlock.api.http.acceptor import HANDSHAKE, HANDSHAKES_PER_ITERATION, TlsPolicy
 from oarlock.api.http.asgi import respond
+from oarlock.api.transport.acceptor import HANDSHAKE, HANDSHAKES_PER_ITERATION, TlsPolicy
+from oarlock.api.transport.http1 import connection
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.cli.process.cert_reload import CertificateReloader
 from oarlock.tls import Mode

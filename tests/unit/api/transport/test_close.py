@@ -13,8 +13,8 @@ import uvloop
 from tests.support.grpc_server import Server, serving, until
 from tests.support.raw_http2 import MAX_WINDOW, PING, frame, request_fields
 
-from oarlock.api.http import acceptor
 from oarlock.api.http.asgi import respond
+from oarlock.api.transport import acceptor
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.cli.process.cert_reload import CertificateReloader
 from oarlock.tls import Mode
@@ -68,8 +68,8 @@ def contexts(tmp_path_factory) -> tuple[ssl.SSLContext, ssl.SSLContext]:
 @pytest.fixture(autouse=True)
 def short_timers(monkeypatch) -> None:
     monkeypatch.setattr(acceptor, "TLS_SHUTDOWN_SECONDS", 0.02)
-    monkeypatch.setattr("oarlock.api.http.connection.SHUTDOWN_GRACE_SECONDS", 0)
-    monkeypatch.setattr("oarlock.api.grpc.connection.ACKNOWLEDGMENT_SECONDS", 0)
+    monkeypatch.setattr("oarlock.api.transport.http1.connection.SHUTDOWN_GRACE_SECONDS", 0)
+    monkeypatch.setattr("oarlock.api.transport.http2.connection.ACKNOWLEDGMENT_SECONDS", 0)
 
 
 @contextlib.asynccontextmanager

@@ -6,7 +6,7 @@ import pytest
 from tests.support.etcd_kv import KvCaller, put
 from tests.support.in_process_member import running_member, until
 
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.runtime.sharing import write_admission
 from oarlock.runtime.sharing.confirmed_reads import MAX_READS
 

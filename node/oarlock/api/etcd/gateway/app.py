@@ -14,6 +14,7 @@ from typing import Final
 
 from google.protobuf.message import Message
 
+from oarlock.api.counters import OTHER, HttpCounts
 from oarlock.api.etcd.errors import etcd_error, own_error, to_status
 from oarlock.api.etcd.gateway.call import GatewayCall
 from oarlock.api.etcd.gateway.json_requests import DocumentSplitter, invalid, parse_in_steps, parse_request
@@ -39,10 +40,9 @@ from oarlock.api.http.asgi import (
     until_disconnected,
     usage_of,
 )
-from oarlock.api.http.counters import OTHER, HttpCounts
 from oarlock.api.http.errors import BodyRejected
 from oarlock.api.http.json_body import max_txn_parts, reserve_parts
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
 from oarlock.api.rpc import Code, Method, RpcError
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.sharing.scheduler import Scheduler

@@ -13,10 +13,10 @@ from urllib.parse import parse_qs
 
 import msgspec
 
+from oarlock.api.counters import OTHER, HttpCounts
 from oarlock.api.etcd.cluster import active_alarms
 from oarlock.api.etcd.headers import ETCD_CLUSTER_VERSION, ETCD_VERSION
 from oarlock.api.http.asgi import JSON, NO_STORE, Receive, Scope, Send, respond, respond_problem
-from oarlock.api.http.counters import OTHER, HttpCounts
 from oarlock.api.http.errors import ApiError
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.runtime.errors import RequestError

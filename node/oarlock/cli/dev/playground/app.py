@@ -17,8 +17,8 @@ from typing import Literal
 import msgspec
 
 from oarlock.api.console.app import PREFIX, ConsoleApp, PageSettings
+from oarlock.api.counters import HttpCounts
 from oarlock.api.http.asgi import JSON, NO_STORE, BodyBudget, Receive, Scope, Send, read_body, respond, respond_problem
-from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import ApiError, Headers
 from oarlock.api.http.request_headers import is_cross_origin
 from oarlock.cli.dev.members import HOST, MemberProcess, Members

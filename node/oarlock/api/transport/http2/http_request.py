@@ -16,9 +16,7 @@ from urllib.parse import unquote
 
 import httptools
 
-from oarlock.api.grpc.call import CallOwner
-from oarlock.api.grpc.http2 import Fields
-from oarlock.api.grpc.http_response import HttpResponse
+from oarlock.api.counters import OTHER
 from oarlock.api.http.asgi import (
     ACCOUNT,
     CERTIFICATE_NAME,
@@ -29,12 +27,14 @@ from oarlock.api.http.asgi import (
     Message,
     Scope,
 )
-from oarlock.api.http.counters import OTHER
-from oarlock.api.http.endpoint import FastPathApp, HttpEndpoint
 from oarlock.api.http.errors import CONTENT_TYPE, ApiError, problem_body, to_problem
 from oarlock.api.http.fast_path import MAX_BODY_BYTES
 from oarlock.api.http.header_bytes import encode_headers
-from oarlock.api.http.request_head import head_error, malformed
+from oarlock.api.transport.endpoint import FastPathApp, HttpEndpoint
+from oarlock.api.transport.http1.request_head import head_error, malformed
+from oarlock.api.transport.http2.call import CallOwner
+from oarlock.api.transport.http2.http_response import HttpResponse
+from oarlock.api.transport.http2.session import Fields
 from oarlock.runtime.errors import overloaded
 from oarlock.runtime.sharing.memory import out_of_memory
 

@@ -14,7 +14,7 @@ from prometheus_client.core import Metric as Family
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.registry import Collector
 
-from oarlock.api.http.counters import GrpcTransportCounts, HttpCounts
+from oarlock.api.counters import GrpcTransportCounts, HttpCounts
 from oarlock.api.metrics.etcd import ETCD_METRICS
 from oarlock.api.metrics.machine import MACHINE_METRICS, MachineScrape
 from oarlock.api.metrics.member import MEMBER_METRICS

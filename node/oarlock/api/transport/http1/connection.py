@@ -33,14 +33,14 @@ from oarlock.api.http.asgi import (
     App,
     Scope,
 )
-from oarlock.api.http.endpoint import FastPathApp, HttpEndpoint, PortState
 from oarlock.api.http.errors import ApiError, problem_body
 from oarlock.api.http.header_bytes import encode_headers
-from oarlock.api.http.header_cache import HeaderCache
-from oarlock.api.http.limits import Limits
-from oarlock.api.http.request_head import head_error, malformed
-from oarlock.api.http.response_writer import ResponseBatch, ResponseWriter
+from oarlock.api.limits import Limits
 from oarlock.api.transport.connections import SHUTDOWN_GRACE_SECONDS, IdleConnections, make_room
+from oarlock.api.transport.endpoint import FastPathApp, HttpEndpoint, PortState
+from oarlock.api.transport.http1.header_cache import HeaderCache
+from oarlock.api.transport.http1.request_head import head_error, malformed
+from oarlock.api.transport.http1.response_writer import ResponseBatch, ResponseWriter
 from oarlock.api.transport.output import ConnectionOutput
 from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.runtime.sharing.scheduler import Scheduler

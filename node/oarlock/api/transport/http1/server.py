@@ -15,11 +15,11 @@ from wsgiref.handlers import format_date_time
 
 import uvicorn
 
-from oarlock.api.http.acceptor import Acceptor, TlsPolicy
 from oarlock.api.http.asgi import App
-from oarlock.api.http.connection import BoundedProtocol, SharedInput, protocol_for
-from oarlock.api.http.limits import Limits
+from oarlock.api.limits import Limits
+from oarlock.api.transport.acceptor import Acceptor, TlsPolicy
 from oarlock.api.transport.connections import Connection
+from oarlock.api.transport.http1.connection import BoundedProtocol, SharedInput, protocol_for
 
 DATE_SECONDS = 1.0  # the resolution of the Date header
 GRACE_SECONDS = 2  # At shutdown, a response in progress has this long to finish.

@@ -18,8 +18,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from oarlock.api.http.client_certificates import CertifiedConnections
 from oarlock.api.http.errors import ApiError, problem_body
+from oarlock.api.transport.client_certificates import CertifiedConnections
 from oarlock.base.event_logging import log
 from oarlock.tls import Mode
 

@@ -5,12 +5,12 @@ If authentication is enabled, any valid token may read the metrics, even while t
 
 from __future__ import annotations
 
+from oarlock.api.counters import HttpCounts
 from oarlock.api.framework.middleware import RouteName
 from oarlock.api.http.asgi import CERTIFICATE_NAME, NO_STORE, Receive, Scope, Send, respond, usage_of
-from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import ApiError
 from oarlock.api.http.request_headers import parse_headers
-from oarlock.api.prometheus import CONTENT_TYPE, Exposition
+from oarlock.api.metrics.prometheus import CONTENT_TYPE, Exposition
 from oarlock.api.routing.base_app import RawApp
 
 

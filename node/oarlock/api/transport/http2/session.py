@@ -27,8 +27,8 @@ from ngh2 import (
     TrailersReceived,
 )
 
-from oarlock.api.http.counters import GrpcTransportCounts
-from oarlock.api.http.limits import Limits
+from oarlock.api.counters import GrpcTransportCounts
+from oarlock.api.limits import Limits
 from oarlock.runtime.sharing.memory import Account
 
 Fields: TypeAlias = Sequence[tuple[bytes, bytes]]

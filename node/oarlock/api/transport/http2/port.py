@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from oarlock.api.http.counters import HttpCounts
-from oarlock.api.http.limits import Limits
+from oarlock.api.counters import HttpCounts
+from oarlock.api.limits import Limits
 from oarlock.api.rpc import Method
 from oarlock.base.event_logging import log
 from oarlock.runtime.sharing.memory import REQUEST_COPIES, Account

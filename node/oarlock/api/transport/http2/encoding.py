@@ -8,8 +8,8 @@ import zlib
 from typing import Final
 from urllib.parse import quote
 
-from oarlock.api.grpc.http2 import Fields
 from oarlock.api.rpc import Code, RpcError
+from oarlock.api.transport.http2.session import Fields
 
 PREFIX: Final = struct.Struct(">BI")  # Each message starts with its compression flag and its length.
 PREFIX_BYTES: Final = PREFIX.size

@@ -17,17 +17,17 @@ from itertools import chain
 from operator import methodcaller
 from typing import Final
 
-from oarlock.api.grpc.bandwidth_pings import BandwidthPings
-from oarlock.api.grpc.call import PROGRESS_BYTES, GrpcCall
-from oarlock.api.grpc.encoding import CONTENT_TYPE, TIMEOUT, Rejected, is_grpc, malformed, overloaded
-from oarlock.api.grpc.frames import FrameTracker
-from oarlock.api.grpc.http2 import FIELD_OVERHEAD_BYTES, MAX_HEADER_FIELDS, Fields, Session, SessionFailed
-from oarlock.api.grpc.http_request import HttpRequest
-from oarlock.api.grpc.port import SMALL_BYTES, GrpcPort
-from oarlock.api.grpc.url_authority import without_url_authority
-from oarlock.api.http.endpoint import HttpEndpoint
 from oarlock.api.rpc import Code, Method
 from oarlock.api.transport.connections import SHUTDOWN_GRACE_SECONDS, IdleConnections
+from oarlock.api.transport.endpoint import HttpEndpoint
+from oarlock.api.transport.http2.bandwidth_pings import BandwidthPings
+from oarlock.api.transport.http2.call import PROGRESS_BYTES, GrpcCall
+from oarlock.api.transport.http2.encoding import CONTENT_TYPE, TIMEOUT, Rejected, is_grpc, malformed, overloaded
+from oarlock.api.transport.http2.frames import FrameTracker
+from oarlock.api.transport.http2.http_request import HttpRequest
+from oarlock.api.transport.http2.port import SMALL_BYTES, GrpcPort
+from oarlock.api.transport.http2.session import FIELD_OVERHEAD_BYTES, MAX_HEADER_FIELDS, Fields, Session, SessionFailed
+from oarlock.api.transport.http2.url_authority import without_url_authority
 from oarlock.api.transport.output import ConnectionOutput
 from oarlock.runtime.sharing.memory import Account
 from oarlock.runtime.sharing.scheduler import CHECKING, Scheduler

@@ -18,19 +18,20 @@ from urllib.parse import parse_qsl, unquote
 
 from msgspec import UNSET, Struct, UnsetType
 
-from oarlock.api import machine_state, permissions
-from oarlock.api.command_options import COMMAND_OPTIONS, command_options
+from oarlock.api import permissions
+from oarlock.api.counters import HttpCounts
 from oarlock.api.http.asgi import UNTIL_CLOSED, Scope, disconnect_of, until_disconnected
-from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import ApiError, bad_request
 from oarlock.api.http.fast_path import FastRequest, PreparedCall, Response, is_small
 from oarlock.api.http.header_bytes import UNCACHED_JSON
 from oarlock.api.http.json_body import check_duplicate_keys
-from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_headers import RequestHeaders
 from oarlock.api.http.request_values import MAX_PARAMETERS, freshness_of
+from oarlock.api.limits import Limits
 from oarlock.api.load import routes as load
-from oarlock.api.query_stream import QueryStream, stream_type
+from oarlock.api.machine import state as machine_state
+from oarlock.api.machine.command_options import COMMAND_OPTIONS, command_options
+from oarlock.api.machine.query_stream import QueryStream, stream_type
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Endpoint, Request, bind_routes, index_endpoints, method_not_allowed
 from oarlock.api.routing.event_stream import ProgressMessage, heartbeat_of, open_stream

@@ -14,11 +14,11 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, cast
 
-from oarlock.api.grpc.connection import GrpcConnection
-from oarlock.api.grpc.frames import MAX_OPENING_BYTES, PREFACE, REFUSAL, has_request
-from oarlock.api.grpc.port import GrpcPort
-from oarlock.api.http.connection import BoundedProtocol
 from oarlock.api.transport.connections import SHUTDOWN_GRACE_SECONDS
+from oarlock.api.transport.http1.connection import BoundedProtocol
+from oarlock.api.transport.http2.connection import GrpcConnection
+from oarlock.api.transport.http2.frames import MAX_OPENING_BYTES, PREFACE, REFUSAL, has_request
+from oarlock.api.transport.http2.port import GrpcPort
 from oarlock.runtime.client_gate import ClientGate
 from oarlock.runtime.clients.client_lifecycle import REJECT, SERVE, Action, Kind
 

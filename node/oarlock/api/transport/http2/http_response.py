@@ -10,12 +10,12 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from oarlock.api.grpc.call import PROGRESS_BYTES, CallOwner
-from oarlock.api.grpc.port import SMALL_BYTES
 from oarlock.api.http.asgi import Message, ResponseStream
-from oarlock.api.http.endpoint import PortState
 from oarlock.api.http.errors import Headers
 from oarlock.api.http.header_bytes import HeaderBytes, decode_headers
+from oarlock.api.transport.endpoint import PortState
+from oarlock.api.transport.http2.call import PROGRESS_BYTES, CallOwner
+from oarlock.api.transport.http2.port import SMALL_BYTES
 from oarlock.api.transport.output import allowed_stall_seconds
 
 MAX_QUEUED_BYTES: Final = 64 << 10  # A response with this much queued output waits for its client.

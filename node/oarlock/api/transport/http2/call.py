@@ -13,7 +13,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from oarlock.api.grpc.encoding import (
+from oarlock.api.rpc import Code, Listener, Method, RpcError
+from oarlock.api.transport.http2.encoding import (
     NOT_APPLIED,
     OK_TRAILERS,
     OUTCOME_UNKNOWN,
@@ -28,9 +29,8 @@ from oarlock.api.grpc.encoding import (
     timeout_seconds,
     too_large,
 )
-from oarlock.api.grpc.http2 import Session
-from oarlock.api.grpc.port import SMALL_BYTES, GrpcPort
-from oarlock.api.rpc import Code, Listener, Method, RpcError
+from oarlock.api.transport.http2.port import SMALL_BYTES, GrpcPort
+from oarlock.api.transport.http2.session import Session
 from oarlock.base.event_logging import log
 from oarlock.runtime.sharing.memory import EVICTION_SECONDS, Account
 

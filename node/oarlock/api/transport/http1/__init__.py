@@ -1,0 +1,1 @@
+"""oarlock.api.transport.http1"""
