@@ -35,7 +35,7 @@ from benchmarks.report.table import markdown
 from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 from tools.ci import tiers
 
-from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.dev.ca import DevCa
 
 WATCHERS, LEASES, KEYS = 10_000, 10_000, 100_000
 PUTS = Case("put", 64)

@@ -22,7 +22,7 @@ from benchmarks.harness import clusters, delayed_network, limited_disk
 from benchmarks.harness.clusters import DATA, ClusterFactory, Network, System
 from benchmarks.harness.processes import cpu_seconds
 
-from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.dev.ca import DevCa
 from oarlock.tls import TlsFiles
 
 # Both delays leave some time for the work of the kernel and the emulation.

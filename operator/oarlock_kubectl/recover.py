@@ -17,10 +17,10 @@ from typing import Annotated
 import typer
 
 from oarlock.base.stdio import printable
+from oarlock.cli.backup.revision_options import BumpRevisionOption, MinRevisionOption
 from oarlock.cli.inputs import stdin_is_terminal
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note
-from oarlock.cli.revision_options import BumpRevisionOption, MinRevisionOption
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
 from oarlock_kubectl.observe import find_cluster

@@ -28,7 +28,7 @@ from tests.integration.support.copied_directories import (
 from tests.support.process_cluster import PROGRAM, MemberProcess, ProcessCluster, free_ports
 from tests.support.releases import python
 
-from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.dev.ca import DevCa
 
 NAMES = ("db-0", "db-1", "db-2")
 NETWORKS = {"prod": "127.38.1", "staging": "127.38.2"}

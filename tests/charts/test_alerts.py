@@ -42,7 +42,7 @@ from tests.support.process_cluster import cluster
 from charts import alerts
 from oarlock.api.metrics.machine import MACHINE_METRICS
 from oarlock.archive.metrics import ARCHIVER_METRICS
-from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.dev.ca import DevCa
 from oarlock_operator.metrics import Metrics
 
 pytestmark = pytest.mark.skipif(not shutil.which("promtool"), reason="needs Prometheus (Debian: prometheus)")

@@ -13,7 +13,7 @@ from tests.e2e.cluster import Kubernetes, until
 from tests.e2e.raftcluster import Found
 from tests.support.etcd_client import EtcdClient, status_of
 
-from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.dev.ca import DevCa
 
 pytestmark = pytest.mark.long
 

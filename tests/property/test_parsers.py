@@ -34,7 +34,7 @@ from oarlock.api.http.errors import ApiError
 from oarlock.api.http.request_headers import RequestHeaders, fence_of
 from oarlock.api.kv import keys, listing, parameters, watch
 from oarlock.api.limits import Limits
-from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.dev.ca import DevCa
 from oarlock.client.responses import error_of
 from oarlock.cluster.token import decode_token
 from oarlock.errors import Error as OarlockError

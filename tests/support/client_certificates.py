@@ -13,7 +13,7 @@ from typing import Any
 import httpx
 from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 
-from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.dev.ca import DevCa
 from oarlock.tls import TlsFiles
 
 

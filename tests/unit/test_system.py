@@ -20,7 +20,7 @@ from structlog.testing import capture_logs
 from tests import macos
 
 from oarlock.base import system
-from oarlock.cli import download_target
+from oarlock.cli.backup import download_target
 from oarlock.storage.filesystem import RealFiles, replace_file
 
 ROOT = Path(__file__).parents[2]

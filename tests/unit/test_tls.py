@@ -21,8 +21,8 @@ from oarlock.api.http.asgi import CERTIFICATE, Message, Receive, Scope, Send, re
 from oarlock.api.peer_port import RequireCertificate
 from oarlock.api.transport import acceptor as accepting
 from oarlock.api.transport.acceptor import NEEDS_TLS
-from oarlock.cli.commands.dev_ca import DevCa
-from oarlock.cli.process.cert_reload import CertificateReloader
+from oarlock.cli.dev.ca import DevCa
+from oarlock.cli.serve.cert_reload import CertificateReloader
 from oarlock.peers.handshake import HEADER_NAME, Handshake, HandshakeKind, encode_handshake
 from oarlock.tls import (
     Mode,
@@ -286,7 +286,7 @@ async def test_pending_tls_handshakes_are_limited_in_time_and_number(
 async def test_certificate_is_reloaded_once_its_key_matches(
     authority: DevCa, files: TlsFiles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("oarlock.cli.process.cert_reload.EVERY_SECONDS", 0.01)
+    monkeypatch.setattr("oarlock.cli.serve.cert_reload.EVERY_SECONDS", 0.01)
     used = TlsFiles(*[Path(shutil.copy(path, tmp_path)) for path in files])
     certificates = CertificateReloader(used)
     reloaded: list[object] = []

@@ -17,8 +17,8 @@ from tests.support.openssl_certificates import NAMES, NEW_KEY, openssl, plain_ca
 from tests.support.tls_files import read_certificate, read_credentials
 
 from oarlock import tls
-from oarlock.cli.process import cert_reload
-from oarlock.cli.process.cert_reload import CertificateReloader
+from oarlock.cli.serve import cert_reload
+from oarlock.cli.serve.cert_reload import CertificateReloader
 from oarlock.peers.client import PeerClient
 from oarlock.peers.tokens import ClusterTokens
 from oarlock.tls import TlsError, TlsFiles, client_context_from_file, pem

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from oarlock.api.transport.acceptor import Acceptor, TlsPolicy
-from oarlock.cli.process.cert_reload import CertificateReloader
+from oarlock.cli.serve.cert_reload import CertificateReloader
 from oarlock.tls import Mode, TlsFiles
 
 

@@ -17,7 +17,7 @@ from typing import Any
 
 from tools.kube.services import Services
 
-from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.dev.ca import DevCa
 
 HOSTS = {"m1": "127.0.0.11", "m2": "127.0.0.12", "m3": "127.0.0.13"}
 ENDPOINTS = ",".join(f"https://{host}:2379" for host in HOSTS.values())

@@ -13,29 +13,29 @@ from oarlock.tls import CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE
 from oarlock.version import __version__
 
 COMMANDS = {  # Maps each command or command group to a module, and to the name that it has in that module.
-    "serve": ("serve", "serve"),
-    "dev": ("dev", "dev"),
-    "get": ("kv", "get"),
-    "put": ("kv", "put"),
-    "delete": ("kv", "delete"),
-    "list": ("kv", "list_keys"),
-    "history": ("history", "history"),
-    "diff": ("undo", "diff"),
-    "undo": ("undo", "undo"),
-    "watch": ("coordination", "watch"),
-    "txn": ("coordination", "txn"),
-    "lock": ("lock", "lock"),
-    "elect": ("lock", "elect"),
-    "lease": ("coordination", "lease"),
-    "auth": ("auth", "auth"),
-    "token": ("auth", "token"),
-    "usage": ("usage", "usage"),
-    "top": ("top", "top"),
-    "cluster": ("cluster", "app"),
-    "member": ("member", "app"),
-    "machine": ("machine", "app"),
-    "snapshot": ("snapshot", "app"),
-    "archive": ("archive", "app"),
+    "serve": ("serve.command", "serve"),
+    "dev": ("dev.command", "dev"),
+    "get": ("kv.keys", "get"),
+    "put": ("kv.keys", "put"),
+    "delete": ("kv.keys", "delete"),
+    "list": ("kv.keys", "list_keys"),
+    "history": ("kv.history", "history"),
+    "diff": ("undo.command", "diff"),
+    "undo": ("undo.command", "undo"),
+    "watch": ("kv.coordination", "watch"),
+    "txn": ("kv.coordination", "txn"),
+    "lock": ("lock.command", "lock"),
+    "elect": ("lock.command", "elect"),
+    "lease": ("kv.coordination", "lease"),
+    "auth": ("cluster.auth", "auth"),
+    "token": ("cluster.auth", "token"),
+    "usage": ("usage.command", "usage"),
+    "top": ("top.command", "top"),
+    "cluster": ("cluster.command", "app"),
+    "member": ("cluster.member", "app"),
+    "machine": ("machine.command", "app"),
+    "snapshot": ("backup.snapshot", "app"),
+    "archive": ("backup.archive", "app"),
 }
 
 
@@ -57,13 +57,13 @@ def build_app(command_name: str = "") -> typer.Typer:
     app.callback()(_root)
     for name in [command_name] if command_name in COMMANDS else COMMANDS:
         module, attribute = COMMANDS[name]
-        target = getattr(import_module(f"oarlock.cli.commands.{module}"), attribute)
+        target = getattr(import_module(f"oarlock.cli.{module}"), attribute)
         if isinstance(target, typer.Typer):
             app.add_typer(target, name=name)
         elif name in ("serve", "dev"):
             app.command(name)(target)
-        elif module == "lock":
-            from oarlock.cli.commands.lock import WrapperCommand
+        elif module == "lock.command":
+            from oarlock.cli.lock.command import WrapperCommand
 
             app.command(name, cls=WrapperCommand)(target)
         else:

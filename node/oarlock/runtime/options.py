@@ -1,6 +1,6 @@
 """Declares the options of `oarlock serve` on the dataclass fields that receive their values.
 
-The command and its reference page derive from these declarations (`cli/process/option_parameters.py`). This module does
+The command and its reference page derive from these declarations (`cli/serve/option_parameters.py`). This module does
 not import Typer, because an embedded member uses the same dataclasses without a command line.
 """
 

@@ -14,10 +14,10 @@ from typing import Annotated, Any
 import typer
 
 from oarlock.base.stdio import printable
+from oarlock.cli.backup.revision_options import BumpRevisionOption, MinRevisionOption, revision_notes
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note, print_result
-from oarlock.cli.revision_options import BumpRevisionOption, MinRevisionOption, revision_notes
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock_kubectl import store_options
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl

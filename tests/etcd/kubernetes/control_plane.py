@@ -22,7 +22,7 @@ from tests.etcd import real_etcd
 from tests.support.client_certificates import new_ca
 from tests.support.process_cluster import ProcessCluster, cluster
 
-from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.dev.ca import DevCa
 from oarlock.tls import TlsFiles
 
 MEMBERS = ("a", "b", "c")

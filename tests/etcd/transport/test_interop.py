@@ -18,7 +18,7 @@ from tests.support.grpc_server import serving, until
 from tests.support.tls_files import read_credentials
 
 from oarlock.api.transport.acceptor import TlsPolicy
-from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.dev.ca import DevCa
 from oarlock.tls import Mode
 
 pytestmark = pytest.mark.long

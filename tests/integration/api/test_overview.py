@@ -19,7 +19,7 @@ import pytest
 from tests.support import releases
 from tests.support.process_cluster import OARLOCK, MemberProcess, cluster, pause, resume
 
-from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.dev.ca import DevCa
 from oarlock.tls import client_context_from_file
 
 PATIENCE_SECONDS = 90

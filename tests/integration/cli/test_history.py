@@ -18,7 +18,7 @@ from tests.integration.support.commands import Shell, running
 from tests.support import releases
 from tests.support.waiting import wait_until
 
-from oarlock.cli.commands.history import PAGE_CHANGES
+from oarlock.cli.kv.history import PAGE_CHANGES
 from oarlock.cli.output import FAILED
 from oarlock.kv.reads.browsing import PREVIEW_BYTES
 

@@ -17,7 +17,7 @@ from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 
 from oarlock.api.server import bind
 from oarlock.cli.output import CommandError
-from oarlock.cli.process.preflight import start_threads
+from oarlock.cli.serve.preflight import start_threads
 
 OPEN_FILES = 256
 CLIENTS = 300

@@ -9,7 +9,7 @@ import socket
 import pytest
 from tests.support.process_cluster import ProcessCluster
 
-from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.dev.ca import DevCa
 from oarlock.client import AsyncClient
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this kernel has no IPv6")]

@@ -14,7 +14,7 @@ import httpx
 import pytest
 from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 
-from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.dev.ca import DevCa
 from oarlock.client import AsyncClient
 from oarlock.peers.handshake import HEADER_NAME, HandshakeKind, LocalIdentity, encode_handshake, make_handshake
 from oarlock.tls import TlsFiles

@@ -18,7 +18,7 @@ from tests.support.etcd_client import EtcdClient, status_of
 from tests.support.metrics import metric
 from tests.support.process_cluster import MemberProcess, ProcessCluster
 
-from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.dev.ca import DevCa
 
 LARGE = bytes(range(256)) * 5000
 GZIP = ("grpc.default_compression_algorithm", int(grpc.Compression.Gzip))

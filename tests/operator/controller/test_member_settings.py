@@ -12,7 +12,7 @@ from tests.operator.builders import configuration, member, member_status, pod, w
 from tests.operator.fake.cluster import NAME, Sim
 from tests.operator.member_settings import extreme_settings
 
-from oarlock.cli.commands.serve import serve
+from oarlock.cli.serve.command import serve
 from oarlock.wire.admin_models import Drain, State, TransferRequest
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberClient

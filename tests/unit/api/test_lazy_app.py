@@ -15,7 +15,7 @@ from oarlock.api.http.asgi import App, Receive, Scope, Send, respond
 @pytest.mark.slow
 def test_startup_does_not_import_fastapi() -> None:
     """That would double its time."""
-    program = "import sys, oarlock.cli.commands.serve, oarlock.api.server; print('fastapi' in sys.modules)"
+    program = "import sys, oarlock.cli.serve.command, oarlock.api.server; print('fastapi' in sys.modules)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert done.stdout == "False\n"
 

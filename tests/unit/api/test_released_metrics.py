@@ -23,7 +23,7 @@ from oarlock.api.metrics.etcd import ETCD_METRICS
 from oarlock.api.metrics.prometheus import Exposition
 from oarlock.archive.status_server import StatusApp
 from oarlock.archive.writing.state import ArchiverState
-from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.dev.ca import DevCa
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.typed import TypedMachine
 from oarlock_operator.metrics import Metrics

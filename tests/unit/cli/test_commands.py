@@ -16,10 +16,10 @@ from typer.testing import CliRunner
 from oarlock import __version__
 from oarlock.api.server import bind
 from oarlock.cli.app import build_app
-from oarlock.cli.commands.serve import STOP_SECONDS
 from oarlock.cli.inputs import ip_argument
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
-from oarlock.cli.serve_options import ListenAddress
+from oarlock.cli.serve.command import STOP_SECONDS
+from oarlock.cli.serve.options import ListenAddress
 from oarlock.tls import Mode
 
 WANTED = {
@@ -302,7 +302,7 @@ def test_systemd_unit_names_only_settings_that_exist() -> None:
 
 @pytest.mark.parametrize("names", ["bid,price", "get_*"])
 def test_token_create_rejects_a_list_or_a_pattern_of_calls(names: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("oarlock.cli.commands.auth.connect", lambda *_: pytest.fail("the command sent a request"))
+    monkeypatch.setattr("oarlock.cli.cluster.auth.connect", lambda *_: pytest.fail("the command sent a request"))
     code, output = run("token", "create", "web", "--call", names)
     assert code == 2
     assert "repeat --call for each name" in output

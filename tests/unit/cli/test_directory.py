@@ -8,7 +8,7 @@ import pytest
 from structlog.testing import capture_logs
 from tests.support.in_process_member import running_member
 
-from oarlock.cli.process.preflight import check_directory
+from oarlock.cli.serve.preflight import check_directory
 
 
 @pytest.mark.parametrize(("mode", "warns"), [(0o777, True), (0o702, True), (0o1777, False), (0o755, False), (0, False)])

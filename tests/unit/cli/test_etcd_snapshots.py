@@ -21,7 +21,7 @@ from tests.unit.machine.support import OLD
 from typer.testing import CliRunner
 
 from oarlock.cli.app import build_app
-from oarlock.cli.backup_file import open_backup
+from oarlock.cli.backup.backup_file import open_backup
 from oarlock.cli.output import FAILED, USAGE
 from oarlock.etcd_messages import etcdserverpb
 from oarlock.etcd_snapshot import layout

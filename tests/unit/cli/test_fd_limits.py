@@ -6,7 +6,7 @@ import resource
 
 import pytest
 
-from oarlock.cli.process.preflight import MIN_FILES, OWN_FILES, USUAL_FILES, divide_descriptors, raise_limit
+from oarlock.cli.serve.preflight import MIN_FILES, OWN_FILES, USUAL_FILES, divide_descriptors, raise_limit
 
 
 def test_each_port_gets_the_requested_limit_if_descriptors_suffice() -> None:

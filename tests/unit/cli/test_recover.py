@@ -10,7 +10,7 @@ import pytest
 from tests.property.recovery_support import CLUSTER, Model, member, three
 
 from oarlock.admin.client import AdminClient
-from oarlock.cli.commands import cluster_recover
+from oarlock.cli.cluster import recover as cluster_recover
 from oarlock.cluster.revision_jump import RevisionJump
 from oarlock.errors import CallError
 from oarlock.recovery.steps import AdminCall, AdminFailure

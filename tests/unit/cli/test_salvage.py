@@ -13,9 +13,9 @@ from typer.testing import CliRunner
 
 from oarlock import Machine, Table, command, kv
 from oarlock.cli.app import build_app
+from oarlock.cli.backup.salvage import salvage_backup
 from oarlock.cli.backup_check import inspect_backup
 from oarlock.cli.output import CommandError
-from oarlock.cli.salvage import salvage_backup
 from oarlock.kv.encoding import escape, invert_revision
 from oarlock.machine.environment import Environment
 from oarlock.machine.restore import restore

@@ -9,7 +9,7 @@ import typer
 
 from oarlock.api.limits import Limits
 from oarlock.cli.app import build_app
-from oarlock.cli.serve_options import ServeConfiguration, read_configuration
+from oarlock.cli.serve.options import ServeConfiguration, read_configuration
 from oarlock.runtime.settings import NodeSettings
 
 TOKEN = "0123456789abcdef0123456789abcdef"

@@ -17,8 +17,8 @@ import pytest
 from tests.support.backup_files import damaged_backup, intact_backup, newer_backup
 from typer.testing import CliRunner, Result
 
-from oarlock.cli import download_target
 from oarlock.cli.app import build_app
+from oarlock.cli.backup import download_target
 from oarlock.cli.output import FAILED, USAGE
 
 Chunks = Callable[[], Iterator[bytes]]

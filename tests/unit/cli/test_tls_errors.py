@@ -11,7 +11,7 @@ import httpx
 import pytest
 from tests.unit.tls_support import listening
 
-from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.cli.dev.ca import DevCa
 from oarlock.client.diagnostics import connect_failed
 from oarlock.errors import CallError
 from oarlock.tls import Mode, client_context_from_file

@@ -8,7 +8,7 @@ import pytest
 from tests.support.etcd_snapshot_files import Entry, etcd_snapshot, put
 from tests.unit.cli.support import AUTH_ON, run, user
 
-from oarlock.cli.backup_file import open_backup
+from oarlock.cli.backup.backup_file import open_backup
 from oarlock.cli.output import CommandError
 from oarlock.etcd_messages import authpb
 from oarlock.etcd_snapshot import users

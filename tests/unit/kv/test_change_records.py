@@ -10,7 +10,7 @@ import pytest
 from tests.support.record_damage import flipped, overwrite, raw_records, scrub
 from tests.support.state_machine_driver import WALL_MS, Driver, TickingClock
 
-from oarlock.cli.salvage import salvage_backup
+from oarlock.cli.backup.salvage import salvage_backup
 from oarlock.cluster.versions import CHANGE_RECORDS_SINCE, RANGES_SINCE
 from oarlock.kv import KvMachine, encode_compact, encode_delete, encode_put
 from oarlock.kv import commands as kv

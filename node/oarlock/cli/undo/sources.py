@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from oarlock.archive.scratch import scratch_directory
 from oarlock.base.times import format_time, parse_time, unix_ms
-from oarlock.cli.archive_access import extract_backup
-from oarlock.cli.backup_file import BackupFile, open_backup
+from oarlock.cli.backup.archive_access import extract_backup
+from oarlock.cli.backup.backup_file import BackupFile, open_backup
 from oarlock.cli.output import USAGE, CommandError, print_note
 from oarlock.cli.progress import counted
 from oarlock.cli.safe_text import text_field

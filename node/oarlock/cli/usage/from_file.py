@@ -7,7 +7,7 @@ import tempfile
 from pathlib import Path
 
 from oarlock.api.kv.usage import usage_json
-from oarlock.cli.backup_file import HEAD_BYTES, LARGE_BYTES, as_file, verify_backup
+from oarlock.cli.backup.backup_file import HEAD_BYTES, LARGE_BYTES, as_file, verify_backup
 from oarlock.cli.output import CommandError, print_note
 from oarlock.cli.progress import progress_notes
 from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader, is_bbolt

@@ -16,8 +16,8 @@ from tests.support.grpc_server import serving, until
 from oarlock.api.http.asgi import respond
 from oarlock.api.transport.acceptor import HANDSHAKE, HANDSHAKES_PER_ITERATION, TlsPolicy
 from oarlock.api.transport.http1 import connection
-from oarlock.cli.commands.dev_ca import DevCa
-from oarlock.cli.process.cert_reload import CertificateReloader
+from oarlock.cli.dev.ca import DevCa
+from oarlock.cli.serve.cert_reload import CertificateReloader
 from oarlock.tls import Mode
 
 MIB = 1 << 20

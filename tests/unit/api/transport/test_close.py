@@ -15,8 +15,8 @@ from tests.support.raw_http2 import MAX_WINDOW, PING, frame, request_fields
 
 from oarlock.api.http.asgi import respond
 from oarlock.api.transport import acceptor
-from oarlock.cli.commands.dev_ca import DevCa
-from oarlock.cli.process.cert_reload import CertificateReloader
+from oarlock.cli.dev.ca import DevCa
+from oarlock.cli.serve.cert_reload import CertificateReloader
 from oarlock.tls import Mode
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(60)]

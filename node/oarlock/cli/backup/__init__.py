@@ -1,0 +1,1 @@
+"""oarlock.cli.backup"""

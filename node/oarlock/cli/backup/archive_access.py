@@ -1,0 +1,102 @@
+"""Opens an archive for a command, and converts its errors to CommandError.
+
+The modules that replay an archive are imported on demand, because that takes a third of a second.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from oarlock.archive.encryption import parse_identities
+from oarlock.archive.errors import ArchiveError
+from oarlock.base.times import unix_ms
+from oarlock.cli.backup.download_target import exit_on_signals
+from oarlock.cli.inputs import read_up_to
+from oarlock.cli.output import USAGE, CommandError, print_note
+from oarlock.cli.progress import progress_notes
+from oarlock.stores.interface import BackupStore, StoreError
+from oarlock.stores.urls import open_url
+
+if TYPE_CHECKING:
+    from oarlock.archive.reading.reader import Reader
+    from oarlock.wire.archive_models import Extracted
+
+MAX_IDENTITY_BYTES = 1 << 20
+
+ArchiveArgument = Annotated[
+    str,
+    typer.Argument(
+        envvar="OARLOCK_ARCHIVE", help="Directory of the archive, or s3://BUCKET/PREFIX.", show_default=False
+    ),
+]
+TimelineOption = Annotated[
+    str | None,
+    typer.Option("--timeline", help="Timeline to use, as `oarlock archive list` shows it.", show_default=False),
+]
+IdentityOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--identity",
+        envvar="OARLOCK_ARCHIVE_IDENTITY",
+        help="File with the age private keys for an encrypted archive.",
+        show_default=False,
+    ),
+]
+
+
+def open_store(url: str) -> BackupStore:
+    try:
+        return open_url(url, os.environ)
+    except StoreError as error:
+        raise CommandError(str(error), USAGE) from None
+
+
+@contextmanager
+def reading(url: str, identity: Path | None) -> Iterator[Reader]:
+    from oarlock.archive.reading.reader import Reporter, open_archive
+    from oarlock.machine.errors import StateOutOfSpace, WrongState
+
+    reporter = Reporter(progress_notes, print_note)
+    try:
+        with exit_on_signals(), open_archive(open_store(url), _read_identities(identity), reporter) as reader:
+            yield reader
+    except (ArchiveError, WrongState) as error:
+        raise CommandError(str(error), reason="not_restorable") from None
+    except StoreError as error:
+        raise CommandError(str(error), reason="storage_failed") from None
+    except BrokenPipeError:
+        raise
+    except (StateOutOfSpace, OSError) as error:
+        text = f"a file cannot be written: {error}. A replay needs twice the size of the data in TMPDIR"
+        raise CommandError(text, reason="file_error") from None
+
+
+def extract_backup(
+    url: str, path: Path, *, time: datetime | None, revision: int | None, timeline: str | None, identity: Path | None
+) -> Extracted:
+    """Writes a backup to `path`, replacing any file. Without a time or a revision, it has the latest point."""
+    from oarlock.archive.reading.extract import extract
+    from oarlock.archive.reading.targets import Target
+
+    with reading(url, identity) as reader:
+        path.unlink(missing_ok=True)
+        return extract(reader, Target(None if time is None else unix_ms(time), revision), timeline, path)
+
+
+def _read_identities(path: Path | None) -> list[Any]:
+    if path is None:
+        return []
+    if "AGE-SECRET-KEY-" in str(path).upper():
+        raise CommandError("--identity takes the path of a file, not the key itself", USAGE)
+    try:
+        with path.open("rb") as file:
+            return parse_identities(read_up_to(file, MAX_IDENTITY_BYTES))
+    except OSError as error:
+        raise CommandError(f"the identity file {path} cannot be read: {error.strerror}", reason="file_error") from None

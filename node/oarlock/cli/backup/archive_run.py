@@ -1,0 +1,128 @@
+"""Implements `oarlock archive run`, which copies the log and periodic bases to an archive."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+from contextlib import AsyncExitStack
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from oarlock.archive.encryption import parse_recipients
+from oarlock.archive.errors import ArchiveError
+from oarlock.archive.scratch import scratch_directory
+from oarlock.archive.writing.settings import ArchiverSettings
+from oarlock.base.times import parse_duration
+from oarlock.cli.backup.archive_access import ArchiveArgument, open_store
+from oarlock.cli.connections import split_endpoints
+from oarlock.cli.inputs import argument_text
+from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
+from oarlock.cli.output import USAGE, CommandError, Output
+from oarlock.cli.process import log_setup
+from oarlock.cli.process.token_reload import read_token
+
+if TYPE_CHECKING:
+    from oarlock.archive.writing.archiver import Archiver
+
+MIN_SECONDS = 0.05
+
+
+def run(
+    url: ArchiveArgument,
+    token_file: TokenFileOption,
+    peer: Annotated[
+        list[str],
+        typer.Option(
+            "--peer",
+            "-p",
+            envvar="OARLOCK_PEERS",
+            help="Peer URLs of all members. Repeat the option, or separate the URLs with commas.",
+        ),
+    ] = DEFAULT_PEERS,
+    interval: Annotated[str, typer.Option(help="How often new log entries are uploaded.")] = "5s",
+    keep: Annotated[str, typer.Option(help="How far back every point stays restorable.")] = "7d",
+    base_interval: Annotated[
+        str, typer.Option(help="Longest time between two bases. A shorter time makes restores faster.")
+    ] = "1d",
+    encrypt_to: Annotated[
+        list[str] | None,
+        typer.Option(help="Encrypt to this age public key. Repeat the option for several keys.", show_default=False),
+    ] = None,
+    owner: Annotated[
+        str, typer.Option(help="Name of this installation. An archiver does not use an archive that has another owner.")
+    ] = "",
+    note: Annotated[str, typer.Option(help="Text to store, unencrypted, with the timeline.")] = "",
+    listen: Annotated[str, typer.Option(help="HOST:PORT on which to serve /metrics, /status and /livez.")] = "",
+    output: OutputOption = Output.TEXT,
+) -> None:
+    """Copy every write to an archive, until the process is stopped.
+
+    The archiver never delays the cluster. If the members or the store are unavailable, it logs the problem and keeps
+    trying. It needs temporary space in TMPDIR: twice the size of the data, and 1 GiB for outages of the store.
+
+    Examples:
+
+      oarlock archive run /mnt/archive --token-file token
+
+      oarlock archive run s3://backups/prod --token-file token --keep 30d --listen :2382
+    """
+    from oarlock.archive.writing.archiver import Archiver
+
+    settings = ArchiverSettings(
+        interval_seconds=_seconds(interval, "--interval"),
+        keep_seconds=_seconds(keep, "--keep"),
+        base_seconds=_seconds(base_interval, "--base-interval"),
+        recipients=tuple(encrypt_to or ()),
+        owner=argument_text(owner, "--owner").strip(),
+        note=argument_text(note, "--note").strip(),
+    )
+    try:
+        parse_recipients(settings.recipients)
+    except ArchiveError as error:
+        raise CommandError(str(error), USAGE) from None
+    token = read_token(token_file)
+    current_token = (lambda: read_token(token_file)) if token_file.is_file() else lambda: token  # A pipe is read once.
+    archiver = Archiver(open_store(url), split_endpoints(peer), current_token, settings)
+    address = _parse_address(listen) if listen else None
+    os.umask(os.umask(0) | 0o007)  # An archive contains all data, so other users must not read it.
+    log_format = log_setup.LogFormat.JSON if output is Output.JSON else log_setup.LogFormat.CONSOLE
+    log_setup.configure(log_format, log_setup.LogLevel.INFO)
+    try:
+        asyncio.run(_run_until_signal(archiver, address))
+    except OSError as error:
+        raise CommandError(error.strerror or str(error)) from None
+    if archiver.state.spool_bytes or not archiver.state.is_restorable:
+        reason = archiver.state.status().message or "an upload had not finished"
+        raise CommandError(f"the archive does not have the latest writes: {reason}")
+
+
+async def _run_until_signal(archiver: Archiver, address: tuple[str, int] | None) -> None:
+    stop = asyncio.Event()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(number, stop.set)
+    async with AsyncExitStack() as stack:
+        if address is not None:
+            from oarlock.api.server import Servers, bind
+            from oarlock.archive.status_server import StatusApp
+
+            stack.push_async_callback((await Servers.start_embedded(StatusApp(archiver.state), bind(*address))).stop)
+        await archiver.run(stack.enter_context(scratch_directory()), stop)
+
+
+def _seconds(text: str, option: str) -> float:
+    try:
+        seconds = parse_duration(text).total_seconds()
+    except ValueError as error:
+        raise CommandError(f"{option}: {error}", USAGE) from None
+    if seconds < MIN_SECONDS:
+        raise CommandError(f"{option} must be at least {MIN_SECONDS}s", USAGE)
+    return seconds
+
+
+def _parse_address(text: str) -> tuple[str, int]:
+    host, colon, port = text.rpartition(":")
+    if not colon or not port.isdecimal() or not 0 < int(port) < 1 << 16:
+        raise CommandError(f"--listen {text!r} is not valid: use HOST:PORT, or :PORT for all addresses", USAGE)
+    return host.strip("[]"), int(port)

@@ -1,1 +1,0 @@
-"""Implements the subcommands of `oarlock`, with one module for each group of commands."""

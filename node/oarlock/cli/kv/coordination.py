@@ -1,0 +1,214 @@
+"""Implements `oarlock watch`, `txn` and `lease` on top of the Python client."""
+
+from __future__ import annotations
+
+import codecs
+import contextlib
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+import typer
+
+from oarlock.cli.command_base import OutputCommand
+from oarlock.cli.connections import connect
+from oarlock.cli.inputs import read_body
+from oarlock.cli.kv.keys import key_text
+from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
+from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, print_change, print_result
+from oarlock.cli.safe_text import json_field, number, text_field
+from oarlock.client import Change, Error
+from oarlock.client.command_client import CommandClient
+from oarlock.client.diagnostics import UNKNOWN_SENTENCE
+from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
+
+lease = typer.Typer(help="Manage leases. When a lease expires, its keys are deleted.", no_args_is_help=True)
+
+LeaseArgument = Annotated[
+    str, typer.Argument(help="The lease ID, as printed by `oarlock lease grant`.", show_default=False)
+]
+
+
+@contextlib.contextmanager
+def open_client(endpoints: list[str], token: str | None, *, write: bool = True) -> Iterator[CommandClient]:
+    """Yields a client, and converts its errors to CommandError.
+
+    Pass `write=False` for a command that only reads. Its errors then never say that a write may have been applied.
+    """
+    client = connect(endpoints, token)
+    try:
+        with client:
+            yield client
+    except Error as e:
+        problem = {"code": e.code, "status": e.status, "retryable": e.retryable}
+        unknown = write and e.outcome == "unknown"
+        end = f" {UNKNOWN_SENTENCE}" if unknown else ""
+        raise CommandError(f"{e} ({e.code}).{end}", UNKNOWN if unknown else FAILED, problem=problem) from None
+
+
+def watch(
+    key: Annotated[str, typer.Argument(help="The key to watch, or the key prefix with --prefix.")] = "",
+    endpoint: EndpointOption = DEFAULT_ENDPOINTS,
+    client_token: ClientTokenOption = None,
+    prefix: Annotated[
+        bool, typer.Option("--prefix", "-p", help="Treat KEY as a prefix, and watch all keys that start with it.")
+    ] = False,
+    since: Annotated[
+        int | None, typer.Option("--from", help="Start at this revision instead of with the next change.", min=1)
+    ] = None,
+    output: OutputOption = Output.TEXT,
+) -> None:
+    """Watch a key or a prefix, and print each change until interrupted.
+
+    Each line contains these tab-separated fields: the revision, `put` or `delete`, and the key. The line for a put has
+    the value as a fourth field.
+
+    Examples:
+
+      oarlock watch app/config
+
+      oarlock watch app/ --prefix --from 42
+    """
+    if not key and not prefix:
+        raise CommandError("no key was given: name a key, or use --prefix to watch all keys", USAGE)
+    key = key_text(key)
+    with open_client(endpoint, client_token, write=False) as client:
+        changes = client.watch(prefix=key, since=since) if prefix else client.watch(key, since=since)
+        for change in changes:
+            print_result(_format_change(change, output))
+
+
+def _format_change(change: Change, output: Output) -> str:
+    key = change.key.encode("utf-8", "surrogateescape")
+    if output is Output.JSON:
+        body = {"revision": change.revision, "type": change.type, **json_field("key", key)}
+        if change.type == "put":
+            body |= {**json_field("value", change.value), "version": change.version}
+        return json.dumps(body)
+    fields = (key, change.value) if change.type == "put" else (key,)
+    return "\t".join([str(change.revision), change.type, *map(text_field, fields)])
+
+
+def txn(
+    file: Annotated[
+        Path | None,
+        typer.Argument(help="JSON file with the request body of POST /v1/txn. If it is '-' or omitted, stdin is read."),
+    ] = None,
+    endpoint: EndpointOption = DEFAULT_ENDPOINTS,
+    client_token: ClientTokenOption = None,
+    output: OutputOption = Output.TEXT,
+) -> None:
+    """Run a transaction and print the response as JSON.
+
+    If all comparisons in "if" are true, the operations in "then" are applied. Otherwise, the operations in "else" are
+    applied.
+
+    Examples:
+
+      echo '{"if": [{"key": "a", "exists": false}], "then": [{"put": "a", "value": "1"}]}' | oarlock txn
+
+      oarlock txn move.json
+    """
+    body = _transaction(read_body(None if file == Path("-") else file, "the transaction", CEILING_REQUEST_BYTES))
+    with open_client(endpoint, client_token) as client:
+        print_result(json.dumps(client.transact(body)), changed=True)
+
+
+def _transaction(saved: bytes) -> bytes:
+    """Converts the user's JSON text to UTF-8 without changing its content. Raises CommandError if it is not JSON.
+
+    The JSON is not decoded into Python values and serialized again, because that could round numbers. It would also
+    drop a duplicate JSON key, which the member must see in order to reject the request.
+    """
+    utf16 = saved.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # Windows PowerShell saves files this way.
+    try:
+        return bytes(msgspec.json.decode(saved.decode("utf-16" if utf16 else "utf-8-sig"), type=msgspec.Raw))
+    except UnicodeDecodeError as e:
+        raise CommandError(f"the transaction is not UTF-8 at byte {e.start}: save it as UTF-8", USAGE) from None
+    except (msgspec.DecodeError, RecursionError) as e:
+        raise CommandError(f"the transaction is not valid JSON: {e}", USAGE) from None
+
+
+def _lease_id(argument: str) -> str:
+    """Returns the argument unchanged if it is a hexadecimal lease ID, and raises CommandError otherwise."""
+    if not re.fullmatch(r"[0-9A-Fa-f]{1,16}", argument):
+        raise CommandError(f"{argument!r} is not a lease ID: give the hexadecimal ID that `lease grant` printed", USAGE)
+    return argument
+
+
+@lease.command("grant", cls=OutputCommand)
+def grant(
+    ttl: Annotated[
+        float, typer.Argument(help="Seconds until the lease expires, unless it is kept alive.", show_default=False)
+    ],
+    endpoint: EndpointOption = DEFAULT_ENDPOINTS,
+    client_token: ClientTokenOption = None,
+    output: OutputOption = Output.TEXT,
+) -> None:
+    """Create a lease and print its lease ID.
+
+    Examples:
+
+      oarlock lease grant 60
+
+      oarlock put services/web/1 10.0.0.7:80 --lease $(oarlock lease grant 60)
+    """
+    with open_client(endpoint, client_token) as client:
+        name = client.grant_lease(ttl)
+        print_change(name, {"lease": name, "ttl_seconds": ttl}, output)
+
+
+@lease.command("keepalive", cls=OutputCommand)
+def keepalive(
+    name: LeaseArgument,
+    endpoint: EndpointOption = DEFAULT_ENDPOINTS,
+    client_token: ClientTokenOption = None,
+    output: OutputOption = Output.TEXT,
+) -> None:
+    """Renew a lease once, which restarts its TTL.
+
+    Examples:
+
+      oarlock lease keepalive 6422f970532205b6
+    """
+    with open_client(endpoint, client_token) as client:
+        client.renew_lease(_lease_id(name))
+
+
+@lease.command("list", cls=OutputCommand)
+def list_leases(
+    endpoint: EndpointOption = DEFAULT_ENDPOINTS,
+    client_token: ClientTokenOption = None,
+    output: OutputOption = Output.TEXT,
+) -> None:
+    """List all leases with their TTL in seconds.
+
+    Examples:
+
+      oarlock lease list
+    """
+    with open_client(endpoint, client_token, write=False) as client:
+        for info in client.list_leases():
+            print_result(
+                json.dumps(info) if output is Output.JSON else f"{info['lease']}\t{number(info['ttl_seconds'])}"
+            )
+
+
+@lease.command("revoke", cls=OutputCommand)
+def revoke(
+    name: LeaseArgument,
+    endpoint: EndpointOption = DEFAULT_ENDPOINTS,
+    client_token: ClientTokenOption = None,
+    output: OutputOption = Output.TEXT,
+) -> None:
+    """Revoke a lease and delete its keys.
+
+    Examples:
+
+      oarlock lease revoke 6422f970532205b6
+    """
+    with open_client(endpoint, client_token) as client:
+        client.revoke_lease(_lease_id(name))

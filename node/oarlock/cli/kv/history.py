@@ -1,0 +1,133 @@
+"""Implements `oarlock history`, which shows when a key was changed and by which caller."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterator, Mapping
+from typing import Annotated, Any
+
+import msgspec
+import typer
+
+from oarlock.base.times import format_time
+from oarlock.cli.connections import connect
+from oarlock.cli.kv.keys import KeyArgument, key_text
+from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
+from oarlock.cli.output import USAGE, CommandError, Output, print_note, print_result
+from oarlock.cli.safe_text import escaped, json_text, table, text_field
+from oarlock.client.command_client import CommandClient
+from oarlock.client.diagnostics import call_error
+from oarlock.client.encoding import query_of
+
+PAGE_CHANGES = 100  # A member returns at most this many changes in one response.
+
+_COLUMNS = ("REVISION", "TIME", "CALLER", "CHANGE", "BYTES", "VALUE")
+_UNKNOWN = "(unknown)"
+# A token's name cannot contain parentheses, so these labels are unambiguous.
+_UNNAMED_CALLERS = {
+    "token": "(another token)",
+    "anonymous": "(anonymous)",
+    "lease_expiry": "(lease expiry)",
+    "cluster": "(cluster)",
+}
+
+
+class _History(msgspec.Struct, omit_defaults=True):
+    """One or more pages of `GET /v1/history`. Release 0.3.0 does not send `recording`."""
+
+    changes: list[dict[str, Any]]
+    more: bool
+    compact_revision: int
+    revision: int
+    recording: bool | None = None
+
+
+def history(
+    key: KeyArgument,
+    endpoint: EndpointOption = DEFAULT_ENDPOINTS,
+    client_token: ClientTokenOption = None,
+    limit: Annotated[int, typer.Option("--limit", "-n", help="Maximum number of changes to show.", min=1)] = 100,
+    before: Annotated[int | None, typer.Option(help="Show only the changes before this revision.", min=1)] = None,
+    output: OutputOption = Output.TEXT,
+) -> None:
+    """Show who changed a key, and when.
+
+    The command lists the key's retained writes and deletions, newest first, with times in UTC. Callers have names only
+    if authentication is enabled, and only an administrator sees the names of other tokens.
+
+    Examples:
+
+      oarlock history app/config
+
+      oarlock history app/config --limit 1 --json
+
+      oarlock history app/config --before 42
+    """
+    if not (text := key_text(key)):
+        raise CommandError("the key is empty", USAGE)
+    found = _read_history(connect(endpoint, client_token), text, before, limit)
+    if output is Output.JSON:
+        print_result(json_text(msgspec.json.encode(found)))
+        return
+    if found.changes:
+        print_result(table([_COLUMNS, *map(_row, found.changes)]))
+    for note in _notes(found, before):
+        print_note(note)
+
+
+def _read_history(client: CommandClient, key: str, before: int | None, limit: int) -> _History:
+    """Returns up to `limit` changes, with the other fields of the last page. Raises CallError."""
+    changes: list[dict[str, Any]] = []
+    while True:
+        parameters = {"key": key, "limit": str(min(limit - len(changes), PAGE_CHANGES))}
+        if before is not None:
+            parameters["before"] = str(before)
+        response = client.read("/v1/history" + query_of(parameters))
+        if response.status_code != 200:
+            raise call_error(response, write=False)
+        try:
+            page = msgspec.json.decode(response.content, type=_History)
+        except msgspec.DecodeError:
+            raise CommandError("the response was truncated: run the command again", reason="no_answer") from None
+        changes += page.changes
+        if not page.more or len(changes) >= limit:
+            return msgspec.structs.replace(page, changes=changes)
+        before = changes[-1]["mod_revision"]
+
+
+def _row(change: Mapping[str, Any]) -> tuple[object, ...]:
+    when = format_time(change["time_ms"]) if "time_ms" in change else _UNKNOWN
+    caller = caller_text(change.get("caller", ""), change.get("caller_type", ""))
+    action = "create" if change.get("version") == 1 else change["type"]
+    return change["mod_revision"], when, caller, action, change.get("size", "-"), _value_preview(change)
+
+
+def caller_text(token_name: str, caller_type: str) -> str:
+    return escaped(token_name) or _UNNAMED_CALLERS.get(caller_type, _UNKNOWN)
+
+
+def _value_preview(change: Mapping[str, Any]) -> str:
+    if "size" not in change:  # The member omits the previews after several large values.
+        return "..." if change["type"] == "put" else ""
+    start = change["preview"].encode() if "preview" in change else base64.b64decode(change["preview_b64"])
+    return text_field(start) + ("..." if len(start) < change["size"] else "")
+
+
+def _notes(found: _History, before: int | None) -> Iterator[str]:
+    """Yields an explanation for each kind of information that is missing from the table."""
+    if not found.changes:
+        yield "The key has no retained changes" + (f" before revision {before}." if before else ".")
+    if found.more:
+        yield f"Older changes exist. To see them, raise --limit, or pass --before {found.changes[-1]['mod_revision']}."
+    elif found.compact_revision:
+        # Even if the oldest change created the key, the key may have existed and been deleted before.
+        lost = "Older changes" if found.changes and found.changes[-1].get("version") != 1 else "Any older changes"
+        yield f"{lost} of the key were discarded when the history was compacted at revision {found.compact_revision}."
+    if all("time_ms" in change for change in found.changes):
+        return
+    if found.recording is None:
+        yield "The member runs Oarlock 0.3.0, which records neither times nor callers. Upgrade all members."
+    elif not found.recording:
+        yield "Times and callers are not recorded until all members are upgraded and the cluster version is not held."
+    else:
+        yield "The time and the caller are unknown for changes from before an upgrade or an import from etcd."
