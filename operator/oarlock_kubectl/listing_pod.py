@@ -22,8 +22,10 @@ from oarlock_operator.api.archive import RestoreTarget
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.destination import Destination
 from oarlock_operator.api.spec import Spec
-from oarlock_operator.backups import job_pod, listing_format, store_mounts
+from oarlock_operator.backups import listing_format
 from oarlock_operator.backups.job_protocol import ORDER_VARIABLE, JobOrder, JobOutcome, Rehearsal
+from oarlock_operator.backups.jobs import pod as job_pod
+from oarlock_operator.backups.jobs import store_mounts
 from oarlock_operator.backups.listing_format import CatalogEntry
 
 PAUSE_SECONDS, LOG_SECONDS = 1.0, 120.0

@@ -12,8 +12,8 @@ from tests.apiserver.support import S3, SPEC, TAKEN, available, backup, cluster,
 
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
-from oarlock_operator.backups.job_pod import RESOURCES
 from oarlock_operator.backups.job_protocol import BackupManifest, JobOutcome
+from oarlock_operator.backups.jobs.pod import RESOURCES
 from oarlock_operator.backups.observed_state import BackupRecord
 from oarlock_operator.backups.reconcile import BackupReconciler
 from oarlock_operator.metrics import Metrics

@@ -31,8 +31,9 @@ from oarlock_operator.api.archive import ArchiveStatus
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.api.status import Status
 from oarlock_operator.archiver.observe import ArchiverObserver
-from oarlock_operator.backups import job_manifest, observed_state
+from oarlock_operator.backups import observed_state
 from oarlock_operator.backups.job_protocol import JobOrder
+from oarlock_operator.backups.jobs import manifest as job_manifest
 from oarlock_operator.controller import act, observe
 from oarlock_operator.controller.namespace_limits import choose_defaults
 from oarlock_operator.diagnosis.diagnose import diagnose

@@ -9,8 +9,8 @@ from tests.operator.builders import NAME, world
 from tests.support.network_policies import open_ports
 
 from oarlock_operator.api.spec import Spec
-from oarlock_operator.backups.job_manifest import build_backup_job, build_restore_job
 from oarlock_operator.backups.job_protocol import JobOrder
+from oarlock_operator.backups.jobs.manifest import build_backup_job, build_restore_job
 from oarlock_operator.backups.observed_state import ObservedBackups, parse_backup
 from oarlock_operator.resources.network_policy import build_policy
 from oarlock_operator.resources.statefulset import build_template

@@ -14,8 +14,8 @@ from collections.abc import Mapping
 from .. import names
 from ..api.archive import Archive
 from ..api.base import Manifest
-from ..backups import job_pod
 from ..backups.job_protocol import ROOT_CA, S3_SECRET, SECRETS, ArchiveNote, format_archive_url
+from ..backups.jobs import pod as job_pod
 from ..backups.recorded_spec import record_spec
 from ..diagnosis.hibernation import list_ordinals
 from ..diagnosis.tls_migration import find_target_stage

@@ -19,7 +19,7 @@ from oarlock.wire.archive_models import ArchiverStatus
 from .. import names
 from ..api.archive import Archive
 from ..api.base import Manifest
-from ..backups.job_admission import build_variants, find_admitted_variant
+from ..backups.jobs.admission import build_variants, find_admitted_variant
 from ..backups.observe import read_kubernetes_identity
 from ..k8s.client import Kube, KubeError
 from ..resources.common import covers, is_orphaned, is_owned

@@ -19,8 +19,9 @@ from ..k8s.client import Kube, KubeError
 from ..resources.common import is_owned
 from ..state.observed import Cluster
 from ..state.tls_stage import stage_of_template
-from . import final_backup, job_states, observed_state, restore_plan
+from . import final_backup, observed_state, restore_plan
 from .job_protocol import ROOT_CA, JobProgress, identify_kubernetes
+from .jobs import states as job_states
 from .observed_state import DeletingCluster, Job, ObservedBackups
 
 log = structlog.get_logger(__name__)

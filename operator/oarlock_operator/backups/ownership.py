@@ -19,8 +19,8 @@ from datetime import timedelta
 from pydantic import ValidationError
 
 from .. import names
-from .job_manifest import inherit_settings
 from .job_protocol import BackupManifest
+from .jobs.manifest import inherit_settings
 from .observed_state import Backup, BackupRecord, ObservedBackups, job_of, parse_timestamp
 
 SAME_RESTORE = timedelta(hours=1)

@@ -23,8 +23,8 @@ from ..api.backup import BackupOptions, BackupSpec
 from ..api.base import Manifest
 from ..state.tls_stage import TlsStage
 from . import ownership, recorded_spec
-from .job_manifest import FINISHED_TTL_SECONDS, build_backup_job
 from .job_protocol import NOT_OWNER, BackupOwner, JobOrder, MemberAddress, format_location
+from .jobs.manifest import FINISHED_TTL_SECONDS, build_backup_job
 from .observed_state import (
     Backup,
     Job,

@@ -33,7 +33,7 @@ from ..status.cluster_status import StatusChange
 from ..status.condition_metrics import ObjectConditions
 from . import final_backup, observed_state, plan, restore_plan
 from . import status as statuses
-from .job_admission import REJECTED, find_admitted_variant
+from .jobs.admission import REJECTED, find_admitted_variant
 from .observe import ProgressFetcher, observe_backups
 from .observed_state import Backup, ObservedBackups, Schedule
 from .plan import AnnotateBackup, CreateObject, EndJob, EndPod, ExpireBackup, HoldBackup, ReleaseBackup

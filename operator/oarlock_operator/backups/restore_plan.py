@@ -16,10 +16,10 @@ from ..api.destination import Destination
 from ..api.status import RestoreStatus
 from ..state.observed import Cluster
 from ..state.tls_stage import TlsStage
-from .job_manifest import build_restore_job
-from .job_pod import CONTAINER
 from .job_protocol import ORDER_VARIABLE, BootstrapParameters, JobOrder, MemberAddress
-from .job_stalls import detect_stall
+from .jobs.manifest import build_restore_job
+from .jobs.pod import CONTAINER
+from .jobs.stalls import detect_stall
 from .observed_state import Job, ObservedBackups, find_pending_restore
 from .plan import BackupStep, EndJob, plan_job
 

@@ -17,7 +17,7 @@ from ..status import kstatus
 from ..status.conditions import ConditionValue
 from . import ownership
 from .job_protocol import BackupManifest
-from .job_stalls import detect_stall
+from .jobs.stalls import detect_stall
 from .observed_state import (
     Backup,
     Job,

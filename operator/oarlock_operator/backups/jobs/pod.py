@@ -8,13 +8,13 @@ from __future__ import annotations
 import hashlib
 from typing import Any
 
-from .. import names
-from ..api.archive import RestoreTarget
-from ..api.base import Manifest
-from ..api.destination import Destination
-from ..api.job import JobSettings
-from ..api.spec import Spec
-from .job_protocol import EPHEMERAL_VARIABLE, IDENTITY, NAMESPACE_VARIABLE, SECRETS
+from ... import names
+from ...api.archive import RestoreTarget
+from ...api.base import Manifest
+from ...api.destination import Destination
+from ...api.job import JobSettings
+from ...api.spec import Spec
+from ..job_protocol import EPHEMERAL_VARIABLE, IDENTITY, NAMESPACE_VARIABLE, SECRETS
 from .store_mounts import build_store_mounts
 
 USER = 65532

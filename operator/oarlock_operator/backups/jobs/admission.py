@@ -9,9 +9,9 @@ from __future__ import annotations
 import copy
 from collections.abc import Iterator
 
-from ..api.base import Manifest
-from ..k8s.client import Kube, KubeError
-from .job_pod import IDS, RESOURCES, SECURITY
+from ...api.base import Manifest
+from ...k8s.client import Kube, KubeError
+from .pod import IDS, RESOURCES, SECURITY
 
 REJECTED = (400, 403, 422)
 

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from ..api.destination import Destination
-from .job_protocol import CLAIM, S3_SECRET
+from ...api.destination import Destination
+from ..job_protocol import CLAIM, S3_SECRET
 
 S3_KEYS = {"AWS_ACCESS_KEY_ID": False, "AWS_SECRET_ACCESS_KEY": False, "AWS_SESSION_TOKEN": True}  # whether optional
 

@@ -13,12 +13,12 @@ from datetime import UTC, datetime, timedelta
 
 from pydantic import ValidationError
 
-from ..api.base import Manifest
-from ..controller import observe
-from ..state.pod_status import explain_not_running
-from .job_pod import CONTAINER
-from .job_protocol import JobOutcome, JobProgress
-from .observed_state import Job, parse_timestamp
+from ...api.base import Manifest
+from ...controller import observe
+from ...state.pod_status import explain_not_running
+from ..job_protocol import JobOutcome, JobProgress
+from ..observed_state import Job, parse_timestamp
+from .pod import CONTAINER
 
 SLOW_START = timedelta(minutes=1)
 _NEVER = datetime.min.replace(tzinfo=UTC)

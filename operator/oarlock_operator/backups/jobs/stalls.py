@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from ..status.conditions import ConditionValue
-from .observed_state import Job, ObservedBackups
+from ...status.conditions import ConditionValue
+from ..observed_state import Job, ObservedBackups
 
 
 def detect_stall(view: ObservedBackups, name: str, job: Job | None) -> ConditionValue | None:

@@ -17,13 +17,13 @@ import hashlib
 import json
 from typing import Any
 
-from .. import names, quantities
-from ..api.job import JobSettings
-from ..state.observed import Cluster
-from . import job_pod
-from .job_pod import cluster_settings, dump_settings
-from .job_protocol import ORDER_VARIABLE, SCRATCH_VARIABLE, JobOrder
-from .observed_state import Backup, ObservedBackups
+from ... import names, quantities
+from ...api.job import JobSettings
+from ...state.observed import Cluster
+from ..job_protocol import ORDER_VARIABLE, SCRATCH_VARIABLE, JobOrder
+from ..observed_state import Backup, ObservedBackups
+from . import pod as job_pod
+from .pod import cluster_settings, dump_settings
 
 FINISHED_TTL_SECONDS = 600
 RESTORE_SECONDS = 24 * 3600

@@ -1,0 +1,1 @@
+"""oarlock_operator.backups.jobs"""
