@@ -9,7 +9,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.unit.tls_support import listening
+from tests.unit.tls.support import listening
 
 from oarlock.cli.dev.ca import DevCa
 from oarlock.client.diagnostics import connect_failed

@@ -12,11 +12,11 @@ TEST_IMPORT = re.compile(r"^ *(?:from|import) (?:tests|\.)(?:[\w., ]*|\S* import
 @pytest.mark.parametrize(
     "source",
     [
-        "from tests.unit.test_tls import listening",
+        "from tests.unit.tls.test_tls import listening",
         "from tests.unit import tls_support, test_tls",
         "from tests.unit import (\n    test_tls,\n)",
         "from .test_tls import listening",
-        "def later():\n    import tests.unit.test_tls",
+        "def later():\n    import tests.unit.tls.test_tls",
     ],
 )
 def test_import_of_a_test_module_is_recognized(source: str) -> None:

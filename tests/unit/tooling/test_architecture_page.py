@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 SOURCES = [*(ROOT / "node").rglob("*.py"), *(ROOT / "operator").rglob("*.py")]
 NAMES = set(re.findall(r"`([\w./]+)`", (ROOT / "docs/architecture.md").read_text()))
 

@@ -15,7 +15,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from tests.support.tls_files import read_certificate, read_credentials
-from tests.unit.tls_support import listening
+from tests.unit.tls.support import listening
 
 from oarlock.api.http.asgi import CERTIFICATE, Message, Receive, Scope, Send, respond
 from oarlock.api.peer_port import RequireCertificate

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.support import manual
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 CALL = re.compile(r'(?:\blog|get_logger\(\))\.(\w+)[(,]\s*"([^"]*)"')
 
 

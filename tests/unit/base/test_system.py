@@ -23,7 +23,7 @@ from oarlock.base import system
 from oarlock.cli.backup import download_target
 from oarlock.storage.filesystem import RealFiles, replace_file
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 DSYNC, FULLFSYNC = 2, 51
 UNSUPPORTED = [errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY]
 
