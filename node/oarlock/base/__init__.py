@@ -1,1 +1,7 @@
-"""oarlock.base"""
+"""Provides the low-level utilities that the other packages share, such as logging and operating system calls.
+
+A member writes its log events through `log`, an `EventLogger`. A long-running process calls `write_in_background` at
+startup, so that a slow reader of its output cannot block it. `system` wraps the calls that differ between platforms,
+and `child_process` is the only way to start a Python child process. The package also declares the types of metrics, and
+parses times and durations. It imports no other package of Oarlock, so every package may use it.
+"""

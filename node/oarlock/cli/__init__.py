@@ -1,4 +1,16 @@
-"""Implements the `oarlock` command, which runs members and calls their HTTP APIs. The logic is in other packages."""
+"""Implements the `oarlock` command, which runs members, calls their HTTP APIs, and works with backups.
+
+`main` calls `build_app`, which imports only the requested command, because importing all commands would take longer
+than a typical command's work. Each subpackage implements a group of commands, except for the shared helpers in
+`process`. Commands reach the client port through `connect`, and the peer port through `connect_admin`. They raise
+`CommandError` or `CallError`, which `OutputCommand` reports as text or JSON.
+
+Invariants:
+* Results go to stdout, and all other messages go to stderr.
+* The exit code is 2 for a usage error, 1 if a request was certainly not applied, and 3 if its outcome is unknown. See
+  safety rule 8 (write outcomes). `oarlock lock` and `oarlock elect` also pass on their command's exit status.
+* Tokens and passwords are removed from messages, and terminal control characters are escaped.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Python client for Oarlock's key-value store and for custom state machines.
+"""Provides the Python client for Oarlock's key-value store and for custom state machines.
 
     from oarlock.client import Client
 
@@ -9,9 +9,14 @@
         with store.lock("nightly", ttl=10) as lock: ...                          # renewed in the background
         store.do(Bank.transfer, "ann", "bob", 5)                                 # a custom state machine's command
 
-`AsyncClient` has the same methods for asyncio. The client retries a write on other members until the timeout expires.
-Every write carries an idempotency key, so it is never applied twice. A failed call raises `oarlock.Error`. This package
-imports none of the server's modules.
+`AsyncClient` has the same methods for asyncio. Both clients behave the same, because they only perform the requests and
+pauses that the generators of `Calls` and `Retrier` yield. A failed call raises `oarlock.Error`.
+
+Invariants:
+* A write is retried on other members until the timeout expires. All attempts carry the same idempotency key, so the
+  write is never applied twice.
+* An error has the outcome `not_applied` only if no attempt was applied. See safety rule 8 (write outcomes).
+* This package imports none of the server's modules.
 """
 
 from oarlock.client.aio import AsyncClient

@@ -1,1 +1,10 @@
-"""Stores backups and archives in a directory or in an S3 bucket. Only `bucket` needs the package obstore."""
+"""Stores backups and archives in a directory or in an S3 bucket.
+
+Callers use the asynchronous `BackupStore` protocol, which `Folder` and `Bucket` implement. `open_url` selects the
+implementation for a path or an `s3://` URL. Only `Bucket` needs the optional package obstore, so `open_url` imports it
+on demand. A member's own data directory belongs to `oarlock.storage` instead.
+
+Invariants:
+* An object appears under its final name only when it is complete and durable, and it is never overwritten.
+* Data is streamed, so a snapshot is never held in memory in full.
+"""

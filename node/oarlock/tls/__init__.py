@@ -1,8 +1,14 @@
-"""Certificates and TLS contexts for the member, the client and the operator (docs/guides/tls.md).
+"""Builds and checks the certificates and TLS contexts of the member, the client and the operator.
 
-* `pem` reads PEM files, and `contexts` builds TLS contexts from their content.
-* `ca` issues certificates, and `checks` finds the reasons why a certificate would be rejected. These two modules are
-  not imported here, because they load `cryptography`, which would slow down the start of every command.
+A member reads its files with `read_pem`, and passes their content to `build_credentials`. A client uses
+`client_context`. When the files change, new contexts are built, and established connections are not affected. `ca`
+issues certificates, and `checks` finds the reasons why a certificate would be rejected. These two modules are not
+imported here, because they load `cryptography`, which would slow down the start of every command. For the user's view,
+see docs/guides/tls.md.
+
+Invariants:
+* An incomplete or damaged PEM block raises `TlsError` and is never skipped, because the file may be half written.
+* A context from this package verifies certificates in the same way on every version of Python.
 """
 
 from oarlock.tls.client_names import certificate_name

@@ -1,5 +1,13 @@
-"""Defines the request and response bodies of the client and admin APIs, the token format, and the quorum recovery
-steps.
+"""Defines the JSON bodies that members, the command-line tools and the operator exchange.
 
-Members, clients and the operator all use this package, so it performs no I/O and does not import any server code.
+The models cover the admin API, the status and token routes of the client port, the reports of the archiver, and the
+error body `Problem`. Start with `StatusResponse`. Conclusions that several programs must draw from a status in the same
+way are here too, such as `explain_unable_to_serve` and `summarize_machine`. The bodies of the key-value routes are
+defined next to their handlers in `oarlock.api.kv`.
+
+Invariants:
+* The package performs no I/O and imports no server code, because the operator also uses it.
+* Request models reject unknown fields, so that a misspelled field is not silently ignored.
+* Response models ignore unknown fields, so that an older program can read the responses of a newer member. The
+  exception is `MemberModel`, which is part of both requests and responses.
 """

@@ -1,8 +1,10 @@
-"""Holds what the HTTP/1.1 and HTTP/2 connections of all ports share. This package knows neither protocol.
+"""Accepts, limits and closes the connections of all ports. The subpackages `http1` and `http2` implement the protocols.
 
-`output` sends a connection's bytes, detects a client that has stopped reading, and closes the connection. `connections`
-defines what a port requires of its connections, checks their time limits, and makes room for new connections.
+`Acceptor` accepts a port's connections, and `sweep_connections` checks their time limits once per second. Each protocol
+implements `Connection`, and sends its bytes through a `ConnectionOutput`, which also counts them toward the memory
+budget. The modules of this package that lie outside the subpackages import neither protocol.
 
-* A protocol writes and closes only through its `ConnectionOutput`, so closing never truncates a response.
+Invariants:
+* A protocol writes and closes only through its `ConnectionOutput`, which closes only after its output has been sent.
 * A client that stops reading is disconnected in bounded time, whether its connection is open or closing.
 """

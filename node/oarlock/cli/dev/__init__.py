@@ -1,11 +1,13 @@
-"""Runs the local cluster of `oarlock dev`.
+"""Runs the local cluster of `oarlock dev`, whose members are real processes with real data directories.
 
-* `members` starts and stops the member processes, and `formation` turns them into a cluster.
-* `playground` serves the web console, with controls that kill, pause and restart the members. `pausing` pauses a
-  member safely.
-* `monitor` shows elections and state changes, and `log_reports` shows the failures that the members log.
-* `inspection` loads the user's state machine class in a separate process, which runs the module `probe`.
-  `import_tracking` finds the source files of the class.
-* `reloading` decides what happens to the members and their data after a source file has changed.
-* `hints` builds the example requests, and `terminal` prints the events.
+The command `dev` starts the processes through `Members`, and `form_cluster` joins them through the admin API. The main
+thread owns the processes, and then repeats three steps. `Monitor` shows elections, state changes and logged failures.
+`Reloader` restarts the members after a source file has changed. Finally, the thread performs the next action that was
+requested in the `playground`, which serves the web console from another thread.
+
+Invariants:
+* The members exit when the command exits, even if the command is killed or a member is paused.
+* `Inspector` loads the user's class in a new process, so a faulty class cannot crash the command. A reload stops no
+  member before the new class has been loaded successfully.
+* Data is deleted only if the cluster's directory is temporary.
 """

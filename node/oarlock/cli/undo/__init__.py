@@ -1,1 +1,11 @@
-"""Plans and applies an undo, for `oarlock diff` and `oarlock undo` (safety rule 55, undo)."""
+"""Plans and applies an undo, for `oarlock diff` and `oarlock undo` (safety rule 55, undo).
+
+`compared` lists the differences between the running cluster and an earlier state from its history, a backup or an
+archive. The command `undo` stores them in a `Plan`, which is a private SQLite file, and asks for confirmation.
+`execute` then writes the old values as new revisions. A large undo needs several transactions, so it is not atomic.
+
+Invariants:
+* An undo never overwrites a change that was made after its plan.
+* An undo skips keys that have a lease in either state, so it never revives a lock.
+* Only a confirmed plan is saved, and a saved plan can be resumed after an interruption.
+"""

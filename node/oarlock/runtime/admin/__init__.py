@@ -1,1 +1,13 @@
-"""Administrative operations: bootstrap, membership changes, reset, restore and quorum recovery."""
+"""Implements the administrative operations: bootstrap, membership changes, reset, restore and quorum recovery.
+
+The admin API reaches most of these functions through methods of `Node`. `change_configuration` and `transfer` go
+through the running Raft core. `reset`, `freeze` and `recover_cluster` must also work without a quorum, so they act on
+this member alone. `oarlock.recovery` decides which members to freeze, and which member starts the new cluster.
+
+Invariants:
+* Operations that stop or restart the driver hold the lock `admin.lifecycle`, so they cannot overlap each other or a
+  shutdown.
+* A reset moves the member's data into a quarantine instead of deleting it, and a restore modifies only an Idle member.
+* A restore or a quorum recovery takes effect in one atomic write of the identity file. See safety rule 37 (quorum
+  recovery).
+"""

@@ -1,8 +1,10 @@
 """Implements the playground, which is the web console of `oarlock dev` with extra controls that make members fail.
 
-`oarlock serve` has no playground.
+`serving` runs `PlaygroundApp` in its own thread. `Forwarder` passes the console's API requests to a responsive member,
+and `Load` sends a light stream of writes. `oarlock serve` has no playground.
 
-* `server` runs the web server in a thread. `guards` checks each request, and `app` then routes it.
-* `actions` kills, pauses, resumes and restarts members in the main thread, which owns the processes.
-* `forwarding` passes the console's API requests to a responsive member, and `load` sends a light stream of writes.
+Invariants:
+* Only the main thread kills, pauses, resumes and restarts members. `Actions` passes the requests to that thread.
+* The port listens on loopback only. It also checks `Host` and `Origin`, so that another site cannot use the controls.
+* The forwarder has no credentials, so the members apply their usual checks to the browser's requests.
 """
