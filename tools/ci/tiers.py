@@ -256,11 +256,11 @@ WAITING = ("-n", str(int(CORES) * 3 // 2), "--dist", "worksteal")  # tests that 
 COMPILE_NOTICE = "up to 25 min more, to compile a Kubernetes"
 ISOLATED = (host_capabilities.root, host_capabilities.isolation)
 TIERS = (
-    Tier("check", 1, ("tools/check.py",), cpu_bound=True, command=check),
-    Tier("quick", 2, (), command=make_test),
-    Tier("unit", 2, ("tests/unit", "tests/golden"), options=PARALLEL),
-    Tier("property", 3, ("tests/property",), cpu_bound=True, options=PARALLEL),
-    Tier("simulation", 4, ("tests/simulation",), cpu_bound=True, options=("-s",)),
+    Tier("check", 1.5, ("tools/check.py",), cpu_bound=True, command=check),
+    Tier("quick", 2.5, (), command=make_test),
+    Tier("unit", 2.5, ("tests/unit", "tests/golden"), options=PARALLEL),
+    Tier("property", 4, ("tests/property",), cpu_bound=True, options=PARALLEL),
+    Tier("simulation", 5, ("tests/simulation",), cpu_bound=True, options=("-s",)),
     Tier("integration", 8, ("tests/integration",), options=WAITING, preparations=(proxies_and_etcdctl, s3_server)),
     Tier("operator", 4, ("tests/operator",), cpu_bound=True, options=PARALLEL),
     Tier(
@@ -275,7 +275,7 @@ TIERS = (
     ),
     Tier(
         name="charts",
-        minutes=3,
+        minutes=3.5,
         paths=("tests/charts",),  # Some tests run real members, which would lose their leader at the lowest priority.
         options=PARALLEL,
         optional_packages=("prometheus", "chromium"),
@@ -283,7 +283,7 @@ TIERS = (
     ),
     Tier(
         name="console",
-        minutes=3,
+        minutes=2.5,
         paths=("tests/console",),
         command=console,
         packages=(*BROWSER, *PROXIES),
@@ -299,7 +299,7 @@ TIERS = (
     ),
     Tier(
         name="etcd",
-        minutes=5,
+        minutes=4,
         paths=("tests/etcd",),
         options=WAITING,
         packages=(*NETWORKS, *PROXIES, "etcd-server", "etcd-client", "prometheus", "jsonnet", "age", "zstd"),
@@ -314,10 +314,10 @@ TIERS = (
         options=PARALLEL,
         preparations=(kubernetes_if_possible,),
     ),
-    Tier("chaos", 3, ("tests/chaos",), options=("-s",), packages=CHAOS, requirements=ISOLATED),
+    Tier("chaos", 4, ("tests/chaos",), options=("-s",), packages=CHAOS, requirements=ISOLATED),
     Tier(
         name="e2e",
-        minutes=7,
+        minutes=5.5,
         paths=("tests/e2e",),
         options=("-s",),
         packages=(*E2E, *BROWSER),  # `make test-long PART=e2e` prepares this tier for all scenarios.
