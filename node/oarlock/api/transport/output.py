@@ -41,7 +41,7 @@ class ConnectionOutput:
 
     __slots__ = (
         *("_charged_bytes", "_close_timer", "_is_tls", "_pieces", "_progress_at", "_rejected", "_stall_seconds"),
-        *("_unsent_bytes", "account", "closed", "is_closing", "stalled_since", "transport", "write"),
+        *("_stalled_bytes", "_unsent_bytes", "account", "closed", "is_closing", "stalled_since", "transport", "write"),
     )
 
     def __init__(
@@ -53,7 +53,8 @@ class ConnectionOutput:
         self.write: Callable[[bytes], None] = self._write_in_pieces if self._is_tls else transport.write
         self.is_closing: Callable[[], bool] = transport.is_closing
         self.closed = False  # Once it is True, further output is dropped, and the protocol must ignore further input.
-        self.stalled_since: float | None = None  # When the transport's buffer became full.
+        self.stalled_since: float | None = None  # When the client last made progress, while the buffer is full.
+        self._stalled_bytes = 0  # The unsent output at the previous sweep of this stall.
         self._pieces: deque[bytes] = deque()
         self._charged_bytes = 0
         self._close_timer: asyncio.TimerHandle | None = None
@@ -92,7 +93,7 @@ class ConnectionOutput:
         return self._buffered_bytes() + system.unsent_socket_bytes(connection.fileno()) + is_full
 
     def on_paused(self) -> None:
-        self.stalled_since = asyncio.get_running_loop().time()
+        self.stalled_since, self._stalled_bytes = asyncio.get_running_loop().time(), 0
         self._charge()
 
     def on_resumed(self) -> bool:
@@ -165,5 +166,9 @@ class ConnectionOutput:
 
     def _has_stalled(self, now: float) -> bool:
         if self.stalled_since is not None:
+            # A slow client may have to read megabytes before the socket becomes writable again.
+            before, self._stalled_bytes = self._stalled_bytes, self.unsent_bytes()
+            if self._stalled_bytes < before and not self.account.is_heavy:
+                self.stalled_since = now
             return now - self.stalled_since > allowed_stall_seconds(self.account, self._stall_seconds)
         return self._unsent_bytes > 0 and now - self._progress_at > self._stall_seconds

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import socket
 import ssl
+import sys
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 
@@ -161,6 +162,26 @@ def test_a_client_that_never_reads_is_disconnected(contexts, kind, layer):
             server.sweep(31)
             assert server.rejected_connections == {"stalled_answer": 1}
             await until(lambda: not server.connections)
+
+    uvloop.run(check())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs the kernel's count of unsent bytes")
+@pytest.mark.parametrize("kind", ["http1", "http2 tls"])
+def test_a_client_that_keeps_reading_is_not_disconnected(contexts, kind, monkeypatch):
+    """The client reads too little to make the server's socket writable again."""
+    monkeypatch.setitem(LAYERS, "large", (2_000_000, 200_000))
+
+    async def check() -> None:
+        async with unread_response(contexts, kind, "large") as (server, client):
+            server.sweep(1)
+            for _ in range(2):
+                await asyncio.to_thread(client.socket.recv, 1 << 14)
+                await pause()
+            server.sweep(20, 40)
+            assert server.rejected_connections == {}
+            server.sweep(51)
+            assert server.rejected_connections == {"stalled_answer": 1}
 
     uvloop.run(check())
 
