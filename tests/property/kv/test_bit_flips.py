@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -17,6 +18,7 @@ from oarlock.cluster.versions import PAGED_RECORDS_SINCE
 from oarlock.etcd_snapshot.export_buckets import buckets_of
 from oarlock.kv import KvMachine, encode_compact, encode_delete, encode_put, get, list_page
 from oarlock.kv.commands import Compare, DeleteKeys, Enter, GrantLease, Operator, RevokeLease, Target, Txn, encode
+from oarlock.kv.encoding import escape
 from oarlock.kv.leases import leases
 from oarlock.kv.reads import browsing, history
 from oarlock.kv.reads.revision_hash import RevisionHasher
@@ -135,3 +137,24 @@ def test_flipped_bit_never_changes_a_result_and_is_found(tmp_path: Path, seed: i
             for actual, wanted in zip(list(observations(environment)), expected, strict=False):
                 assert actual in (wanted, RecordDamaged), (span, bit)
     assert set(+found) == {"key", "data", "branch"}
+
+
+def test_a_flipped_revision_of_an_old_version_never_hides_a_new_version(tmp_path: Path) -> None:
+    """The search for a key's newest version passes such a record on the left, but an insertion passes on the right."""
+    path = tmp_path / "copy"
+    with closing(Driver(tmp_path / "source", KvMachine())) as driver:
+        driver.version(PAGED_RECORDS_SINCE)
+        driver.commands(*(encode_put(b"key", b"old") for _ in range(200)))
+        driver.environment.copy_to(path)
+    intact, outcomes = path.read_bytes(), set[object]()
+    for found in re.finditer(re.escape(escape(b"key")) + b"\xff{7}", intact):  # in the leaves and in the branch page
+        path.write_bytes(flipped(intact, 8 * (found.end() - 1)))
+        with closing(Environment.open(path, KvMachine())) as environment:
+            try:
+                data = encode_batch(Batch(WALL_MS, (Command(encode_put(b"key", b"new")),)))
+                apply(environment, [Entry(environment.applied.index + 1, 1, EntryKind.COMMANDS, 0, data)])
+                with environment.reader() as trees:
+                    outcomes.add(get(trees, b"key").value)
+            except RecordDamaged:
+                outcomes.add(RecordDamaged)
+    assert outcomes == {b"new", RecordDamaged}

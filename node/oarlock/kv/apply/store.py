@@ -194,7 +194,11 @@ class WritableStore:
         elif self.has_checksums:
             meta, record = add_checksum(tree_key, meta), checked_record(self.trees, position, record)
         self._last_search = _NO_SEARCH
-        self._keys_cursor.put(tree_key, meta)
+        cursor = self._keys_cursor
+        cursor.put(tree_key, meta)
+        # The search for `escaped` has not checked a damaged key that lies between it and `tree_key`.
+        if cursor.prev() and cursor.key() >= escaped:
+            raise damaged(KEYS, cursor.key(), "is out of order")
         if not self._revisions_cursor.put(position, record, True, True, True):
             raise damaged(REVISIONS, position, "cannot be appended, because a later revision exists")
         self._digest += _number(new) - _number(old)
