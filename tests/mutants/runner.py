@@ -37,7 +37,7 @@ def run_mutant(mutant: Mutant) -> Catch:
         if mutant.test:
             shown = ["-q", "--tb=auto", "--color=no"]  # what `verdicts` reads
             plugins = ["-p", "tests.mutants.no_shrinking", "-p", "no:cacheprovider"]
-            command = [sys.executable, "-m", "pytest", "-x", *shown, *plugins, mutant.test]
+            command = [sys.executable, "-m", "pytest", "-x", "--level=long", *shown, *plugins, mutant.test]
         else:
             command = [
                 sys.executable,
