@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from tests.support.encoding import payload_of
 from tests.support.state_machine_driver import TickingClock, never
@@ -114,6 +114,7 @@ def _apply(environment: Environment, entries: list[Entry], chance: random.Random
 
 @settings(max_examples=120, deadline=None)
 @given(commands=st.lists(st.lists(STEP, max_size=6), max_size=12), seed=st.integers(0, 2**32))
+@example(commands=[[("set", "a", 1)], [("pop", "a", 0)]], seed=0)  # Random commands rarely delete a stored row.
 def test_custom_state_machine_matches_a_model_of_plain_dicts(
     tmp_path_factory: pytest.TempPathFactory, commands: list[list[Any]], seed: int
 ) -> None:
