@@ -22,6 +22,7 @@ from oarlock.base import system
 from oarlock.runtime.sharing.memory import EVICTION_SECONDS, Account
 
 PIECE_BYTES: Final = 64 << 10
+READING_BYTES: Final = 32 << 10  # A client with a full buffer makes progress by reading this much.
 CLOSE_CHECK_SECONDS: Final = 0.05  # A closing connection checks this often whether its output has been sent.
 CONFIRMATION_SECONDS: Final = 0.001  # A check that has found no output is repeated after this time.
 LINGER_SECONDS: Final = 1.0  # After all output has been sent, the client has this long to close the connection.
@@ -54,7 +55,7 @@ class ConnectionOutput:
         self.is_closing: Callable[[], bool] = transport.is_closing
         self.closed = False  # Once it is True, further output is dropped, and the protocol must ignore further input.
         self.stalled_since: float | None = None  # When the client last made progress, while the buffer is full.
-        self._stalled_bytes = 0  # The unsent output at the previous sweep of this stall.
+        self._stalled_bytes = 0  # The most unsent output that a sweep has found since then.
         self._pieces: deque[bytes] = deque()
         self._charged_bytes = 0
         self._close_timer: asyncio.TimerHandle | None = None
@@ -167,8 +168,9 @@ class ConnectionOutput:
     def _has_stalled(self, now: float) -> bool:
         if self.stalled_since is not None:
             # A slow client may have to read megabytes before the socket becomes writable again.
-            before, self._stalled_bytes = self._stalled_bytes, self.unsent_bytes()
-            if self._stalled_bytes < before and not self.account.is_heavy:
-                self.stalled_since = now
+            unsent_bytes = self.unsent_bytes()
+            self._stalled_bytes = max(self._stalled_bytes, unsent_bytes)
+            if self._stalled_bytes - unsent_bytes >= READING_BYTES and not self.account.is_heavy:
+                self.stalled_since, self._stalled_bytes = now, unsent_bytes
             return now - self.stalled_since > allowed_stall_seconds(self.account, self._stall_seconds)
         return self._unsent_bytes > 0 and now - self._progress_at > self._stall_seconds

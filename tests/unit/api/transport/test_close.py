@@ -175,9 +175,9 @@ def test_a_client_that_keeps_reading_is_not_disconnected(contexts, kind, monkeyp
     async def check() -> None:
         async with unread_response(contexts, kind, "large") as (server, client):
             server.sweep(1)
-            for _ in range(2):
-                await asyncio.to_thread(client.socket.recv, 1 << 14)
-                await pause()
+            received_bytes = 0
+            while received_bytes < 64_000:  # The client's buffer may already hold 16 KiB of these bytes.
+                received_bytes += len(await asyncio.to_thread(client.socket.recv, 4096))
             server.sweep(20, 40)
             assert server.rejected_connections == {}
             server.sweep(51)
