@@ -90,7 +90,7 @@ class Sim:
         self.disrupted: set[str] = set()  # members whose pods an operator removed, and that are not back
         self.deceived = 0  # passes until an operator that saw something old has surely seen what is
         self.requests = 0  # for a recovery, not carried out yet
-        self.bootstrapped: dict[str, str] = {}  # cluster id in the latch, by uid of the RaftCluster
+        self.bootstrapped: dict[str, str] = {}  # the recorded cluster ID, by UID of the RaftCluster
         self.watch: list[Callable[[str], None]] = []  # told of each side effect, after it
         self.now = 1000.0
         for number in range(nodes):

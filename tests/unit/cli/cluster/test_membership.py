@@ -102,7 +102,7 @@ def test_permanent_error_is_reported_without_waiting_for_a_leader(
 @pytest.mark.parametrize(
     "responses",
     [
-        {"a": status_response("Isolated"), "b": UNAUTHORIZED},  # an election goes on
+        {"a": status_response("Isolated"), "b": UNAUTHORIZED},  # an election is in progress
         {"a": httpx.ConnectError, "b": status_response("Idle")},  # the one that is in a cluster starts again
     ],
 )
