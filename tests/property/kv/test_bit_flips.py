@@ -139,7 +139,12 @@ def test_flipped_bit_never_changes_a_result_and_is_found(tmp_path: Path, seed: i
     assert set(+found) == {"key", "data", "branch"}
 
 
-def test_a_flipped_revision_of_an_old_version_never_hides_a_new_version(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("write", "value"),
+    [(encode_put(b"key", b"new"), b"new"), (encode(Txn((), (DeleteKeys(b"k", True),), ())), None)],
+    ids=["put", "range deletion"],
+)
+def test_a_flipped_revision_of_an_old_version_never_hides_a_new_version(tmp_path: Path, write, value) -> None:
     """The search for a key's newest version passes such a record on the left, but an insertion passes on the right."""
     path = tmp_path / "copy"
     with closing(Driver(tmp_path / "source", KvMachine())) as driver:
@@ -151,10 +156,10 @@ def test_a_flipped_revision_of_an_old_version_never_hides_a_new_version(tmp_path
         path.write_bytes(flipped(intact, 8 * (found.end() - 1)))
         with closing(Environment.open(path, KvMachine())) as environment:
             try:
-                data = encode_batch(Batch(WALL_MS, (Command(encode_put(b"key", b"new")),)))
+                data = encode_batch(Batch(WALL_MS, (Command(write),)))
                 apply(environment, [Entry(environment.applied.index + 1, 1, EntryKind.COMMANDS, 0, data)])
                 with environment.reader() as trees:
-                    outcomes.add(get(trees, b"key").value)
+                    outcomes.add(item.value if (item := get(trees, b"key")) else None)
             except RecordDamaged:
                 outcomes.add(RecordDamaged)
-    assert outcomes == {b"new", RecordDamaged}
+    assert outcomes == {value, RecordDamaged}

@@ -194,11 +194,7 @@ class WritableStore:
         elif self.has_checksums:
             meta, record = add_checksum(tree_key, meta), checked_record(self.trees, position, record)
         self._last_search = _NO_SEARCH
-        cursor = self._keys_cursor
-        cursor.put(tree_key, meta)
-        # The search for `escaped` has not checked a damaged key that lies between it and `tree_key`.
-        if cursor.prev() and cursor.key() >= escaped:
-            raise damaged(KEYS, cursor.key(), "is out of order")
+        self._insert_newest(tree_key, meta)
         if not self._revisions_cursor.put(position, record, True, True, True):
             raise damaged(REVISIONS, position, "cannot be appended, because a later revision exists")
         self._digest += _number(new) - _number(old)
@@ -206,6 +202,16 @@ class WritableStore:
             self._key_count += (old == _NO_DIGEST) if new else -1
         if self._running_sum is not None:
             self._running_sum.add(escaped, _number(new) - _number(old), not any(old))
+
+    def _insert_newest(self, tree_key: bytes, data: bytes) -> None:
+        """Inserts a key's newest version into the `keys` tree, where it must precede the key's other versions.
+
+        The search for the key has not checked a damaged record that sorts between the key and this version.
+        """
+        cursor = self._keys_cursor
+        cursor.put(tree_key, data)
+        if cursor.prev() and cursor.key() >= tree_key[:-REVISION_BYTES]:
+            raise damaged(KEYS, cursor.key(), "is out of order")
 
 
 class RevisionWriter:
@@ -259,7 +265,8 @@ class RevisionWriter:
             tombstones = [(tree_key, add_checksum(tree_key, meta)) for tree_key, meta in tombstones]
             changes = [(position, add_checksum(position, record)) for position, record in changes]
         store._last_search = _NO_SEARCH
-        store._keys_cursor.putmulti(tombstones)
+        for tree_key, data in tombstones:
+            store._insert_newest(tree_key, data)
         if store._revisions_cursor.putmulti(changes, append=True)[1] != len(changes):
             raise damaged(REVISIONS, positions[0], "cannot be appended, because a later revision exists")
         if store._running_sum is not None:
