@@ -141,7 +141,7 @@ def test_a_damaged_or_frozen_directory_of_a_release_is_known_as_a_copy(damage: s
         made = copy_of(cluster.members[0], "copy", STAGING)
         if damage == "log":
             wal = made.disk.root / "wal"
-            made.disk.flip(segment_path(wal, list_segments(wal, made.disk)[0]), SEGMENT_HEADER_BYTES + 8, 0)
+            made.disk.flip(segment_path(wal, list_segments(wal, made.disk)[0]), SEGMENT_HEADER_BYTES // 4, 0)
         else:
             amend_identity(made.disk, **{damage: FreezeRecord("r") if damage == "frozen" else "its state differs"})
         start(cluster, made)

@@ -90,6 +90,22 @@ def test_returning_member_gets_a_snapshot_only_if_the_log_cannot_be_read(log: st
         assert driver(leader).core.snapshot is not None
 
 
+def test_member_starts_despite_damage_before_its_checkpoint_and_sends_a_snapshot() -> None:
+    with cluster_of(3, segment_bytes=512 * KIB) as cluster:
+        leader, (away, other) = cluster.leader, cluster.followers
+        away.kill()
+        write(cluster)
+        cover_log(cluster)
+        index = driver(leader).core.commit_index
+        other.kill()
+        leader.kill(power=True)
+        damage(leader, 20)
+        leader.start()
+        away.start()
+        wait_for_index(cluster, away, index)
+        assert (driver(away).metrics.snapshots_installed, driver(leader).metrics.wal_read_failures) == (1, 1)
+
+
 def test_hold_keeps_the_log_on_disk_until_it_ends() -> None:
     with cluster_of(1, log_tail_bytes=0) as cluster:
         tail = driver(cluster.leader).log_tail

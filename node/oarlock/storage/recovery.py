@@ -21,6 +21,8 @@ Invariants:
 
 * Recovery can skip the oldest frames if a checkpoint covers them. The result is the same as if those frames had
   been deleted. They are checked before any later use (safety rule 48, log tail).
+* Damage is skipped in the same way, if a later, confirmed frame replaces the log from the checkpoint's entry or from an
+  earlier one. That frame supersedes every entry and truncation that the member needs, and has the complete hard state.
 """
 
 from __future__ import annotations
@@ -58,6 +60,7 @@ from oarlock.storage.segment import (
     format_of,
     list_segments,
     read_frames,
+    readable_frames,
     segment_path,
 )
 from oarlock.storage.stored_entries import StoredEntries
@@ -135,13 +138,25 @@ def scan(directory: Path, files: FileSystem, needed_from: int = 0, memory_bytes:
         skipped = live[:count]
         if (part := _skip_within(files, live[count], limits[count], needed_from)) is not None:
             skipped, offset = [*skipped, part], part.end
-    reader = _LogReader(files, skipped, skipped_from, memory_bytes)
-    end = ORIGIN
-    for segment, limit in zip(live[count:], limits[count:], strict=True):
-        end, offset = reader.segment(segment, offset, limit), SEGMENT_HEADER_BYTES
-        if end.offset != limit:
+    damage, resumed_at = None, ORIGIN
+    while True:
+        reader = _LogReader(files, skipped, skipped_from, memory_bytes)
+        end = reader.segments(live[count:], offset, limits[count:])
+        try:
+            cut_bytes = _check_rest(starts, files, end)
             break
-    cut_bytes = _check_rest(starts, files, end)
+        except Corrupt as error:
+            # A damaged first frame cuts the chain, which then lacks the segments on one side of that frame.
+            ends = {at: start.segment.size_bytes for at, start in starts.items() if not _is_within(chain, at)}
+            ends |= {segment.sequence: limit for segment, limit in zip(live, limits, strict=True)}
+            segments = [starts[sequence].segment for sequence in sorted(ends)]
+            if (found := _skip_damage(files, segments, ends, end, needed_from)) is None:
+                raise
+            damage, skipped, resumed_at = error, found, LogPosition(found[-1].sequence, found[-1].end)
+            live = [segment for segment in segments if segment.sequence <= max([resumed_at.segment, *chain])]
+            limits, count, offset = [ends[segment.sequence] for segment in live], len(skipped) - 1, resumed_at.offset
+    if damage is not None and reader.watermark < resumed_at:
+        raise damage
     state = reader.replay
     hard_state = state.hard_state
     # The stored commit index can be ahead of the log, because a leader can commit before its own write is durable.
@@ -207,6 +222,10 @@ def _chain(starts: dict[int, _SegmentStart]) -> list[int]:
     return chain[::-1]
 
 
+def _is_within(chain: list[int], sequence: int) -> bool:
+    return bool(chain) and chain[0] <= sequence <= chain[-1]
+
+
 def _skip(files: FileSystem, live: list[Segment], limits: list[int], needed_from: int) -> tuple[int, int]:
     """Returns how many of the oldest segments are not needed for the log from `needed_from` on, and their first index.
 
@@ -242,6 +261,35 @@ def _skip_within(files: FileSystem, segment: Segment, limit: int, needed_from: i
                 return replace(segment, end=header.position.offset, max_index=frame.entries[0].index - 1)
     finally:
         files.close(handle)
+    return None
+
+
+def _skip_damage(
+    files: FileSystem, segments: list[Segment], limits: dict[int, int], damaged_at: LogPosition, needed_from: int
+) -> list[Segment] | None:
+    """Returns the log up to the first frame after the damage that replaces everything from `needed_from` on.
+
+    The last segment of the result stands for the part of its file before that frame. Returns None if there is no such
+    frame, because the damaged frames are then needed.
+    """
+    for at, segment in enumerate(segments):
+        if not needed_from or segment.sequence < damaged_at.segment:
+            continue
+        offset = damaged_at.offset if segment.sequence == damaged_at.segment else SEGMENT_HEADER_BYTES
+        with closing(readable_frames(files, segment, offset, limits[segment.sequence])) as frames:
+            for header, frame in frames:
+                if frame is None or header.position <= damaged_at:
+                    continue
+                restart = frame.marker if frame.marker is not None and not header.keeps_tail else None
+                first = restart or next(iter(frame.entries), None)
+                if first is not None and first.index <= needed_from:
+                    for older in segments[:at]:
+                        older.end, older.max_index, older.time_ms = (
+                            limits[older.sequence],
+                            first.index - 1,
+                            first.time_ms,
+                        )
+                    return [*segments[:at], replace(segment, end=header.position.offset, max_index=first.index - 1)]
     return None
 
 
@@ -282,7 +330,16 @@ class _LogReader:
         indexes = range(replay.first_index, recent[-1].index + 1)
         return StoredEntries(self.index, indexes, recent, replay.trimmed_configurations)
 
-    def segment(self, segment: Segment, start: int, limit: int) -> LogPosition:
+    def segments(self, segments: list[Segment], offset: int, limits: list[int]) -> LogPosition:
+        """Reads segments, the first of them from `offset` on. Returns the position at which the valid log ends."""
+        end = ORIGIN
+        for segment, limit in zip(segments, limits, strict=True):
+            end, offset = self._segment(segment, offset, limit), SEGMENT_HEADER_BYTES
+            if end.offset != limit:
+                break
+        return end
+
+    def _segment(self, segment: Segment, start: int, limit: int) -> LogPosition:
         """Reads one segment between two offsets. Returns the position at which its live frames end."""
         segment.end = start
         with closing(read_frames(self._files, segment, segment.end, limit)) as frames:

@@ -31,6 +31,7 @@ from oarlock.storage.frame import (
     decode_frame,
     decode_header,
     frame_bytes,
+    headers_after,
 )
 
 SEGMENT_HEADER_BYTES = ALIGNMENT_BYTES
@@ -151,6 +152,33 @@ def read_frames(
             offset, crc = end, header.crc
     finally:
         files.close(handle)
+
+
+def readable_frames(
+    files: FileSystem, segment: Segment, offset: int, limit: int
+) -> Generator[tuple[Header, Frame | None], None, None]:
+    """Works like `read_frames`, but continues after damage. The frame is None if only its header is valid."""
+    while offset < limit and (found := _next_header(files, segment, offset, limit)) is not None:
+        offset = found.position.offset
+        with contextlib.closing(read_frames(files, segment, offset, limit)) as frames:
+            for header, frame in frames:
+                yield header, frame
+                offset = header.end.offset
+        if offset == found.position.offset:
+            yield found, None
+            offset = found.end.offset
+
+
+def _next_header(files: FileSystem, segment: Segment, offset: int, limit: int) -> Header | None:
+    handle = files.open(segment.path)
+    try:
+        for base in range(offset, limit, READ_BYTES):
+            data = files.read(handle, min(READ_BYTES + HEADER_BYTES, limit - base), base)
+            if headers := headers_after(data, 0, segment.sequence, segment.nonce, base):
+                return headers[0]
+    finally:
+        files.close(handle)
+    return None
 
 
 class Preparation:

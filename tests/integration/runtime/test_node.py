@@ -293,7 +293,7 @@ async def test_member_with_a_corrupt_log_reports_corrupt_until_it_is_reset(tmp_p
         for _ in range(5):
             await add(node, b"x")
     log = tmp_path / "m" / "wal"
-    sequence, offset, _ = next(found for found in scan(log) if found[2].entries)
+    sequence, offset, _ = [found for found in scan(log) if found[2].entries][-1]
     segment = segment_path(log, sequence)
     data = bytearray(segment.read_bytes())
     data[offset + 100] ^= 0xFF

@@ -15,11 +15,11 @@ from tests.support.raft.cluster import first_entry
 
 from oarlock.raft.configurations import placed_in
 from oarlock.raft.log import base_of
-from oarlock.raft.types import Entry, EntryKind
-from oarlock.storage import log_index, recovery, segment, stored_entries
+from oarlock.raft.types import Entry, EntryKind, HardState
+from oarlock.storage import log_dump, log_index, recovery, segment, stored_entries
 from oarlock.storage.errors import Corrupt, LogDamaged, LogUnavailable
 from oarlock.storage.filesystem import RealFiles
-from oarlock.storage.frame import Frame
+from oarlock.storage.frame import HEADER_BYTES, Frame
 from oarlock.storage.recovery import RecoveredLog
 from oarlock.storage.stored_entries import StoredEntries, configurations_in, part_in_memory
 from oarlock.storage.wal import Wal
@@ -136,6 +136,62 @@ def test_damage_from_the_checkpoint_on_is_corruption() -> None:
             damage(disk, index)
             with pytest.raises(Corrupt):
                 reopen(disk, needed_from=needed)
+
+
+def flip_frame(disk: SimulatedFiles, place: tuple[int, int], *, in_header: bool) -> None:
+    sequence, offset = place
+    disk.flip(segment.segment_path(DIRECTORY, sequence), offset + (40 if in_header else HEADER_BYTES), 0)
+
+
+@pytest.mark.parametrize("in_header", [False, True])
+def test_damage_to_any_entry_before_the_checkpoint_is_skipped(in_header: bool) -> None:
+    for index, needed in [(before, last) for last in (7, 40) for before in range(1, last)]:
+        disk = SimulatedFiles(random.Random(index))
+        _, log = filled(disk)
+        flip_frame(disk, list(log_dump.scan(DIRECTORY, disk))[index - 1][:2], in_header=in_header)
+        for restart in range(2):
+            wal, recovered = reopen(disk, needed_from=needed)
+            assert [one for one in recovered.entries if one.index >= needed] == log[needed - 1 :]
+            with pytest.raises(LogUnavailable) as raised:  # A peer that needs this entry receives a snapshot.
+                wal.index.read(index, 40, 1 << 20)
+            assert index < raised.value.resumes_at <= needed
+            assert wal.index.read(raised.value.resumes_at, len(log), 1 << 20) == log[raised.value.resumes_at - 1 :]
+            log.append(entry(41 + restart, 1, b"later"))
+            wal.append([frame(1, log[-1:], commit=40)])
+
+
+def test_skipped_damage_never_hides_a_needed_entry_a_vote_or_a_truncation() -> None:
+    seen: Counter[str] = Counter()
+    for seed in range(120):
+        rng = random.Random(seed)
+        disk = SimulatedFiles(rng)
+        wal, frames = reopen(disk)[0], []
+        for _ in range(rng.randint(5, 25)):
+            for _ in range(count := rng.randint(1, 3)):
+                frames.append(next_frame(rng, frames))
+                if rng.random() < 0.15:
+                    before = frames[-2].hard_state if frames[1:] else HardState()
+                    frames[-1] = Frame(HardState(before.term + 1, f"m{len(frames)}", before.commit))
+            wal.append(frames[-count:])
+        wal.write_watermark()
+        hard, marker, log = state_after(frames)
+        needed = rng.randint(min(1, hard.commit), hard.commit)
+        stored = list(log_dump.scan(DIRECTORY, disk))[:-1]
+        damaged = rng.sample(range(len(stored)), rng.randint(1, 2))
+        for at in damaged:
+            flip_frame(disk, stored[at][:2], in_header=rng.random() < 0.5)
+        try:
+            _, recovered = reopen(disk, needed_from=needed)
+        except Corrupt:
+            seen["corrupt"] += 1
+            later = [one.entries[0].index for one in frames[max(damaged) + 1 :] if one.entries]
+            assert min(later, default=needed + 1) > needed, seed
+            continue
+        seen["skipped"] += 1
+        assert recovered.hard_state == hard, seed
+        assert [e for e in recovered.entries if e.index >= needed] == [e for e in log if e.index >= needed], seed
+        assert marker is None or marker.index < needed or recovered.marker == marker, seed
+    assert min(seen["corrupt"], seen["skipped"]) > 15, seen
 
 
 @pytest.mark.parametrize("needed_from", [0, 38])
