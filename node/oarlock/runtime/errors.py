@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import ClassVar, Literal, Self
 
 from oarlock.cluster.error_codes import Variant
+from oarlock.cluster.remedies import CORRUPT_MEMBER
 from oarlock.machine.errors import CannotApply, NewerState, UnknownEntry
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.storage.errors import SPACE_ERRNOS, NewerFormat
@@ -126,7 +127,7 @@ def disabled_by(error: Exception) -> Disabled:
         return Disabled("Outdated", str(error))
     if isinstance(error, OUTDATED):
         return Disabled("Outdated", f"{error}; run a newer version")
-    return Disabled("Corrupt", f"{error}; replace this member", survives_restart=isinstance(error, StateDiverged))
+    return Disabled("Corrupt", f"{error}; {CORRUPT_MEMBER}", survives_restart=isinstance(error, StateDiverged))
 
 
 def no_leader(why: str = "no leader is known, and an election may be in progress; try again shortly") -> RequestError:

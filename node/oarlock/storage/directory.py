@@ -21,6 +21,7 @@ from pathlib import Path
 
 import msgspec
 
+from oarlock.cluster.remedies import CORRUPT_MEMBER
 from oarlock.raft.types import NodeId
 from oarlock.storage import quarantine
 from oarlock.storage.ballast import Ballast
@@ -103,6 +104,9 @@ class DataDirectory:
             _discard_successor(path, files)
             repair = read_repair_record(path, files, identity.node_id)
             stopped_cleanly = _consume_clean_stop(path, files)
+        except Corrupt as error:
+            files.close(lock)
+            raise Corrupt(f"{error}; {CORRUPT_MEMBER}") from error
         except BaseException:
             files.close(lock)
             raise

@@ -15,8 +15,8 @@ class StorageError(Exception):
 class Corrupt(StorageError):
     """Data was damaged after it had become durable.
 
-    The member must not vote or count toward a quorum, and must be replaced. The damage must never be repaired by
-    truncating the log (safety rule 2, torn tail or corruption).
+    The member must not vote or count toward a quorum. The damage must never be repaired by truncating the log (safety
+    rule 2, torn tail or corruption).
     """
 
 

@@ -27,7 +27,7 @@ class State(StrEnum):
     ISOLATED = "Isolated"  # The member is a voter that has had no contact with a leader for two election timeouts.
     REMOVED = "Removed"  # The member's node ID has a tombstone.
     STALE = "Stale"  # The data directory belongs to a different cluster.
-    # The log or a snapshot has damage other than a torn tail, or the state has diverged. The member must be replaced.
+    # The log or a snapshot has damage other than a torn tail, or the state has diverged.
     CORRUPT = "Corrupt"
     OUTDATED = "Outdated"  # The log contains data that only a newer version can read. The member must be upgraded.
     # The data was copied from a different installation of the cluster (a different scope). The member contacts no peers

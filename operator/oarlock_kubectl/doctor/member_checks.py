@@ -14,9 +14,11 @@ from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, explain_pod_absence, is_ready
 from oarlock_operator import names
 from oarlock_operator.state.disk_evidence import (
+    ONLY_CORRUPT_DATA,
     RESTORED_VOLUME,
     DiskEvidence,
     DiskLoss,
+    has_only_corrupt_data,
     is_quorum_lost,
     prove_disk_loss,
 )
@@ -48,6 +50,13 @@ def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
             (format_kubectl(observed, status_command),),
             "docs/guides/kubectl-plugin.md#permissions",
         )
+    backups = format_kubectl(observed, "get raftbackups --sort-by=.metadata.creationTimestamp")
+    if has_only_corrupt_data(observed.statuses.values(), max(len(observed.pods), len(voters))):
+        why = ". ".join(f"{pod}: {status.reason or status.state.value}" for pod, status in observed.statuses.items())
+        yield Finding(
+            "DataLost", ONLY_CORRUPT_DATA, why, (backups,), "docs/guides/damaged-state.md#if-a-member-is-corrupt"
+        )
+        return
     if not voters or (not observed.statuses and ready):
         return
     losses = {voter: loss for voter in voters if (loss := find_disk_loss(observed, voter))}
@@ -63,7 +72,7 @@ def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
             "DataLost",
             f"All data is lost, because every voter ({len(voters)} in total) has lost its disk.",
             evidence,
-            (format_kubectl(observed, "get raftbackups --sort-by=.metadata.creationTimestamp"),),
+            (backups,),
             "docs/guides/backup-and-restore.md#restore-a-backup",
         )
         return

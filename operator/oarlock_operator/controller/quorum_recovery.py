@@ -16,6 +16,7 @@ from collections.abc import Mapping
 from typing import TypeVar
 from urllib.parse import urlsplit
 
+from oarlock.cluster.remedies import NO_INTACT_MEMBER
 from oarlock.cluster.revision_jump import MAX_REVISION, RevisionJump
 from oarlock.recovery.decision import RecoveryDecision, members_of
 from oarlock.recovery.steps import (
@@ -236,7 +237,7 @@ def _describe_obstacle(step_results: StepResults, decision: RecoveryDecision, re
         )
     if decision.contested or decision.silent:
         return "Another recovery of this cluster is running, or a member just became unreachable. The operator retries."
-    return "No member has readable data. Restore the cluster from a backup."
+    return f"No member has readable data, so {NO_INTACT_MEMBER}."
 
 
 def _explain_cancellation(world: ObservedState) -> str:

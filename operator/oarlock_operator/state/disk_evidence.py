@@ -21,11 +21,13 @@ from collections.abc import Collection
 from dataclasses import dataclass
 
 from oarlock.cluster.quorum_size import spare_voters
+from oarlock.cluster.remedies import NO_INTACT_MEMBER
 from oarlock.wire.admin_models import State, StatusResponse
 
 from .. import names
 
 _WITHOUT_USABLE_DATA = (State.IDLE, State.STALE, State.CORRUPT, State.REMOVED, State.COPIED)
+ONLY_CORRUPT_DATA = f"Every member that has data is Corrupt, so {NO_INTACT_MEMBER}."
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +59,12 @@ class DiskLoss:
 
 
 RESTORED_VOLUME = DiskLoss("it runs on a different PVC than the one that it joined with")
+
+
+def has_only_corrupt_data(statuses: Collection[StatusResponse], members: int) -> bool:
+    """Returns whether all `members` respond, and all those that have data are Corrupt. A recovery cannot help then."""
+    states = {status.state for status in statuses}
+    return len(statuses) >= members and states - {State.IDLE} == {State.CORRUPT}
 
 
 def prove_disk_loss(evidence: DiskEvidence) -> DiskLoss | None:

@@ -22,6 +22,7 @@ from ..planner.children import list_name_conflicts
 from ..planner.rules import divergence, wait_for_detach
 from ..planner.rules.volume_replacement import find_obstacle
 from ..resources.pvc import describe_expansion, explain_too_small, is_shrink_requested, read_requested_class
+from ..state.disk_evidence import ONLY_CORRUPT_DATA, has_only_corrupt_data
 from ..state.observed import ObservedState, Pod, Volume, voters_of
 
 RECENT_SECONDS = 600.0
@@ -93,6 +94,10 @@ def report_available(world: ObservedState, diagnosis: Diagnosis, decision: Decis
             decision.reason,
             f"The cluster may be serving clients, but the operator cannot query the members. {decision.message}",
         )
+    statuses = [status for _, status in iter_statuses(world)]
+    if has_only_corrupt_data(statuses, max(len(world.observations), diagnosis.replicas)):
+        causes = " ".join(f"{status.node_id}: {status.reason}." for status in statuses if status.state is State.CORRUPT)
+        return make_condition(False, "QuorumLost", f"{ONLY_CORRUPT_DATA} {causes}")
     match diagnosis.verdict:
         case ClusterHealth.UNINITIALISED:
             return make_condition(False, "AwaitingBootstrap", "The cluster is being bootstrapped.")

@@ -31,6 +31,7 @@ from tests.support.node_control import crash, stop_housekeeping
 from tests.support.settings import override
 
 from oarlock.api.http.errors import to_problem
+from oarlock.cluster.remedies import CORRUPT_MEMBER
 from oarlock.peers.handshake import HandshakeResult
 from oarlock.peers.messages import Diverged
 from oarlock.raft.types import EntryKind
@@ -359,7 +360,7 @@ async def test_divergence_is_remembered_until_a_reset(tmp_path: Path) -> None:
             why = node.status().reason
             assert f"index {index}" in why
             assert mine in why
-            assert why.endswith("replace this member")
+            assert why.endswith(CORRUPT_MEMBER)
             assert (await rejection(node.read())).code == "corrupt"
             assert await node.admit_peer(handshake(node, node.cluster_id or "")) is HandshakeResult.NOT_READY
     async with running(tmp_path) as node:
@@ -380,6 +381,7 @@ async def test_member_whose_log_is_missing_reports_corrupt_until_it_is_reset(tmp
         async with running(tmp_path) as node:
             await until(node, "Corrupt")
             assert "its log is missing; replace this member" in node.status().reason
+            assert "oarlock snapshot salvage" in node.status().reason  # A single member cannot be replaced.
             assert node.driver is None
             assert await node.admit_peer(handshake(node, node.cluster_id or "")) is HandshakeResult.NOT_READY
             assert (await rejection(node.bootstrap("r1", "main", 1))).code == "corrupt"

@@ -238,6 +238,22 @@ async def test_cluster_that_lost_every_disk_is_not_bootstrapped_again() -> None:
     assert condition(sim, "Available") == ("False", "DataLost")
 
 
+@pytest.mark.parametrize("size", [1, 3])
+async def test_cluster_whose_only_data_is_corrupt_is_not_told_to_recover(size: int) -> None:
+    sim = Sim(size)
+    await sim.run()
+    for ordinal in range(1, size):
+        sim.empty_disk(ordinal)
+    for _, disk in sim.running():
+        disk.corrupt = bool(disk.cluster_id)
+    sim.calls.clear()
+    await sim.run()
+    assert sim.calls == []
+    message = next(one.message for one in status(sim).conditions if one.type == "Available")
+    assert "oarlock snapshot salvage" in message
+    assert "kubectl raft recover" not in message
+
+
 async def test_recreated_cluster_adopts_its_volumes() -> None:
     """Deleted and applied again with Retain: the data is there and nothing is founded again."""
     sim = Sim(5)

@@ -112,6 +112,10 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
         ),
         *("DataLost", "get raftbackups"),
     ),
+    "every member corrupt": (
+        replace(HEALTHY, statuses={f"{NAME}-{n}": member_status(n, None, None, state=State.CORRUPT) for n in range(3)}),
+        *("DataLost", "get raftbackups"),
+    ),
     "a state that differs": (
         replace(HEALTHY, statuses={**HEALTHY.statuses, f"{NAME}-0": member_status(0, THREE, 0, peers=DIVERGED)}),
         *("StatesDiffer", "raft pause"),
@@ -226,6 +230,11 @@ def test_doctor_finds_each_fault_and_suggests_a_remedy(case: str) -> None:
     assert code in found, f"found only {list(found)}"
     assert found[code].why
     assert any(remedy in command for command in found[code].commands), found[code].commands
+
+
+def test_doctor_names_salvage_if_the_only_data_is_corrupt() -> None:
+    (finding,) = (one for one in examine(CASES["every member corrupt"][0]) if one.code == "DataLost")
+    assert "oarlock snapshot salvage" in finding.what
 
 
 DECLARED_LOST = changed(metadata={"annotations": {names.REPLACE_ANNOTATION: f"{node_id(1)}, {node_id(2)}"}})

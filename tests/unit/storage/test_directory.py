@@ -105,7 +105,7 @@ def test_data_without_an_identity_is_corrupt_and_a_wipe_gives_a_new_node_id(disk
     first = directory.identity.node_id
     directory.close()
     disk.unlink(PATH / "identity")
-    with pytest.raises(Corrupt, match="wal but no identity"):
+    with pytest.raises(Corrupt, match=r"wal but no identity.*oarlock snapshot salvage"):
         open_directory(disk)
     disk.unlink(directory.wal / "1.wal")
     disk.rmdir(directory.wal)

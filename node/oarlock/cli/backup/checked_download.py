@@ -16,6 +16,7 @@ from oarlock.cli.backup.backup_file import LARGE_BYTES
 from oarlock.cli.backup.download_target import exit_on_signals, open_target
 from oarlock.cli.backup_check import check_backup
 from oarlock.cli.output import CommandError, print_note
+from oarlock.cluster.remedies import NO_INTACT_MEMBER
 
 
 class CheckedDownload:
@@ -48,7 +49,7 @@ class CheckedDownload:
             outcome = "Nothing was saved" if isinstance(self._out.name, str) else "Discard the output"
             text = (
                 f"the member sent a snapshot that cannot be restored: {verdict.why}. {outcome}. Save a backup"
-                " from a different member, and replace the damaged member"
+                f" from a different member, and replace the damaged member. If no member is intact, {NO_INTACT_MEMBER}"
             )
             raise CommandError(text, reason="bad_backup")
         if verdict.kind != "intact":

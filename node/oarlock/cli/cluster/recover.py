@@ -23,6 +23,7 @@ from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, print_change, print_note
 from oarlock.cli.safe_text import table
 from oarlock.client.diagnostics import connect_failed, foreign_server, no_response, problem_of
+from oarlock.cluster.remedies import NO_INTACT_MEMBER
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.errors import CallError
 from oarlock.recovery.decision import RecoveryDecision, clusters_of, members_of, possibly_active
@@ -330,7 +331,7 @@ def _describe_obstacle(results: StepResults, decision: RecoveryDecision) -> str:
         )
     if decision.contested:
         return "another recovery of this cluster is in progress: run the command again after it has finished"
-    return "none of the members has readable data: restore a backup instead"
+    return f"none of the members has readable data: {NO_INTACT_MEMBER}"
 
 
 def _notes(replies: StatusReplies, gone: Collection[str]) -> list[str]:
