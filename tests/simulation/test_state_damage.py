@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from dataclasses import replace
+from mmap import PAGESIZE
 from pathlib import Path
 
 import msgspec
@@ -26,6 +27,7 @@ from tests.simulation.damage_support import (
     started,
 )
 from tests.simulation.scripted import ScriptedCluster, running_cluster
+from tests.support.disk.page_damage import Damage, pages_of
 
 from oarlock.kv.metadata import read_metadata
 from oarlock.machine.integrity.verify import Verdict
@@ -256,6 +258,24 @@ def damage_free_list(path: Path) -> None:
         verifier.verify()
         file.seek(verifier.meta.free.root * verifier.psize + 3)
         file.write(b"\x01")
+
+
+@pytest.mark.parametrize("finder", ["read", "write", "checkpoint"])
+@pytest.mark.parametrize("tree", ["main", "newer"], ids=["main page", "meta page"])
+def test_zeroed_main_or_meta_page_is_repaired_without_an_exit(tree: str, finder: str) -> None:
+    with started(1, snapshots=True) as cluster:
+        member, node = cluster.leader, cluster.leader.node
+        damaged = driver(member).environment.path
+        page = next(page for page in pages_of(damaged.read_bytes()) if page.tree == tree)
+        Damage(page, "zeroed", ((page.number * PAGESIZE, bytes(PAGESIZE)),)).write_to(damaged)
+        if finder == "read":
+            assert is_rejected(get(cluster, member))
+        elif finder == "write":
+            assert cluster.call(member, "PUT", "/v1/kv/other", b"value").status in (201, 503)
+        else:
+            member.loop.call_soon(driver(member).checkpoints._start, None)
+        assert_repaired(cluster, member, damaged)
+        assert member.node is node
 
 
 def test_scrub_checks_the_free_list() -> None:

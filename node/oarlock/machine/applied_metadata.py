@@ -154,7 +154,7 @@ CHECK = TreeCheck(records.RecordTree(STATE), _visit_record, finish=_check_format
 def read_position(txn: lmdb.Transaction[bytes], tree: Tree) -> StatePosition:
     data = state_records.read(txn, tree, _POSITION)
     if data is None:
-        raise WrongState("the state file does not contain an applied log position")
+        raise RecordDamaged("the applied log position is missing")
     return decoded(_position_decoder, data)
 
 

@@ -43,6 +43,7 @@ from oarlock.machine.errors import (
     StateDamaged,
     StateOutOfSpace,
     WrongState,
+    convert_host_errors,
     convert_space_errors,
 )
 from oarlock.machine.file import meta_page
@@ -140,12 +141,13 @@ class Environment:
 
         Pass `read_ahead` only for a pass over the whole state (see read_ahead.py).
 
-        Raises WrongState, NewerState, CannotApply or StateOutOfSpace, or lmdb.Error if the file cannot be read.
+        Raises WrongState, NewerState or CannotApply, or lmdb.Error if LMDB rejects the file's content. A failure of the
+        host raises StateOutOfSpace or OSError instead, so that it is never mistaken for damage.
         """
         reserved_names = [name for name in machine.trees if name.startswith("_")]
         if reserved_names:
             raise ValueError(f"tree names must not start with an underscore: {reserved_names}")
-        with convert_space_errors:
+        with convert_host_errors():
             _reserve_lock(path)
             preload_if_small(path)
             env = lmdb.open(
@@ -328,9 +330,17 @@ class Environment:
         return content, applied_metadata.state_hash(position, digest, head, access.hash_input)
 
     def first_pages(self) -> bytes:
-        """Returns both meta pages, from which another process can check the last committed transaction."""
+        """Returns meta pages from which another process can check the last committed transaction. Call `flush` first.
+
+        Raises one of DAMAGE_ERRORS if the file's meta page is damaged, or leads to an earlier state. The check could
+        not detect the latter, because the pages of an earlier state are consistent with each other.
+        """
         with self.path.open("rb") as file:
-            return file.read(_META_PAGES * self._page_bytes)
+            captured = self.meta_page(partial(os.pread, file.fileno()))
+        with begin_reading(self._env) as txn:
+            if (stored := applied_metadata.read_position(txn, self._own.state).index) != self.applied.index:
+                raise StateDamaged(f"its applied index is {stored} instead of {self.applied.index}")
+        return meta_page.restored_pages(captured)
 
     def release_older_pins(self) -> None:
         while len(self._pins) > 1:

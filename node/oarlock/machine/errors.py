@@ -6,6 +6,8 @@ None of these errors leaves a log entry partially applied.
 from __future__ import annotations
 
 import errno
+from collections.abc import Iterator
+from contextlib import contextmanager
 from types import TracebackType
 
 import lmdb
@@ -80,8 +82,13 @@ DAMAGE_ERRORS = (
     lmdb.IncompatibleError,
     lmdb.InvalidError,
     lmdb.ProblemError,
+    # LMDB discards the error of looking up a tree's root, and only marks the transaction as failed.
+    lmdb.BadTxnError,
+    lmdb.BadDbiError,  # The main page lacks a tree that is open. No tree is ever dropped.
+    lmdb.MapResizedError,  # The meta page names a page beyond the map. No other process writes to the file.
 )
 """The errors that show that the state is damaged. See safety rule 51 (damage never spreads)."""
+_CONTENT_ERRORS = (*DAMAGE_ERRORS, lmdb.VersionMismatchError, lmdb.NotFoundError, lmdb.BadValsizeError)
 
 
 def is_damage(error: BaseException) -> bool:
@@ -113,6 +120,23 @@ def out_of_space(error: BaseException) -> bool:
         return error.errno in _EXHAUSTION_CODES
     # An error has no code if it comes from the Python binding rather than from LMDB.
     return isinstance(error, lmdb.Error) and getattr(error, "code", None) in _EXHAUSTION_CODES
+
+
+@contextmanager
+def convert_host_errors() -> Iterator[None]:
+    """Raises StateOutOfSpace or OSError instead of an lmdb.Error that says nothing about the content of the file.
+
+    Examples are an I/O error, a missing permission, and a file that this process has already opened. An lmdb.Error that
+    leaves the block therefore means that the file is damaged, or is not a state file.
+    """
+    try:
+        with convert_space_errors:
+            yield
+    except lmdb.Error as error:
+        if isinstance(error, _CONTENT_ERRORS):
+            raise
+        code = getattr(error, "code", 0)  # Only the codes of the operating system are positive.
+        raise OSError(code if code > 0 else errno.EIO, str(error)) from error
 
 
 class _SpaceErrorConverter:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import shutil
 import threading
 from collections.abc import Iterator
@@ -389,6 +390,14 @@ def test_a_foreign_file_is_not_overwritten(tmp_path: Path) -> None:
     with pytest.raises(lmdb.Error):
         Environment.open(path, KvMachine())
     assert path.read_bytes() == b"\xa5" * 20000
+
+
+def test_failure_of_the_host_is_not_mistaken_for_damage(kv: Driver, tmp_path: Path) -> None:
+    (tmp_path / "directory").mkdir()
+    for path, code in ((tmp_path / "directory", errno.EISDIR), (kv.path, errno.EIO)):  # The second is already open.
+        with pytest.raises(OSError, match=path.name) as raised:
+            Environment.open(path, KvMachine())
+        assert raised.value.errno == code
 
 
 def test_a_plain_file_copy_of_a_closed_state_opens(kv: Driver, tmp_path: Path) -> None:

@@ -17,13 +17,20 @@ from typing import NamedTuple
 
 import lmdb
 
+from oarlock.machine.errors import StateDamaged
+from oarlock.machine.shared_transaction import begin_reading
+
 ENGINE = (1, 0)
 _MAGIC, _DATA_VERSION = 0xBEEFC0DE, 3
-_LAYOUT = struct.Struct("=Q16sII16sI76sQQQQ")
+_LAYOUT = struct.Struct("=Q16sII16sI48sH26sQQQQ")
 
 
 class UnknownLayout(Exception):
     """The installed LMDB does not write the meta page that this module expects."""
+
+
+class UnexpectedMetaPage(UnknownLayout, StateDamaged):
+    """A meta page contradicts LMDB. A start blames the layout. After that check, the cause can only be damage."""
 
 
 class _Fields(NamedTuple):
@@ -33,7 +40,9 @@ class _Fields(NamedTuple):
     data_version: int
     mapping: bytes
     page_bytes: int
-    trees: bytes
+    free_list: bytes
+    main_flags: int
+    main_sizes: bytes
     main_entries: int
     main_root: int
     last_page: int
@@ -53,11 +62,15 @@ def check_engine() -> None:
 def capture(env: lmdb.Environment, read: Callable[[int, int], bytes]) -> bytes:
     """Returns the used part of the meta page of the last transaction that `env` has committed.
 
-    `read(length, offset)` reads the file. Raises UnknownLayout.
+    `read(length, offset)` reads the file. Raises UnknownLayout or one of DAMAGE_ERRORS.
     """
     check_engine()
     main, info = env.stat(), env.info()
-    slot = info["last_txnid"] % 2
+    with begin_reading(env) as txn:
+        transaction = txn.id()  # Unlike `info`, this number comes from the lock file, and not from a meta page.
+    if info["last_txnid"] != transaction:
+        raise UnexpectedMetaPage(f"LMDB's meta pages name transaction {info['last_txnid']} instead of {transaction}")
+    slot = transaction % 2
     page = read(main["psize"], slot * main["psize"])
     fields = _Fields._make(_LAYOUT.unpack_from(page))
     expected = fields._replace(
@@ -65,12 +78,14 @@ def capture(env: lmdb.Environment, read: Callable[[int, int], bytes]) -> bytes:
         magic=_MAGIC,
         data_version=_DATA_VERSION,
         page_bytes=main["psize"],
+        main_flags=0,
         main_entries=main["entries"],
         last_page=info["last_pgno"],
-        transaction=info["last_txnid"],
+        transaction=transaction,
     )
     if fields != expected:
-        raise UnknownLayout(f"LMDB's meta page contains {fields}, but {expected} was expected")
+        names = [name for name in _Fields._fields if getattr(fields, name) != getattr(expected, name)]
+        raise UnexpectedMetaPage(f"LMDB's meta page has unexpected values in the fields {', '.join(names)}")
     return page[: _LAYOUT.size]
 
 
