@@ -43,17 +43,21 @@ COMMANDS = [
 ]
 
 
+def fill(driver: Driver, rng: random.Random) -> None:
+    issue = encode_change(IssueToken("app", bytes(32), Permissions()))
+    driver.version(2)
+    driver.command(Command(issue, by=MEMBER, of_access=True))
+    driver.version(PAGED_RECORDS_SINCE)
+    driver.time_ms = 20_000
+    driver.commands(*(encode_put(key, rng.randbytes(rng.choice((0, 9, 9, 3000, 9000)))) for key in KEYS * 3))
+    driver.commands(*map(encode_delete, KEYS[::4]), KEYED, *(encode(GrantLease(n, 9000)) for n in (1, 2, 3)))
+    driver.commands(*(encode(Enter(b"lock", b"v", lease, waits=True)) for lease in (1, 2)), encode_compact(14))
+    driver.maintain()
+
+
 def build(directory: Path, rng: random.Random) -> bytes:
     with closing(Driver(directory / "source", KvMachine())) as driver:
-        issue = encode_change(IssueToken("app", bytes(32), Permissions()))
-        driver.version(2)
-        driver.command(Command(issue, by=MEMBER, of_access=True))
-        driver.version(PAGED_RECORDS_SINCE)
-        driver.time_ms = 20_000
-        driver.commands(*(encode_put(key, rng.randbytes(rng.choice((0, 9, 9, 3000, 9000)))) for key in KEYS * 3))
-        driver.commands(*map(encode_delete, KEYS[::4]), KEYED, *(encode(GrantLease(n, 9000)) for n in (1, 2, 3)))
-        driver.commands(*(encode(Enter(b"lock", b"v", lease, waits=True)) for lease in (1, 2)), encode_compact(14))
-        driver.maintain()
+        fill(driver, rng)
         driver.environment.copy_to(directory / "copy")
     return (directory / "copy").read_bytes()
 

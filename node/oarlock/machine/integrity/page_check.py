@@ -1,8 +1,11 @@
-"""Checks the pages of an LMDB file with py-lmdb's verifier, and corrects one of the verifier's rules.
+"""Checks the pages of an LMDB file with py-lmdb's verifier, corrects one of the verifier's rules, and adds two.
 
 If a large value shrinks in the transaction that wrote it, LMDB keeps all of its overflow pages, even in a compact copy.
 The verifier reports that as damage. Its findings cannot simply be filtered, because it then also miscounts the pages,
 and stops after 200 findings. This module therefore overrides private methods.
+
+The added rules are that no tree has flags, and that the nodes of a page fill its end without a gap or an overlap. The
+second rule fails after any change to the page's record count, or to the position or the size of a node.
 
 The verifier needs two bytes of memory for each page, and eight more for each free page.
 """
@@ -13,16 +16,75 @@ import os
 import struct
 import sys
 from collections.abc import Callable
+from operator import lt
 from pathlib import Path
 from typing import Any
 
 from lmdb.verify import F_BIGDATA, _Verifier
 
-_NODE_BYTES = 8
+_NODE = struct.Struct("=IHH")  # the size of the data, the flags and the size of the key
+_NODE_BYTES = _NODE.size
+_HEADER = struct.Struct("=20xHH")  # the size of the node pointers, and the start of the nodes after the header
 _EXTENT = struct.Struct("=QQQ")  # the first page, the transaction ID and the number of pages
 
 
+def _packed_nodes(page: bytes, *, is_leaf: bool) -> tuple[list[bytes], list[int]] | None:
+    """Returns the keys of a page and the indexes of its nodes with flags, or None if the nodes are not packed."""
+    pointer_bytes, first = _HEADER.unpack_from(page)
+    body, read_node = page[_HEADER.size :], _NODE.unpack_from
+    keys: list[bytes] = []
+    flagged, ends = [], []
+    try:
+        starts = struct.unpack_from(f"={pointer_bytes // 2}H", body)
+        for start in starts:
+            size, flags, key_size = read_node(body, start)
+            key = start + _NODE_BYTES
+            if not is_leaf:
+                size = 0
+            elif flags:
+                flagged.append(len(keys))
+                size = _EXTENT.size if flags & F_BIGDATA else size
+            keys.append(body[key : key + key_size])
+            ends.append(key + key_size + key_size % 2 + size + size % 2)
+    except struct.error:
+        return None
+    is_packed = pointer_bytes <= first and sorted((*starts, len(body))) == sorted((first, *ends))
+    return (keys, flagged) if is_packed and not pointer_bytes % 2 else None
+
+
 class _PageVerifier(_Verifier):
+    reads_values = False  # whether `_leaf_value` must receive every record
+
+    def _verify_tree(self, name: str, db: Any, key_cmp: Any, dup_cmp: Any, is_free: bool) -> Any:
+        if db.flags and not is_free:
+            self.err(f"{name} DB has the flags {db.flags:#x}")  # type: ignore[no-untyped-call]
+        return super()._verify_tree(name, db, key_cmp, dup_cmp, is_free)  # type: ignore[no-untyped-call]
+
+    def _nodes(self, ctx: Any, pgno: int, buf: bytes, *, is_leaf: bool) -> tuple[list[bytes], list[int]] | None:
+        if self.hdrsz != _HEADER.size:  # A file of LMDB 0.9 is rejected when it is opened.
+            return None
+        if (nodes := _packed_nodes(buf, is_leaf=is_leaf)) is None:
+            self.err(f"{ctx['name']} DB: the nodes of page {pgno} do not match its header")  # type: ignore[no-untyped-call]
+        return nodes
+
+    def _walk_branch(self, ctx: Any, pgno: int, buf: bytes, depth: int) -> None:
+        self._nodes(ctx, pgno, buf, is_leaf=False)
+        super()._walk_branch(ctx, pgno, buf, depth)  # type: ignore[no-untyped-call]
+
+    def _walk_leaf(self, ctx: Any, pgno: int, buf: bytes) -> None:
+        """Accepts the ordinary nodes of an intact page together, which is several times faster than the verifier."""
+        keys, flagged = self._nodes(ctx, pgno, buf, is_leaf=True) or ([], [])
+        is_ordered = bool(keys) and all(map(lt, (ctx["last_key"] or b"", *keys), keys))
+        if not is_ordered or ctx["is_free"] or self.reads_values:
+            super()._walk_leaf(ctx, pgno, buf)  # type: ignore[no-untyped-call]
+            return
+        ctx["entries"] += len(keys) - len(flagged)
+        ctx["last_key"] = keys[-1]
+        for index in flagged:
+            start = self._node_off(buf, 0, index)  # type: ignore[no-untyped-call]
+            size, flags, key_size = _NODE.unpack_from(buf, start)
+            self._leaf_value(ctx, pgno, index, buf, start, flags, key_size, size, keys[index])  # type: ignore[no-untyped-call]
+
     def _bigdata(self, ctx: Any, pgno: int, i: int, buf: bytes, doff: int, dsize: int, want_bytes: bool) -> Any:
         """Checks a value of `dsize` bytes as if it filled its extent. An extent that is too small is still an error."""
         capacity = 0
@@ -53,7 +115,7 @@ class _WorkingFileVerifier(_PageVerifier):
     def _verify_tree(self, name: str, db: Any, key_cmp: Any, dup_cmp: Any, is_free: bool) -> Any:
         if self.free_list_only and not is_free:
             return 0, 0
-        return super()._verify_tree(name, db, key_cmp, dup_cmp, is_free)  # type: ignore[no-untyped-call]
+        return super()._verify_tree(name, db, key_cmp, dup_cmp, is_free)
 
     def _check_cover(self) -> None:
         if not self.free_list_only:
@@ -75,6 +137,7 @@ class _WorkingFileVerifier(_PageVerifier):
 class _RecordReader(_WorkingFileVerifier):
     """Passes on the records of all reachable pages, however many problems the file has."""
 
+    reads_values = True
     on_record: Callable[[str, bytes, bytes], None]
 
     @property
