@@ -13,7 +13,7 @@ from tests.simulation.scripted import ScriptedCluster, running_cluster
 from oarlock import Machine, Value, command
 from oarlock.kv import KvMachine, encode_compact, get
 from oarlock.machine import Command
-from oarlock.runtime.defragmentation import defragmenter
+from oarlock.runtime.replacement import defragmenter
 from oarlock.runtime.replica.defragmentation_turns import Stage
 from oarlock.typed import TypedMachine
 

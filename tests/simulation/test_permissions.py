@@ -12,8 +12,8 @@ from oarlock.machine.auth.tokens import AuthChange, IssueToken, RevokeToken, Swi
 from oarlock.machine.command import MEMBER, Batch, Command, changes_access, encode_batch
 from oarlock.machine.permissions import Permissions
 from oarlock.raft.types import Entry, EntryKind
-from oarlock.runtime.applier import APPLY_DELAY_SECONDS
 from oarlock.runtime.node import Node
+from oarlock.runtime.state.applier import APPLY_DELAY_SECONDS
 
 SECRET = b"web.secret"
 NARROW, WIDE = Permissions(read=(b"web/",)), Permissions(read=(b"",))

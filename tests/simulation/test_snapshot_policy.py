@@ -154,7 +154,7 @@ def test_automatic_policy_follows_the_size_of_the_state() -> None:
 
 
 def test_log_format_is_not_raised_before_the_state_is_verified(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("oarlock.runtime.integrity.monitor.Integrity.is_verified", False)
+    monkeypatch.setattr("oarlock.runtime.state.integrity.Integrity.is_verified", False)
     with started(1) as cluster:
         write(cluster, "a")
         cluster.sleep(4 * LIFETIME)

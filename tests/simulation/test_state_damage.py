@@ -33,8 +33,8 @@ from oarlock.kv.metadata import read_metadata
 from oarlock.machine.integrity.verify import Verdict
 from oarlock.peers.messages import Report
 from oarlock.raft.state import Role
-from oarlock.runtime.integrity import scrubber
 from oarlock.runtime.settings import RetainSnapshots
+from oarlock.runtime.state import scrubber
 from oarlock.storage import integrity_record
 from oarlock.typed import TypedMachine
 

@@ -3,7 +3,7 @@
 The history of the last RETAIN_MS always stays readable, and `keep_ms` can lengthen that period.
 Older history is called extended history. Extended history
 stays readable for the last `keep_revisions` revisions, but its total size is limited by `extended_history_limit`. The
-runtime applies a further limit that depends on the members' disks (see `runtime/disk_space.py`).
+runtime applies a further limit that depends on the members' disks (see `runtime/state/disk_space.py`).
 
 The `trail` tree maps cluster time to revisions. A sample (time, revision) records the store's revision at that time.
 Samples are taken immediately before a change, at most once every SAMPLE_MS. The revision never decreases, so the

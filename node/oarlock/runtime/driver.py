@@ -46,11 +46,8 @@ from oarlock.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply
 from oarlock.raft.options import Options
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, HardState, LogBase, Member, NodeId, SnapshotMeta
-from oarlock.runtime.applier import Applier
-from oarlock.runtime.checkpoints.checkpointer import Checkpointer
 from oarlock.runtime.clients.cold_reads import FaultBudget
 from oarlock.runtime.clients.leader_state_requests import LeaderRequests
-from oarlock.runtime.defragmentation.defragmenter import Defragmenter
 from oarlock.runtime.driver_callbacks import ChangeNotifier, DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabled_by, stopping
 from oarlock.runtime.event_history import EventHistory
@@ -58,10 +55,11 @@ from oarlock.runtime.execution.coordinator import ExecutionCoordinator
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.host.timer import Timer
 from oarlock.runtime.host.wal_thread import Durable, Submission
-from oarlock.runtime.integrity.monitor import Integrity
-from oarlock.runtime.integrity.scrubber import Scrubber
 from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.metrics import Counters
+from oarlock.runtime.replacement.defragmenter import Defragmenter
+from oarlock.runtime.replacement.installation import install
+from oarlock.runtime.replacement.repair import StateRepair
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter, Waiter
@@ -71,10 +69,12 @@ from oarlock.runtime.sharing.scheduler import CHECKING, Scheduler
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.runtime.sharing.write_admission import SECONDS_PER_BYTE, SECONDS_PER_STEP, WriteAdmission
 from oarlock.runtime.snapshots.fetcher import Pace
-from oarlock.runtime.snapshots.installation import install
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
-from oarlock.runtime.snapshots.state_repair import StateRepair
 from oarlock.runtime.startup.crash_recovery import StartupState
+from oarlock.runtime.state.applier import Applier
+from oarlock.runtime.state.checkpointer import Checkpointer
+from oarlock.runtime.state.integrity import Integrity
+from oarlock.runtime.state.scrubber import Scrubber
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.frame import Frame

@@ -19,14 +19,14 @@ from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.admin import cluster_operations, restore
 from oarlock.runtime.clients.cold_reads import FaultBudget
-from oarlock.runtime.disk_space import ballast_fits, is_low, state_budget
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.replica.state_hash_comparison import DivergenceFinding
 from oarlock.runtime.settings import MIN_HISTORY_SECONDS
 from oarlock.runtime.sharing.scheduler import REBUILDING, STEP_SECONDS, SWEEPING
 from oarlock.runtime.snapshots.schedule import LogBytes
-from oarlock.runtime.space_reserve import reserve_space
+from oarlock.runtime.state.disk_space import ballast_fits, is_low, state_budget
+from oarlock.runtime.state.space_reserve import reserve_space
 from oarlock.runtime.status import why_version_waits
 from oarlock.storage.quarantine import Quarantine
 from oarlock.storage.wal import Wal

@@ -20,12 +20,12 @@ from oarlock.machine.interface import StateMachine
 from oarlock.raft.core import Core
 from oarlock.raft.effects import LogRead
 from oarlock.raft.types import Entry
-from oarlock.runtime.checkpoints.checkpointer import Checkpointer
 from oarlock.runtime.errors import thread_failure_as_os_error
 from oarlock.runtime.host.wal_thread import WalThread
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.state.checkpointer import Checkpointer
 from oarlock.storage.errors import Corrupt, LogDamaged, LogUnavailable
 from oarlock.storage.wal import Wal
 

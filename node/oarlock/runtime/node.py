@@ -44,7 +44,6 @@ from oarlock.runtime.auth_gate import AuthGate
 from oarlock.runtime.client_gate import ClientDrain, ClientGate
 from oarlock.runtime.clients.cold_reads import ColdReads, PageLoader
 from oarlock.runtime.clients.pins import Pins
-from oarlock.runtime.defragmentation.defragmenter import Defragmented
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.driver_callbacks import DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, DamagedState, Disabled, RequestError, disabled_by, disk_error
@@ -57,9 +56,9 @@ from oarlock.runtime.housekeeping import (
     run_housekeeping,
 )
 from oarlock.runtime.identity_writer import IdentityWriter
-from oarlock.runtime.integrity import result_check
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.queries.runner import QueryRunner
+from oarlock.runtime.replacement.defragmenter import Defragmented
 from oarlock.runtime.replica.types import ReadWaiter, ResultWaiter
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.sharing.load import LoadTable
@@ -70,6 +69,7 @@ from oarlock.runtime.startup.crash_recovery import StartupState, recover
 from oarlock.runtime.startup.data_origin import foreign_origin
 from oarlock.runtime.startup.log_summary import LogSummary, summarize_log
 from oarlock.runtime.startup.repair_jump import recover_with_jump
+from oarlock.runtime.state import result_check
 from oarlock.runtime.status import NodeStatus, is_ready, status_of
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.directory import DataDirectory

@@ -21,7 +21,12 @@ from tests.support.waiting import wait_until
 ROOT = Path(__file__).parents[3]
 NAMES = ("m1", "m2", "m3")
 PATIENCE_SECONDS = 120
-STORAGE_TESTS = ("storage", "machine/test_environment.py", "runtime/test_crash_recovery.py", "cli/test_snapshots.py")
+STORAGE_TESTS = (
+    "storage",
+    "machine/test_environment.py",
+    "runtime/startup/test_crash_recovery.py",
+    "cli/test_snapshots.py",
+)
 
 
 @pytest.fixture

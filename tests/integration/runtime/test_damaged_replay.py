@@ -12,9 +12,9 @@ from tests.support.waiting import async_wait_until
 from oarlock.kv import KvMachine, encode_put, get
 from oarlock.machine import shared_transaction
 from oarlock.machine.command import Result
-from oarlock.runtime import applier
 from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.node import Node
+from oarlock.runtime.state import applier
 
 
 async def lose_transaction(node: Node) -> None:

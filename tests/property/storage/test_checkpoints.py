@@ -26,11 +26,11 @@ from oarlock.kv import KvMachine, encode_put
 from oarlock.machine.errors import StateDamaged
 from oarlock.machine.integrity.verify import inspect
 from oarlock.raft.configurations import NOTHING_PLACED
-from oarlock.runtime.checkpoints.checkpointer import Checkpointer
-from oarlock.runtime.checkpoints.durable_state import DurableState, open_checkpoint
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.settings import Tuning
+from oarlock.runtime.state.checkpointer import Checkpointer
+from oarlock.runtime.state.durable_state import DurableState, open_checkpoint
 from oarlock.storage import checkpoint_record
 from oarlock.storage.checkpoint_record import BLOCK_BYTES, COPIES, Checkpoint, RecordFiles, read_checkpoint
 from oarlock.storage.directory import DataDirectory

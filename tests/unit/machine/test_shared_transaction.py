@@ -16,7 +16,7 @@ from tests.support.state_machine_driver import Driver, TickingClock, disk_full, 
 from oarlock.kv import KvMachine, encode_put, list_page
 from oarlock.machine import Result, StateOutOfSpace, Trees, shared_transaction
 from oarlock.raft.types import Entry
-from oarlock.runtime.applier import Applier
+from oarlock.runtime.state.applier import Applier
 
 
 def keys_in(trees: Trees) -> bytes:

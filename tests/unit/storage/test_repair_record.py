@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
-from oarlock.runtime.integrity.result_check import add_mark, clear_alarm, raise_alarm
+from oarlock.runtime.state.result_check import add_mark, clear_alarm, raise_alarm
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.repair_record import NAME, StateMark
 

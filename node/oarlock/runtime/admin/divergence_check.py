@@ -19,9 +19,9 @@ from oarlock.runtime.clients.client_lifecycle import STREAM_END_SECONDS
 from oarlock.runtime.clients.cold_reads import FaultBudget
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState
-from oarlock.runtime.integrity.result_check import DIVERGED, raise_alarm
-from oarlock.runtime.integrity.scrubber import STEP_BYTES, store_record
 from oarlock.runtime.sharing.scheduler import SCRUBBING
+from oarlock.runtime.state.result_check import DIVERGED, raise_alarm
+from oarlock.runtime.state.scrubber import STEP_BYTES, store_record
 from oarlock.storage.integrity_record import IntegrityRecord
 
 if TYPE_CHECKING:

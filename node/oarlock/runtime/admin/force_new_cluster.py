@@ -23,12 +23,12 @@ from oarlock.machine.restore import restore
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import NOBODY, Configuration, HardState, Member, NodeId, SnapshotMeta
 from oarlock.runtime.admin.reset import restart_participating, stop_participating
-from oarlock.runtime.checkpoints.durable_state import DurableState, open_checkpoint, roll_back
 from oarlock.runtime.errors import OUTDATED, RequestError, disabled_by, disk_error, stopping
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.replica.state_hash_comparison import job_length
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.startup.crash_recovery import OpenedLog, copy_snapshot, open_log
+from oarlock.runtime.state.durable_state import DurableState, open_checkpoint, roll_back
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.checkpoint_record import Checkpoint
 from oarlock.storage.directory import DataDirectory

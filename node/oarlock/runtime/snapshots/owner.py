@@ -19,9 +19,9 @@ from oarlock.storage.directory import DataDirectory
 from oarlock.storage.wal import Wal
 
 if TYPE_CHECKING:  # These classes use the snapshots in turn.
-    from oarlock.runtime.checkpoints.checkpointer import Checkpointer
-    from oarlock.runtime.integrity.monitor import Integrity
     from oarlock.runtime.log_tail import LogTail
+    from oarlock.runtime.state.checkpointer import Checkpointer
+    from oarlock.runtime.state.integrity import Integrity
 
 
 class SnapshotOwner(Protocol):

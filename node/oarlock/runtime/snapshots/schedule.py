@@ -11,8 +11,8 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from oarlock.cluster.versions import COMPRESSED_SNAPSHOTS_SINCE, OPTIONAL_SNAPSHOTS_SINCE
-from oarlock.runtime.disk_space import SLACK_BYTES, SpaceAction, SpaceFigures, next_step
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.state.disk_space import SLACK_BYTES, SpaceAction, SpaceFigures, next_step
 
 # The sweep deletes compacted revisions. If it lacks space, the ballast (reserved disk space) is released first. If the
 # sweep is still blocked after this many housekeeping rounds, snapshots are deleted too.

@@ -23,8 +23,8 @@ from oarlock.machine.errors import is_damage
 from oarlock.raft.progress import PeerProgress
 from oarlock.raft.types import NodeId, SnapshotMeta
 from oarlock.runtime.errors import RequestError, overloaded, stopping
+from oarlock.runtime.replacement.installation import copy_to_state
 from oarlock.runtime.snapshots.fetcher import Fetcher, Transfer
-from oarlock.runtime.snapshots.installation import copy_to_state
 from oarlock.runtime.snapshots.inventory import Inventory
 from oarlock.runtime.snapshots.owner import SnapshotOwner
 from oarlock.runtime.snapshots.retention import Retention

@@ -30,18 +30,18 @@ from oarlock.machine.file.map_size import map_bytes
 from oarlock.machine.interface import StateMachine
 from oarlock.raft.log import base_of
 from oarlock.raft.types import NOBODY, Entry, HardState, LogBase, SnapshotMeta
-from oarlock.runtime.checkpoints.durable_state import (
+from oarlock.runtime.legacy import replay_check
+from oarlock.runtime.startup import restore_staging
+from oarlock.runtime.state import result_check
+from oarlock.runtime.state.disk_space import ballast_fits
+from oarlock.runtime.state.durable_state import (
     DurableState,
     check_file,
     is_live_copy,
     open_checkpoint,
     truncate_to_checkpoint,
 )
-from oarlock.runtime.disk_space import ballast_fits
-from oarlock.runtime.integrity import result_check
-from oarlock.runtime.legacy import replay_check
-from oarlock.runtime.space_reserve import reserve_space
-from oarlock.runtime.startup import restore_staging
+from oarlock.runtime.state.space_reserve import reserve_space
 from oarlock.storage import errors as storage_errors
 from oarlock.storage import integrity_record
 from oarlock.storage.checkpoint_record import COPIES, Checkpoint, read_checkpoint

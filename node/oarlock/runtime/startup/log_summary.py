@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from oarlock.machine.errors import StateDamaged
 from oarlock.raft.configurations import NOTHING_PLACED, Configurations, placed_in
 from oarlock.raft.types import Entry, HardState, PlacedConfiguration
-from oarlock.runtime.checkpoints.durable_state import check_file
 from oarlock.runtime.errors import disabled_by
 from oarlock.runtime.startup import restore_staging
 from oarlock.runtime.startup.crash_recovery import Base, entries_after, open_log
+from oarlock.runtime.state.durable_state import check_file
 from oarlock.storage import log_dump
 from oarlock.storage.checkpoint_record import Checkpoint, read_checkpoint
 from oarlock.storage.directory import DataDirectory

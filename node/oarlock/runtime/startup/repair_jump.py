@@ -22,9 +22,9 @@ from oarlock.cluster.revision_jump import MARGIN, RevisionJump
 from oarlock.machine.errors import CannotRestore
 from oarlock.machine.restore import restore
 from oarlock.raft.types import NOBODY, HardState, SnapshotMeta
-from oarlock.runtime.integrity.result_check import apply_until, is_sole_voter
 from oarlock.runtime.startup.crash_recovery import StartupState
 from oarlock.runtime.startup.log_summary import summarize_log
+from oarlock.runtime.state.result_check import apply_until, is_sole_voter
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.frame import Frame
 from oarlock.storage.snapshots import digest_file

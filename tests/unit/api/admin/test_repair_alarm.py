@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from tests.support.in_process_member import running_member
 
-from oarlock.runtime.integrity.result_check import raise_alarm
+from oarlock.runtime.state.result_check import raise_alarm
 
 ALARM = "/v3/maintenance/alarm"
 

@@ -20,21 +20,21 @@ from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateDamaged, StateOutOfSpace, is_damage
 from oarlock.machine.interface import MaintenanceLimits, StateMachine
 from oarlock.raft.state import Role
-from oarlock.runtime.applier import Applier
-from oarlock.runtime.catch_up import CatchUpOwner, catch_up, write_back
-from oarlock.runtime.checkpoints.checkpointer import Checkpointer
 from oarlock.runtime.clients.pins import Pins
-from oarlock.runtime.defragmentation import schedule
-from oarlock.runtime.disk_space import SLACK_BYTES
 from oarlock.runtime.errors import RequestError, stopping
-from oarlock.runtime.integrity.monitor import Integrity
 from oarlock.runtime.metrics import Counters
+from oarlock.runtime.replacement import defragmentation_schedule as schedule
+from oarlock.runtime.replacement.replacer import CatchUpOwner, catch_up, write_back
 from oarlock.runtime.replica.defragmentation_turns import Stage
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.sharing.scheduler import SWEEPING
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
 from oarlock.runtime.startup.crash_recovery import next_state
+from oarlock.runtime.state.applier import Applier
+from oarlock.runtime.state.checkpointer import Checkpointer
+from oarlock.runtime.state.disk_space import SLACK_BYTES
+from oarlock.runtime.state.integrity import Integrity
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import StorageError, is_full_disk
 

@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Protocol
 
 from oarlock.machine.environment import Environment
-from oarlock.runtime.applier import JOB_BYTES
 from oarlock.runtime.errors import stopping, thread_failure_as_os_error
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.replica.state_hash_comparison import job_length
 from oarlock.runtime.sharing.scheduler import REBUILDING, STEP_SECONDS, Scheduler
+from oarlock.runtime.state.applier import JOB_BYTES
 
 JOBS_PER_SYNC = 16  # One large sync at the end would delay the syncs of the log.
 

@@ -18,18 +18,18 @@ from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateDamaged, StateOutOfSpace
 from oarlock.machine.interface import StateMachine
 from oarlock.raft.types import NOBODY, NodeId, SnapshotMeta
-from oarlock.runtime.applier import Applier
-from oarlock.runtime.catch_up import CatchUpOwner, catch_up
-from oarlock.runtime.checkpoints.checkpointer import Checkpointer
 from oarlock.runtime.clients.client_lifecycle import STREAM_END_SECONDS
-from oarlock.runtime.integrity import result_check
-from oarlock.runtime.integrity.monitor import Integrity
-from oarlock.runtime.integrity.result_check import describe_difference, is_sole_voter, mark_of
+from oarlock.runtime.replacement.replacer import CatchUpOwner, catch_up
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.snapshots.fetcher import Pace, download_pace
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
 from oarlock.runtime.startup.crash_recovery import next_state
+from oarlock.runtime.state import result_check
+from oarlock.runtime.state.applier import Applier
+from oarlock.runtime.state.checkpointer import Checkpointer
+from oarlock.runtime.state.integrity import Integrity
+from oarlock.runtime.state.result_check import describe_difference, is_sole_voter, mark_of
 from oarlock.storage.directory import DataDirectory
 
 POLL_SECONDS = 0.05

@@ -22,13 +22,13 @@ from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateOutOfSpace, is_damage, out_of_space
 from oarlock.raft.core import Core
 from oarlock.raft.types import Entry
-from oarlock.runtime.checkpoints import schedule
-from oarlock.runtime.checkpoints.durable_state import DurableState
 from oarlock.runtime.errors import stopping, thread_failure_as_os_error
 from oarlock.runtime.host.injected_dependencies import Host
-from oarlock.runtime.integrity.monitor import Integrity
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.state import checkpoint_schedule as schedule
+from oarlock.runtime.state.durable_state import DurableState
+from oarlock.runtime.state.integrity import Integrity
 from oarlock.storage.checkpoint_record import Checkpoint
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import is_full_disk

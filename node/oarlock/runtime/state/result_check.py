@@ -20,7 +20,7 @@ from oarlock.machine.environment import Environment
 from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.raft.log import batch_of
 from oarlock.raft.types import Configuration, Entry, NodeId
-from oarlock.runtime.applier import JOB_BYTES
+from oarlock.runtime.state.applier import JOB_BYTES
 from oarlock.storage.checkpoint_record import Checkpoint
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.repair_record import RepairRecord, StateMark

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from oarlock.runtime.disk_space import SLACK_BYTES
+from oarlock.runtime.state.disk_space import SLACK_BYTES
 
 MAX_DELAY_SECONDS = 24 * 3600.0
 LEADER_FACTOR = 1.5  # The leader waits longer, so that its followers have asked for their turns first.

@@ -37,9 +37,9 @@ from oarlock.peers.snapshot_fetch import SnapshotFetchFailed
 from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, EntryKind, NodeId, SnapshotMeta
+from oarlock.runtime.replacement import rebuild as state_rebuild
 from oarlock.runtime.replica.peer_reports import remember
 from oarlock.runtime.replica.replica import members_of
-from oarlock.runtime.snapshots import state_rebuild
 from oarlock.storage.errors import LogUnavailable
 
 PAUSE_SECONDS = 10.0  # the delay before the leader offers a snapshot again, in case a member was too busy to accept it

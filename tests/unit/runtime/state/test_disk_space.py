@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from oarlock.runtime.disk_space import SLACK_BYTES, SpaceAction, SpaceFigures, is_low, next_step
+from oarlock.runtime.state.disk_space import SLACK_BYTES, SpaceAction, SpaceFigures, is_low, next_step
 
 MB = 1 << 20
 

@@ -14,11 +14,11 @@ from oarlock.machine.errors import StateOutOfSpace, UnknownEntry
 from oarlock.machine.interface import UNCONSTRAINED
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import Entry, SnapshotMeta
-from oarlock.runtime import applier
-from oarlock.runtime.applier import Applier
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.state_hash_comparison import CHECKPOINT_ENTRIES
 from oarlock.runtime.sharing.scheduler import Scheduler
+from oarlock.runtime.state import applier
+from oarlock.runtime.state.applier import Applier
 
 
 def entry(index: int, size: int = 1) -> Entry:

@@ -23,11 +23,11 @@ from oarlock.machine.interface import StateMachine
 from oarlock.runtime.clients.cold_reads import FaultBudget
 from oarlock.runtime.errors import DamagedState, thread_failure_as_os_error
 from oarlock.runtime.host.injected_dependencies import Host
-from oarlock.runtime.integrity.monitor import Integrity
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.sharing.scheduler import SCRUBBING, Scheduler
+from oarlock.runtime.state.integrity import Integrity
 from oarlock.storage import integrity_record
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.integrity_record import IntegrityRecord

@@ -13,8 +13,8 @@ from pathlib import Path
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateOutOfSpace, convert_space_errors
 from oarlock.raft.types import SnapshotMeta
-from oarlock.runtime.catch_up import catch_up
 from oarlock.runtime.errors import stopping
+from oarlock.runtime.replacement.replacer import catch_up
 from oarlock.runtime.snapshots.inventory import Inventory
 from oarlock.runtime.snapshots.owner import SnapshotOwner
 from oarlock.runtime.snapshots.paced_sync import PACED_STEP_BYTES, write_back, write_paced

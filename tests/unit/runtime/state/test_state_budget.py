@@ -8,7 +8,7 @@ from tests.unit.runtime.support import at_rest
 
 from oarlock.peers.messages import Report
 from oarlock.raft.types import NOBODY
-from oarlock.runtime.disk_space import state_budget
+from oarlock.runtime.state.disk_space import state_budget
 
 MIB = 1 << 20
 

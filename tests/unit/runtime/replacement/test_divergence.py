@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from tests.support.raft.single_node import snapshot_meta
 
 from oarlock.peers.messages import TakeState
-from oarlock.runtime.snapshots.state_repair import StateRepair
+from oarlock.runtime.replacement.repair import StateRepair
 
 
 def test_offer_that_is_not_newer_than_the_local_snapshot_pauses_snapshots() -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from tests.support.in_process_member import running_member
 
-from oarlock.runtime.defragmentation import schedule
+from oarlock.runtime.replacement import defragmentation_schedule as schedule
 from oarlock.runtime.replica.defragmentation_turns import Stage, Turns
 
 MIB = 1 << 20

@@ -17,13 +17,13 @@ from tests.support.state_machine_driver import Driver
 from tests.support.waiting import async_wait_until
 
 from oarlock.machine.errors import StateOutOfSpace
-from oarlock.runtime.checkpoints import checkpointer
-from oarlock.runtime.checkpoints.checkpointer import Checkpointer
-from oarlock.runtime.checkpoints.durable_state import DurableState
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.settings import Tuning
+from oarlock.runtime.state import checkpointer
+from oarlock.runtime.state.checkpointer import Checkpointer
+from oarlock.runtime.state.durable_state import DurableState
 from oarlock.storage.checkpoint_record import COPIES, Checkpoint, read_checkpoint
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.filesystem import RealFiles
