@@ -18,7 +18,7 @@ from oarlock.kv import KvMachine
 from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, PutKey, RevokeLease, Txn, encode
 from oarlock.machine import Command, Status, idempotency
 from oarlock.raft.types import EntryKind
-from oarlock.runtime.startup.crash_recovery import copy_state
+from oarlock.runtime.state.files import copy_state
 from oarlock.service.kv.locks import MAX_LISTED_BYTES
 from oarlock.typed import Machine, TypedMachine, command
 from oarlock.typed.call_encoding import call_of, value_of

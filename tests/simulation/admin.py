@@ -122,7 +122,7 @@ class Admin:
             return True
         configuration, driver = self.configuration(), node.driver
         gone = configuration is not None and node.node_id in configuration.tombstones
-        if not gone or driver is None or driver.participant(node.node_id) is not None:
+        if not gone or driver is None or driver.replica.participant(node.node_id) is not None:
             return False
         hasty = self.configuration(committed=True) is None  # it must refuse then, if its vote may be needed
         return hasty or node.node_id.rpartition("-")[0] not in self.names_in(driver.core.committed_placed.configuration)

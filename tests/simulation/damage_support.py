@@ -30,8 +30,10 @@ def started(size: int = 3, *, snapshots: bool = False, **settings: Any) -> Itera
         put(cluster, "account", VALUE)
         for number in range(20):
             put(cluster, f"filler{number}", b"v" * 3000)
-        cluster.until(lambda: all(driver(m).log_tail.first_index > 1 for m in cluster.members))
-        cluster.until(lambda: all(bool(driver(m).snapshots.inventory.metas) == snapshots for m in cluster.members), 90)
+        cluster.until(lambda: all(driver(m).data.log_tail.first_index > 1 for m in cluster.members))
+        cluster.until(
+            lambda: all(bool(driver(m).data.snapshots.inventory.metas) == snapshots for m in cluster.members), 90
+        )
         cluster.sleep(6)
         yield cluster
 
@@ -90,14 +92,14 @@ def assert_repaired(cluster: ScriptedCluster, member: Process, damaged: Path, va
 
 def hold_repairs(member: Process) -> list[bool]:
     """Delays the member's verifications until the returned list is emptied."""
-    held, host = [True], driver(member).host
+    held, host = [True], driver(member).context.host
 
     async def verify(*arguments: Any) -> Verdict:
         while held:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
         return await host.verify(*arguments)
 
-    driver(member).host = replace(host, verify=verify)
+    driver(member).context.host = replace(host, verify=verify)
     return held
 
 

@@ -47,14 +47,14 @@ def create_hidden_key(cluster: ScriptedCluster, member: Process, *, is_durable: 
         assert cursor.set_range(b"account")
         cursor.delete()
     if is_durable:
-        cluster.on(member, lambda node: node.driver.checkpoints.take())
+        cluster.on(member, lambda node: node.driver.state.checkpoints.take())
     created = cluster.call(member, "POST", "/v1/txn", CREATE).json
     assert created["succeeded"]
     return int(created["revision"])
 
 
 def find_damage(member: Process) -> None:
-    member.loop.call_soon(driver(member).integrity.report, StateDamaged("a record is missing"))
+    member.loop.call_soon(driver(member).state.integrity.report, StateDamaged("a record is missing"))
 
 
 def alarm(member: Process) -> str | None:
@@ -96,7 +96,7 @@ def test_repair_with_the_same_results_raises_no_alarm(at_startup: bool) -> None:
     with started(1, snapshots=True) as cluster:
         member = cluster.leader
         put(cluster, "later")
-        cluster.on(member, lambda node: node.driver.checkpoints.take())
+        cluster.on(member, lambda node: node.driver.state.checkpoints.take())
         revision, damaged = member.node.revision, driver(member).environment.path
         if at_startup:
             member.kill()
@@ -153,7 +153,7 @@ def test_rebuild_at_startup_jumps_despite_a_power_loss_at_any_sync() -> None:
         member = cluster.leader
         for step in itertools.count(1):
             acknowledged = create_hidden_key(cluster, member)
-            cluster.on(member, lambda node: node.driver.checkpoints.take())
+            cluster.on(member, lambda node: node.driver.state.checkpoints.take())
             damaged = driver(member).environment.path
             member.kill()
             for found in re.finditer(b"position", damaged.read_bytes()):  # The state can no longer be opened.
@@ -188,7 +188,7 @@ def test_difference_is_found_although_a_restart_rolls_the_damage_back() -> None:
         hold_repairs(member)
         find_damage(member)
         cluster.sleep(0.5)
-        assert driver(member).checkpoints.durable.index < member.state.applied.index
+        assert driver(member).state.checkpoints.durable.index < member.state.applied.index
         member.kill()
         restart(cluster, member)
         wait_for_repair(cluster, member, lambda: True)

@@ -20,14 +20,14 @@ async def has_record_under_load(node: Node) -> bool:
     for _ in range(30):
         await node.propose(encode_put(b"key", b"value"))
         await asyncio.sleep(0.11)
-    directory = node.active_driver().directory
+    directory = node.active_driver().context.directory
     return read_checkpoint(directory.state, directory.files) is not None
 
 
 def test_small_store_suspends_checkpoints_only_while_it_is_busy() -> None:
     with running_cluster(1, 1, **BUSY) as cluster:
         member = cluster.leader
-        checkpoints = member.node.driver.checkpoints
+        checkpoints = member.node.driver.state.checkpoints
         cluster.until(lambda: checkpoints.durable, 5)
         assert not cluster.on(member, has_record_under_load)
         _, size = member.state.write_position
@@ -42,7 +42,7 @@ def test_checkpoints_resume_under_load_without_small_retained_snapshots(change: 
     with running_cluster(1, 1, **BUSY) as cluster:
         driver = cluster.leader.node.driver
         assert not cluster.on(cluster.leader, has_record_under_load)
-        driver.settings = override(driver.settings, **change)
+        driver.context.settings = override(driver.context.settings, **change)
         assert cluster.on(cluster.leader, has_record_under_load)
 
 
@@ -66,8 +66,8 @@ def test_applying_waits_for_a_checkpoint_that_is_behind_and_then_continues() -> 
         for _ in range(20):
             previous = node.environment.applied.index
             await node.propose(encode_put(b"key", b"value"))
-            assert node.driver.checkpoints.durable is not None
-            assert node.driver.checkpoints.durable.index >= previous
+            assert node.driver.state.checkpoints.durable is not None
+            assert node.driver.state.checkpoints.durable.index >= previous
 
     with running_cluster(1, 1, checkpoint_bytes=0) as cluster:
         cluster.on(cluster.leader, write)
@@ -78,8 +78,9 @@ def test_replaced_state_does_not_come_back_after_a_power_loss() -> None:
 
     async def replace_state(node: Node) -> None:
         assert node.driver is not None
-        await node.driver.checkpoints.take()
-        node.driver.replace_state(await node.take_snapshot())
+        await node.driver.state.checkpoints.take()
+        node.driver.state.applier.add_swap(await node.take_snapshot(), has_marker=False)
+        node.driver.state.applier.run()
 
     with running_cluster(1, 1) as cluster:
         member = cluster.leader

@@ -14,6 +14,7 @@ from oarlock import Machine, Value, command
 from oarlock.kv import KvMachine, encode_compact, get
 from oarlock.machine import Command
 from oarlock.runtime.replacement import defragmenter
+from oarlock.runtime.replacement.replacer import Replacer
 from oarlock.runtime.replica.defragmentation_turns import Stage
 from oarlock.typed import TypedMachine
 
@@ -45,16 +46,18 @@ class Gate:
 
     def __init__(self, cluster: ScriptedCluster, member: Process) -> None:
         self.is_reached = self.is_open = False
-        snapshots = member.node.driver.snapshots
-        copy_state = snapshots.copy_state
+        copier = member.node.driver.data.snapshots.copier
+        copy = copier.copy
 
-        async def copy_and_wait(path: Any) -> None:
-            await copy_state(path)
-            self.is_reached = True
-            while not self.is_open:  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
+        async def copy_and_wait(path: Any) -> Any:
+            result = await copy(path)
+            if path.parent.name == "state":  # A snapshot uses the same copier.
+                self.is_reached = True
+                while not self.is_open:  # noqa: ASYNC110
+                    await asyncio.sleep(0.01)
+            return result
 
-        snapshots.copy_state = copy_and_wait
+        copier.copy = copy_and_wait
         self.run = start(member)
         cluster.until(lambda: self.is_reached)
 
@@ -106,13 +109,13 @@ def test_run_outlives_its_caller_and_is_shared(cluster: ScriptedCluster) -> None
 
 
 def test_copy_with_a_different_hash_is_discarded(cluster: ScriptedCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    member, catch_up = cluster.leader, defragmenter.catch_up
+    member, catch_up = cluster.leader, Replacer.catch_up
 
-    async def diverge(owner: Any, copy: Any, target: Any) -> None:
-        await catch_up(owner, copy, target)
+    async def diverge(replacer: Any, copy: Any, target: Any) -> None:
+        await catch_up(replacer, copy, target)
         copy._configuration_digest = b"different"
 
-    monkeypatch.setattr(defragmenter, "catch_up", diverge)
+    monkeypatch.setattr(Replacer, "catch_up", diverge)
     cluster.until((run := start(member)).done)
     assert state_files(member) == ["state-1.mdb"]
     assert run.exception().code == "defragmentation_failed"
@@ -127,7 +130,7 @@ def test_run_yields_and_deletes_its_copy(cluster: ScriptedCluster, obstacle: str
         cluster.on(member, lambda node: node.stop())
         code = "stopping"
     elif obstacle == "damage":
-        member.loop.call_soon(member.node.driver.integrity.report, defragmenter.StateDamaged("a flipped bit"))
+        member.loop.call_soon(member.node.driver.state.integrity.report, defragmenter.StateDamaged("a flipped bit"))
     elif obstacle == "full disk":
         member.disk.capacity_bytes, code = 0, "out_of_space"
         put(cluster, "key", bytes(60_000))
@@ -179,7 +182,9 @@ def test_retained_snapshots_of_an_idle_member_shrink_too() -> None:
             cluster.sleep(0.5)
             assert cluster.on(member, lambda node: node.take_snapshot()).size_bytes > 3 << 20
         cluster.on(member, lambda node: node.defragment())
-        cluster.until(lambda: max(meta.size_bytes for meta in member.node.driver.snapshots.inventory.metas) < 1 << 20)
+        cluster.until(
+            lambda: max(meta.size_bytes for meta in member.node.driver.data.snapshots.inventory.metas) < 1 << 20
+        )
         assert member.node.revision == 4
 
 
@@ -217,12 +222,12 @@ def test_clients_never_go_back_in_time_after_a_failed_commit() -> None:
         cluster.lagging.add(leader)
         for _ in range(3):
             cluster.sleep(0.6)
-            assert leader.node.driver.applying_blocked
+            assert leader.node.driver.state.applying_blocked
             assert cluster.call(leader, "GET", "/v1/kv/key").status == 200
             assert cluster.call(leader, "POST", f"/v1/leases/{lease}/keepalive").status == 200
             assert leader.node.status().revision == 1
         cluster.lagging.clear()
-        cluster.until(lambda: not leader.node.driver.applying_blocked)
+        cluster.until(lambda: not leader.node.driver.state.applying_blocked)
         assert [line["revision"] for line in watch.lines if line.get("events")] == [1]
 
 

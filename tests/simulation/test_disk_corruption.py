@@ -22,7 +22,9 @@ def scenario() -> Iterator[Scenario]:
         for process in scenario.processes:
             if process.node is not None and process.node.driver is not None:
                 driver = process.node.driver
-                driver.settings = replace(driver.settings, snapshot_entries=100_000, snapshot_wal_bytes=64 << 20)
+                driver.context.settings = replace(
+                    driver.context.settings, snapshot_entries=100_000, snapshot_wal_bytes=64 << 20
+                )
         yield scenario
 
 

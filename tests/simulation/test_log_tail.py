@@ -45,7 +45,7 @@ def cover_log(cluster: ScriptedCluster) -> None:
     """Takes two snapshots and a checkpoint, so that the leader itself no longer needs its log."""
     for _ in range(2):
         write(cluster, 1)
-        cluster.on(cluster.leader, lambda node: node.driver.snapshots.take())
+        cluster.on(cluster.leader, lambda node: node.driver.data.snapshots.take())
     cluster.sleep(2.5)
 
 
@@ -85,8 +85,8 @@ def test_returning_member_gets_a_snapshot_only_if_the_log_cannot_be_read(log: st
             leader.start()
         away.start()
         wait_for_index(cluster, away, index)
-        assert driver(away).metrics.snapshots_installed == (log not in ("intact", "skipped at startup"))
-        assert driver(leader).metrics.wal_read_failures == (log == "damaged")
+        assert driver(away).context.metrics.snapshots_installed == (log not in ("intact", "skipped at startup"))
+        assert driver(leader).context.metrics.wal_read_failures == (log == "damaged")
         assert driver(leader).core.snapshot is not None
 
 
@@ -103,12 +103,15 @@ def test_member_starts_despite_damage_before_its_checkpoint_and_sends_a_snapshot
         leader.start()
         away.start()
         wait_for_index(cluster, away, index)
-        assert (driver(away).metrics.snapshots_installed, driver(leader).metrics.wal_read_failures) == (1, 1)
+        assert (driver(away).context.metrics.snapshots_installed, driver(leader).context.metrics.wal_read_failures) == (
+            1,
+            1,
+        )
 
 
 def test_hold_keeps_the_log_on_disk_until_it_ends() -> None:
     with cluster_of(1, log_tail_bytes=0) as cluster:
-        tail = driver(cluster.leader).log_tail
+        tail = driver(cluster.leader).data.log_tail
         with tail.hold(4):
             write(cluster)
             cover_log(cluster)
@@ -120,7 +123,7 @@ def test_hold_keeps_the_log_on_disk_until_it_ends() -> None:
 def test_long_log_is_deleted_in_steps_between_writes(monkeypatch) -> None:
     monkeypatch.setattr("oarlock.runtime.log_tail.RELEASE_STEP_BYTES", SETTINGS["segment_bytes"])
     with cluster_of(1, log_tail_bytes=0) as cluster:
-        tail = driver(cluster.leader).log_tail
+        tail = driver(cluster.leader).data.log_tail
         with tail.hold(0):
             write(cluster, 100)
             cover_log(cluster)
@@ -134,11 +137,11 @@ def test_long_log_is_deleted_in_steps_between_writes(monkeypatch) -> None:
 def test_log_is_kept_for_a_checkpoint_that_is_older_than_the_snapshots() -> None:
     with cluster_of(1, log_tail_bytes=0) as cluster:
         leader = driver(cluster.leader)
-        cluster.on(cluster.leader, lambda _: leader.checkpoints.take())
-        leader.checkpoints._start_if_due = lambda **_: None
+        cluster.on(cluster.leader, lambda _: leader.state.checkpoints.take())
+        leader.state.checkpoints._start_if_due = lambda **_: None
         write(cluster)
         cover_log(cluster)
-        assert leader.log_tail.first_index <= leader.checkpoints.durable.index + 1 < 10
+        assert leader.data.log_tail.first_index <= leader.state.checkpoints.durable.index + 1 < 10
 
 
 def test_tail_is_deleted_when_space_is_low() -> None:
@@ -146,9 +149,9 @@ def test_tail_is_deleted_when_space_is_low() -> None:
         member = cluster.leader
         write(cluster)
         cover_log(cluster)
-        assert driver(member).log_tail.first_index == 1
+        assert driver(member).data.log_tail.first_index == 1
         member.disk.capacity_bytes = member.disk.used_bytes() + 128 * KIB
-        cluster.until(lambda: driver(member).log_tail.first_index > 30)
+        cluster.until(lambda: driver(member).data.log_tail.first_index > 30)
 
 
 @pytest.mark.parametrize("then", ["resumes", "restarts", "finds damage"])
@@ -172,7 +175,7 @@ def test_member_that_cannot_apply_keeps_its_backlog_on_disk(then: str) -> None:
             cluster.until(lambda: member.node.status().state == "Corrupt")
         else:
             wait_for_index(cluster, member, index)
-            assert driver(member).metrics.wal_entries_read > 25
+            assert driver(member).context.metrics.wal_entries_read > 25
             assert member.state.state_hash == cluster.leader.state.state_hash
 
 

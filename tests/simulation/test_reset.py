@@ -17,7 +17,7 @@ def test_voter_rejects_a_reset_until_its_removal_is_committed() -> None:
         leader = scenario.admin.leader()
         node = leader.node
         scenario.admin.wanted.remove(leader.name)
-        assert scenario.world.run(60_000, until=lambda: node.driver.participant(node.node_id) is None)
+        assert scenario.world.run(60_000, until=lambda: node.driver.replica.participant(node.node_id) is None)
         with pytest.raises(RequestError, match="not known to be committed") as caught:
             _quarantine_cause(node, None)
         assert caught.value.retryable

@@ -47,7 +47,7 @@ def has(member: Process, key: str) -> bool:
 
 def wait_until_released(cluster: ScriptedCluster) -> None:
     for member in cluster.members:
-        snapshots = driver(member).snapshots
+        snapshots = driver(member).data.snapshots
         cluster.until(lambda: snapshots.keep_from() is None and not snapshots.retains, 90)  # noqa: B023
         assert files(member) == []
 
@@ -64,12 +64,12 @@ def test_log_is_truncated_without_snapshots_even_after_a_restart() -> None:
         member = cluster.leader
         write(cluster, "a")
         wait_until_released(cluster)
-        assert driver(member).inspect_log(lambda wal: wal.format_version) == 2
+        assert driver(member).data.log_tail.writer.inspect(lambda wal: wal.format_version) == 2
         restart(cluster, member)
         before = driver(member).core.last_index
         write(cluster, "b", 70)
-        cluster.until(lambda: driver(member).log_tail.stored_from > before)
-        assert driver(member).metrics.snapshots_taken == 0
+        cluster.until(lambda: driver(member).data.log_tail.stored_from > before)
+        assert driver(member).context.metrics.snapshots_taken == 0
         restart(cluster, member)
         assert has(member, "a0")
         assert has(member, "b69")
@@ -81,16 +81,16 @@ def test_lagging_member_gets_one_temporary_snapshot(paced_copy_bytes: int) -> No
         write(cluster, "a")
         wait_until_released(cluster)
         leader, lost = cluster.leader, cluster.followers[0]
-        taken = driver(leader).metrics.snapshots_taken
+        taken = driver(leader).context.metrics.snapshots_taken
         lost.kill(power=True)
         write(cluster, "b")
         cluster.sleep(7)
-        assert driver(leader).metrics.snapshots_taken == taken, "an absent member needs no snapshot"
+        assert driver(leader).context.metrics.snapshots_taken == taken, "an absent member needs no snapshot"
         lost.start()
         cluster.until(lambda: has(lost, "b39"))
-        assert driver(lost).metrics.snapshots_installed == 1
+        assert driver(lost).context.metrics.snapshots_installed == 1
         wait_until_released(cluster)
-        assert driver(leader).metrics.snapshots_taken == taken + 1
+        assert driver(leader).context.metrics.snapshots_taken == taken + 1
         restart(cluster, lost)
         assert has(lost, "a0")
         assert has(lost, "b39")
@@ -101,13 +101,13 @@ def test_snapshot_stays_until_a_checkpoint_covers_it_and_is_still_reported_after
         member = cluster.leader
         write(cluster, "a")
         wait_until_released(cluster)
-        driver(member).settings = override(driver(member).settings, checkpoint_seconds=1000)
-        cluster.on(member, lambda _: driver(member).checkpoints.take())
+        driver(member).context.settings = override(driver(member).context.settings, checkpoint_seconds=1000)
+        cluster.on(member, lambda _: driver(member).state.checkpoints.take())
         cluster.call(member, "PUT", "/v1/kv/b", b"")
         meta = cluster.on(member, lambda node: node.take_snapshot())
         cluster.sleep(2 * LIFETIME)
-        assert driver(member).snapshots.keep_from() == meta.index
-        cluster.on(member, lambda _: driver(member).checkpoints.take())
+        assert driver(member).data.snapshots.keep_from() == meta.index
+        cluster.on(member, lambda _: driver(member).state.checkpoints.take())
         wait_until_released(cluster)
         status = member.node.status()
         assert (status.snapshot, status.snapshot_failure, status.retains_snapshots) == (meta, None, False)
@@ -134,7 +134,7 @@ def test_member_that_retains_again_takes_a_snapshot_without_a_write() -> None:
         restart(
             cluster, member, retain_snapshots=RetainSnapshots.AUTO, snapshot_entries=9999, snapshot_wal_bytes=1 << 30
         )
-        cluster.until(lambda: driver(member).snapshots.newest, 3)
+        cluster.until(lambda: driver(member).data.snapshots.newest, 3)
         cluster.sleep(3 * LIFETIME)
         assert len(files(member)) == 1
         restart(cluster, member, retain_snapshots=RetainSnapshots.NEVER)
@@ -143,23 +143,25 @@ def test_member_that_retains_again_takes_a_snapshot_without_a_write() -> None:
 
 def test_automatic_policy_follows_the_size_of_the_state() -> None:
     with started(retain_snapshots=RetainSnapshots.AUTO, retain_below_bytes=120_000) as cluster:
-        assert driver(cluster.leader).snapshots.retains
+        assert driver(cluster.leader).data.snapshots.retains
         write(cluster, "a", 50)
         wait_until_released(cluster)
         for number in range(50):
             cluster.call(cluster.leader, "DELETE", f"/v1/kv/a{number}")
         cluster.until(
-            lambda: all(driver(one).snapshots.retains and driver(one).snapshots.newest for one in cluster.members)
+            lambda: all(
+                driver(one).data.snapshots.retains and driver(one).data.snapshots.newest for one in cluster.members
+            )
         )
 
 
 def test_log_format_is_not_raised_before_the_state_is_verified(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("oarlock.runtime.state.integrity.Integrity.is_verified", False)
+    monkeypatch.setattr("oarlock.runtime.state.state_file.StateFile.is_verified", False)
     with started(1) as cluster:
         write(cluster, "a")
         cluster.sleep(4 * LIFETIME)
         assert files(cluster.leader)
-        assert driver(cluster.leader).inspect_log(lambda wal: wal.format_version) == 1
+        assert driver(cluster.leader).data.log_tail.writer.inspect(lambda wal: wal.format_version) == 1
 
 
 def test_temporary_snapshot_makes_way_for_the_next_on_a_small_volume(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -178,10 +180,10 @@ def test_snapshot_that_was_damaged_while_the_member_was_stopped_is_replaced() ->
     with started(1, retain_snapshots=RetainSnapshots.ALWAYS) as cluster:
         member = cluster.leader
         damaged = cluster.on(member, lambda node: node.take_snapshot())
-        cluster.on(member, lambda _: driver(member).checkpoints.take())
+        cluster.on(member, lambda _: driver(member).state.checkpoints.take())
         member.disk.rot(member.disk.snapshot_files()[-1])
         restart(cluster, member)
-        cluster.until(lambda: driver(member).snapshots.newest not in (None, damaged), 35)
+        cluster.until(lambda: driver(member).data.snapshots.newest not in (None, damaged), 35)
 
 
 @pytest.mark.parametrize(
@@ -207,9 +209,9 @@ def test_snapshot_is_installed_without_space_for_a_second_copy(
         member.start()
         cluster.until(links)
         if killed == "after the checkpoint":
-            cluster.until(lambda: driver(member).checkpoints.durable.file in links())
+            cluster.until(lambda: driver(member).state.checkpoints.durable.file in links())
         if killed != "never":
-            inventory = driver(member).snapshots.inventory
+            inventory = driver(member).data.snapshots.inventory
             assert inventory.store.verify(inventory.metas[-1])
             member.kill(power=power)
             member.start()

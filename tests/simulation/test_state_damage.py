@@ -52,13 +52,13 @@ def test_damaged_copy_is_not_published_and_an_own_snapshot_repairs_the_state(is_
     with started(1, snapshots=True) as cluster:
         member = cluster.leader
         put(cluster, "later")
-        damaged, before = flip(member), driver(member).snapshots.newest
+        damaged, before = flip(member), driver(member).data.snapshots.newest
         if is_read:
             assert is_rejected(get(cluster, member))
         else:
-            member.loop.call_soon(driver(member).snapshots.take_in_background)
+            member.loop.call_soon(driver(member).data.snapshots.take_in_background)
         assert_repaired(cluster, member, damaged)
-        assert driver(member).snapshots.newest == before
+        assert driver(member).data.snapshots.newest == before
         assert get(cluster, member, "later").status == 200
 
 
@@ -75,7 +75,7 @@ def test_damaged_leader_hands_over_and_keeps_acknowledging_during_its_repair() -
         put(cluster, "needs-the-damaged-member")
         held.clear()
         assert_repaired(cluster, member, damaged)
-        assert (member.node.node_id, driver(member).metrics.state_repairs) == (node_id, 1)
+        assert (member.node.node_id, driver(member).context.metrics.state_repairs) == (node_id, 1)
 
 
 def test_entry_that_touches_the_damage_waits_for_the_repair() -> None:
@@ -83,7 +83,7 @@ def test_entry_that_touches_the_damage_waits_for_the_repair() -> None:
         member = cluster.followers[0]
         damaged, held = flip(member, KEY), hold_repairs(member)
         put(cluster, "account", b"balance=5")
-        cluster.until(lambda: driver(member).integrity.is_stalled)
+        cluster.until(lambda: driver(member).state.integrity.is_stalled)
         for number in range(20):
             put(cluster, f"backlog{number}", b"v" * 3000)
         cluster.sleep(2)
@@ -104,8 +104,8 @@ def test_snapshot_from_the_leader_replaces_a_stalled_state() -> None:
         member = cluster.followers[0]
         damaged = flip(member, KEY)
         put(cluster, "account", b"balance=5")
-        cluster.until(lambda: driver(member).integrity.is_stalled)
-        driver(member).state_repair._start_attempt = lambda *_, **__: None
+        cluster.until(lambda: driver(member).state.integrity.is_stalled)
+        driver(member).data.repair._start_attempt = lambda *_, **__: None
         cluster.isolate(member)
         for number in range(20):
             put(cluster, f"missed{number}", b"v" * 3000)
@@ -166,12 +166,12 @@ def test_peer_of_an_earlier_release_leads_but_is_not_asked_for_its_state() -> No
     with started() as cluster:
         member, received = cluster.leader, []
         for other in (others := cluster.followers):
-            driver(other).state_repair.receive = received.append
+            driver(other).data.repair.receive = received.append
         damaged = flip(member)
         assert is_rejected(get(cluster, member))
         cluster.until(lambda: condition(member) == "damaged" and member.node.leader not in ("", member.node.node_id))
         assert {type(message) for message in received} == {Report}
-        del driver(next(other for other in others if other is not cluster.leader)).state_repair.receive
+        del driver(next(other for other in others if other is not cluster.leader)).data.repair.receive
         assert_repaired(cluster, member, damaged)
 
 
@@ -185,7 +185,7 @@ def test_member_starts_and_repairs_without_a_state_that_opens(snapshots: bool) -
         restart(cluster, member)
         assert snapshots or is_rejected(get(cluster, member, "account?consistency=stale"))
         assert_repaired(cluster, member, damaged)
-        assert (member.node.node_id, driver(member).metrics.state_repairs) == (node_id, 1)
+        assert (member.node.node_id, driver(member).context.metrics.state_repairs) == (node_id, 1)
 
 
 def test_state_that_does_not_open_is_kept_if_there_is_no_intact_copy() -> None:
@@ -206,7 +206,7 @@ def test_repair_survives_a_power_loss_after_every_step(snapshots: bool) -> None:
         member = cluster.members[-1]
         for steps in itertools.count(1):
             damaged, moments, before = flip(member), [], logged(cluster, "state_repair_started")
-            cluster.on(member, lambda node: node.driver.checkpoints.take())  # This makes the damage durable.
+            cluster.on(member, lambda node: node.driver.state.checkpoints.take())  # This makes the damage durable.
             cluster.send(member, "GET", "/v1/kv/account?consistency=stale")
             cluster.until(lambda: logged(cluster, "state_repair_started") > before)  # noqa: B023
             member.loop.handover = moments.append
@@ -230,7 +230,7 @@ def test_scrub_finds_damage_that_nobody_reads_although_the_member_keeps_restarti
         for _ in range(10):  # The leader reads the latest changes to measure the history.
             put(cluster, "other")
         cluster.sleep(10)
-        cluster.on(member, lambda node: node.driver.checkpoints.take())
+        cluster.on(member, lambda node: node.driver.state.checkpoints.take())
         damaged = flip(member, b"never read")
         member.wall_offset_ms = 86_400_000
         for _ in range(12):  # A pass takes more than 20 seconds.
@@ -244,11 +244,14 @@ def test_scrub_finds_damage_that_nobody_reads_although_the_member_keeps_restarti
 def test_scrub_is_prompt_when_the_snapshot_policy_waits_and_daily_afterward() -> None:
     with running_cluster(1, 1, retain_snapshots=RetainSnapshots.NEVER) as cluster:
         member = cluster.leader
-        cluster.until(lambda: not driver(member).snapshots.retains)
+        cluster.until(lambda: not driver(member).data.snapshots.retains)
         for hours, passes in ((23, 1), (25, 2)):
             member.wall_offset_ms = hours * 3_600_000
             cluster.sleep(5)
-            assert (driver(member).metrics.scrub_passes, driver(member).metrics.snapshots_taken) == (passes, 0)
+            assert (driver(member).context.metrics.scrub_passes, driver(member).context.metrics.snapshots_taken) == (
+                passes,
+                0,
+            )
 
 
 def damage_free_list(path: Path) -> None:
@@ -290,7 +293,7 @@ def test_scrub_checks_the_free_list() -> None:
 def test_file_is_verified_after_two_crashes_but_not_after_ordinary_kills(death: str) -> None:
     with started(1, snapshots=True) as cluster:
         member = cluster.leader
-        cluster.on(member, lambda node: node.driver.checkpoints.take())
+        cluster.on(member, lambda node: node.driver.state.checkpoints.take())
         path = driver(member).environment.path
         if death == "replay":
             put(cluster, "one")
@@ -313,8 +316,8 @@ def test_file_is_verified_after_two_crashes_but_not_after_ordinary_kills(death: 
 def test_file_that_fails_the_check_after_two_crashes_is_not_opened() -> None:
     with started(1, snapshots=True) as cluster:
         member = cluster.leader
-        cluster.on(member, lambda node: node.driver.checkpoints.take())
-        damaged, index = driver(member).environment.path, driver(member).checkpoints.durable.index
+        cluster.on(member, lambda node: node.driver.state.checkpoints.take())
+        damaged, index = driver(member).environment.path, driver(member).state.checkpoints.durable.index
         member.kill()
         damage_free_list(damaged)
         record, _ = integrity_record.read_record(damaged)
@@ -330,10 +333,10 @@ def test_failed_verifier_is_not_evidence_of_damage() -> None:
 
     with running_cluster(1, 1) as cluster:
         member = driver(cluster.leader)
-        member.host = replace(member.host, verify=verify)
-        cluster.leader.loop.call_soon(member.snapshots.take_in_background)
-        cluster.until(lambda: member.snapshots.failure or member.snapshots.newest)
-        assert (member.snapshots.newest, logged(cluster, "state_damaged")) == (None, 0)
+        member.context.host = replace(member.context.host, verify=verify)
+        cluster.leader.loop.call_soon(member.data.snapshots.take_in_background)
+        cluster.until(lambda: member.data.snapshots.failure or member.data.snapshots.newest)
+        assert (member.data.snapshots.newest, logged(cluster, "state_damaged")) == (None, 0)
 
 
 def test_hash_mismatch_from_a_flipped_bit_ends_in_a_repair(monkeypatch) -> None:

@@ -114,10 +114,10 @@ def install(node: Node, path: Path, *payloads: bytes) -> None:
     applied = after.applied
     batch = encode_batch(Batch(0, tuple([Command(payload) for payload in payloads])))
     apply(after, [Entry(applied.index + 1, applied.term + 1, EntryKind.COMMANDS, applied.time_ms, batch)])
-    checkpoints = node.driver.checkpoints  # The log lacks that entry, so a checkpoint would wait forever.
+    checkpoints = node.driver.state.checkpoints  # The log lacks that entry, so a checkpoint would wait forever.
     checkpoints._start_if_due = checkpoints._resume_if_due = lambda **_: None
     checkpoints._state.follow(after)
-    node.driver._applier.environment = after
+    node.driver.state.switch(after)
     before.close()
 
 

@@ -23,7 +23,7 @@ async def crash(node: Node) -> None:
     assert node.driver is not None
     await asyncio.gather(stop_housekeeping(node), return_exceptions=True)
     node.driver.halt()
-    with patch.object(node.driver.checkpoints, "_take_final", AsyncMock()):
+    with patch.object(node.driver.state.checkpoints, "_take_final", AsyncMock()):
         await node.driver.close()
     await node.transport.close()
     node.directory.close()
@@ -40,7 +40,8 @@ async def settled(node: Node, seconds: float) -> None:
     assert driver is not None
 
     def is_settled() -> bool:
-        applied = driver.environment.applied.index >= driver.core.last_index and not driver.checkpoints.is_running
-        return applied and driver.housekeeping_result.done() and not snapshot_tasks(driver.snapshots)
+        applied = driver.environment.applied.index >= driver.core.last_index and not driver.state.checkpoints.is_running
+        is_proposing = node.housekeeping_result is not None and not node.housekeeping_result.done()
+        return applied and not is_proposing and not snapshot_tasks(driver.data.snapshots)
 
     await async_wait_until(is_settled, node.status, seconds=seconds, interval=0.001)

@@ -94,7 +94,7 @@ class Report(Struct, frozen=True, array_like=True, tag=16):
     * `origin` is a pair: the active version of a custom state machine, and the hash that the state had when that
       version was activated.
     * `state_budget` is the largest state size at which the follower's disk has room for more than five minutes of
-      history (see `runtime.state.disk_space.state_budget`). The field is None if the follower has not measured its disk yet.
+      history (see `state_budget` in the runtime). The field is None if the follower has not measured its disk yet.
       If the state exceeds any member's budget, the leader compacts all history older than five minutes. A member of an
       older release does not send this field, so its budget counts as 0. The cluster therefore keeps only five minutes
       of history until that member is upgraded.

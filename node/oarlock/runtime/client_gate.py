@@ -107,7 +107,7 @@ class ClientGate:
         if node.participation.removed:
             return Phase.REMOVED
         driver = node.driver
-        if driver is not None and not driver.halted and (integrity := driver.integrity).is_out_of_service:
+        if driver is not None and not driver.halted and (integrity := driver.state.integrity).is_out_of_service:
             return Phase.REPAIRING if integrity.is_repairable or integrity.is_unusable else Phase.STALLED
         if driver is None or node.participation.disabled is not None or driver.halted or _is_replaying(driver):
             if node.drain.has_started:
@@ -142,7 +142,7 @@ class ClientGate:
         except RequestError as error:
             return error
         if phase in (Phase.REPAIRING, Phase.STALLED):
-            return DamagedState(driver.integrity.explanation)
+            return DamagedState(driver.state.integrity.explanation)
         # etcd's Go client gives a watch or a lease up after `no leader`, so a starting member does not send that error.
         if phase in (Phase.ELECTING, Phase.NO_LEADER) or (phase is Phase.ALONE and kind is Kind.CALL):
             return no_leader()
@@ -152,7 +152,7 @@ class ClientGate:
 
 def _is_replaying(driver: Driver) -> bool:
     """A member that lacks the disk space to apply an entry does not count, because it must still accept deletes."""
-    return driver.environment.applied.index < driver.replay_target and not driver.applying_blocked
+    return driver.environment.applied.index < driver.replay_target and not driver.state.applying_blocked
 
 
 def _has_applied_own_addition(driver: Driver) -> bool:
@@ -162,7 +162,7 @@ def _has_applied_own_addition(driver: Driver) -> bool:
 
 def _is_catching_up(driver: Driver) -> bool:
     core = driver.core
-    if core.role is Role.LEADER or driver.applying_blocked or driver.disk_full:
+    if core.role is Role.LEADER or driver.state.applying_blocked or driver.data.log_tail.disk_full:
         return False
     if core.known_commit is None or core.awaited_snapshot is not None:
         return True

@@ -1,35 +1,33 @@
-"""Connects a `Replica` to the event loop, the WAL thread, the state machine and the peer streams.
+"""Runs the Raft loop, which connects a `Replica` to the clock, the peer streams, the log and the applier.
 
 The driver works in iterations ("turns" in the code). Each iteration first collects all input since the previous
-iteration. It then sends the resulting messages, writes to the log and applies committed entries.
+iteration. It then sends the resulting messages, writes to the log and applies committed entries. Everything
+else that concerns the member's files belongs to `LocalData`.
 
 Invariants:
 * The member's clock is `Host.monotonic`, because the event loop's clock has only millisecond resolution.
 * The member's state changes only on the event loop, either in a driver iteration or in a call that schedules one.
 * Nothing in this module blocks.
-* Once `halted` is set, nothing is written, sent or applied.
+* Once the driver has halted, nothing is written, sent or applied.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import cast
 
 from oarlock.base.event_logging import log
 from oarlock.machine.command import MEMBER, Command, Result, changes_access
 from oarlock.machine.environment import Environment
-from oarlock.machine.errors import StateDamaged
 from oarlock.machine.execution import ExecutingMachine
-from oarlock.machine.interface import MaintenanceLimits, StateMachine
+from oarlock.machine.interface import StateMachine
 from oarlock.peers.handshake import Handshake
 from oarlock.peers.messages import (
     ClusterTime,
     Forward,
-    ForwardReply,
     PeerMessage,
     Report,
     StateCondition,
@@ -45,9 +43,9 @@ from oarlock.raft.log import base_of
 from oarlock.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply
 from oarlock.raft.options import Options
 from oarlock.raft.state import Role
-from oarlock.raft.types import Entry, EntryKind, HardState, LogBase, Member, NodeId, SnapshotMeta
-from oarlock.runtime.clients.cold_reads import FaultBudget
+from oarlock.raft.types import Entry, EntryKind, HardState, LogBase, NodeId, SnapshotMeta
 from oarlock.runtime.clients.leader_state_requests import LeaderRequests
+from oarlock.runtime.context import Context
 from oarlock.runtime.driver_callbacks import ChangeNotifier, DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabled_by, stopping
 from oarlock.runtime.event_history import EventHistory
@@ -55,12 +53,8 @@ from oarlock.runtime.execution.coordinator import ExecutionCoordinator
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.host.timer import Timer
 from oarlock.runtime.host.wal_thread import Durable, Submission
-from oarlock.runtime.log_tail import LogTail
+from oarlock.runtime.local_data import DataCallbacks, LocalData
 from oarlock.runtime.metrics import Counters
-from oarlock.runtime.replacement.defragmenter import Defragmenter
-from oarlock.runtime.replacement.installation import install
-from oarlock.runtime.replacement.repair import StateRepair
-from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter, Waiter
 from oarlock.runtime.settings import NodeSettings
@@ -68,21 +62,12 @@ from oarlock.runtime.sharing.confirmed_reads import serve_reads
 from oarlock.runtime.sharing.scheduler import CHECKING, Scheduler
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.runtime.sharing.write_admission import SECONDS_PER_BYTE, SECONDS_PER_STEP, WriteAdmission
-from oarlock.runtime.snapshots.fetcher import Pace
-from oarlock.runtime.snapshots.snapshotter import Snapshotter
 from oarlock.runtime.startup.crash_recovery import StartupState
-from oarlock.runtime.state.applier import Applier
-from oarlock.runtime.state.checkpointer import Checkpointer
-from oarlock.runtime.state.integrity import Integrity
-from oarlock.runtime.state.scrubber import Scrubber
+from oarlock.runtime.state.state_file import StateFile
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.frame import Frame
-from oarlock.storage.segment import RAISED_FORMAT_VERSION
 from oarlock.storage.stored_entries import part_in_memory
-from oarlock.storage.wal import Wal
-
-T = TypeVar("T")
 
 NOT_DETERMINISTIC = (
     "The usual cause is a command that depends on a clock, `random`, a file, a global variable or the iteration order"
@@ -113,67 +98,55 @@ class Driver:
         host: Host,
         scheduler: Scheduler,
     ) -> None:
-        self.settings, self.machine, self.directory, self.metrics = settings, machine, directory, metrics
-        self.host, self.scheduler = host, scheduler
-        self.now = host.monotonic
-        self.loop = asyncio.get_running_loop()
-        self.halted = False
-        self.disk_full = False
-        self.started_at = self.now()
+        self.now, self.started_at = host.monotonic, host.monotonic()
         self.replay_target = recovered.hard_state.commit
         self.cut_bytes = recovered.cut_bytes
-        self.snapshots: Snapshotter = Snapshotter(
-            self,
-            recovered.store,
-            recovered.snapshot,
-            is_format_raised=recovered.wal.format_version >= RAISED_FORMAT_VERSION,
-        )
-        self.integrity: Integrity = Integrity(self)
-        self.state_repair = StateRepair(self)
-        self._leader_requests = LeaderRequests(self, machine.leader_state())
         self._transport, self._callbacks = transport, callbacks
-        self._access = recovered.environment.access
-        self._applier = Applier(
-            recovered.environment,
-            self.loop,
-            self._on_applied,
-            lambda meta: install(self, self.snapshots.inventory, meta, may_link=not self.snapshots.retains),
-            self.retire_state,
-            self._on_swapped,
-            self._apply_failed,
-            scheduler,
+        history, loop = EventHistory(host.monotonic, host.wall_ms()), asyncio.get_running_loop()
+        self.context = context = Context(
+            settings, machine, directory, host, metrics, history, scheduler, loop, self.wake, self._halt_on_error
         )
-        if not machine.class_version:  # Other threads read the state of a custom state machine.
-            self._applier.may_share = lambda: not self.replica.reports.low_on_space
-        self.checkpoints: Checkpointer = Checkpointer(self, recovered.durable_state, recovered.free_bytes)
-        self._applier.is_held = self.checkpoints.is_behind
-        self.defragmenter: Defragmenter = Defragmenter(self, self._applier)
-        self._wal = host.log_thread(
-            recovered.wal, self.loop, self._on_durable, self._wal_failed, self._space_changed, host.work_clock
-        )
-        self.log_tail: LogTail = LogTail(self, recovered.wal, self._wal, self._halt_on_error)
-        # the state machine's last housekeeping command
-        self.housekeeping_result: asyncio.Future[Result] = self.loop.create_future()
-        self.housekeeping_result.cancel()  # No such command is pending yet.
         self._iteration_scheduled = False
-        self._timer = Timer(self.loop, host.monotonic, self._deadline, self._tick)
-        self.history = EventHistory(host.monotonic, host.wall_ms())
-        self._changes = ChangeNotifier(transport, metrics, callbacks, host.monotonic, self.history)
-        core = self._create_core(recovered.hard_state, recovered.entries, recovered.snapshot, recovered.log_base)
-        self.last_index_at_start = core.last_index
-        self.replica: Replica = self._create_replica(core)
+        self._timer = Timer(loop, host.monotonic, self._deadline, self._tick)
+        self._changes = ChangeNotifier(transport, metrics, callbacks, host.monotonic, history)
+        self._access = recovered.environment.access
+        core = self._create_core(
+            recovered.hard_state,
+            recovered.entries,
+            recovered.snapshot,
+            recovered.log_base,
+            recovered.environment.applied.index,
+            recovered.wal.index.first_index,
+        )
+        limits = ReplicaLimits().for_execution() if machine.executes_since else ReplicaLimits()
+        self.replica: Replica = Replica(core, self.now(), limits, self._first_request_number())
+        replica = self.replica
+        self.data: LocalData = LocalData(
+            context,
+            replica,
+            transport,
+            recovered,
+            DataCallbacks(
+                durable=self._on_durable,
+                log_failed=self._wal_failed,
+                applied=self._on_applied,
+                replaced=self._on_state_replaced,
+                must_jump=self._restart_for_jump,
+                integrity_changed=callbacks.changed,
+            ),
+        )
+        self.state: StateFile = self.data.state
+        self.admission = WriteAdmission(replica, lambda: self.state.applier.is_working, settings.admission_seconds)
+        self._leader_requests = LeaderRequests(
+            context, replica, lambda: self.state.environment, partial(self.submit, grows=False)
+        )
+        self._configure_replica()
         self.execution: ExecutionCoordinator | None = None
         if machine.executes_since:
-            self.execution = ExecutionCoordinator(self, cast(ExecutingMachine, machine).executor)
-        self.log_tail.restrict_peers()
-        self._wal.start()
-        self.scrubber = Scrubber(self, recovered.integrity, lambda: self.snapshots.retention.awaits_verification)
-        self._applier.on_damage, self._applier.on_switch = self.integrity.stall, self.integrity.follow
-        self.integrity.follow(recovered.environment)
-        self.scrubber.start()
-        if recovered.damage:
-            self.integrity.stall(StateDamaged(recovered.damage), is_unusable=True)
-        self.metrics.state_repairs += recovered.is_repaired
+            self.execution = ExecutionCoordinator(
+                context, replica, self.state, cast(ExecutingMachine, machine).executor
+            )
+        self.data.start(recovered)
         self.wake()
 
     # -- public interface -------------------------------------------------------------------------------------------
@@ -184,17 +157,11 @@ class Driver:
 
     @property
     def environment(self) -> Environment:
-        return self._applier.environment
+        return self.state.environment
 
     @property
-    def applying_blocked(self) -> str:
-        """The reason why a committed entry cannot be applied yet, or "" if nothing is blocked."""
-        return self._applier.out_of_space
-
-    @property
-    def maintenance_blocked(self) -> bool:
-        """Whether the sweep lacks space, or depends on a checkpoint that is waiting for a full log."""
-        return self._applier.no_space_to_maintain or (self.disk_full and self.checkpoints.waits_for_log)
+    def halted(self) -> bool:
+        return self.context.halted
 
     def submit(
         self, command: Command, waiter: ResultWaiter | None, *, grows: bool, usage: RequestUsage | None = None
@@ -234,34 +201,7 @@ class Driver:
         if wait <= 0:
             self.wake()
         elif len(writes.leader_requests) == 1:
-            self.loop.call_later(wait, self.wake)  # Any request that arrives in the meantime joins the same batch.
-
-    def reject(self, request: PendingWrite | Forward, error: RequestError) -> None:
-        """Rejects one leader-only request, or all the requests that another member forwarded in one message."""
-        for pending in (request,) if isinstance(request, PendingWrite) else leader_requests_of(request):
-            self.respond(pending, error)
-
-    def reply(self, message: ForwardReply) -> None:
-        self.replica.outputs.send(message)
-        self.wake()
-
-    def respond(self, pending: PendingWrite, outcome: Result | RequestError) -> None:
-        """Delivers the outcome of a request to a local client, or to the member that forwarded the request."""
-        waiter, outputs = pending.waiter, self.replica.outputs
-        if isinstance(waiter, ForwardSlot):
-            if isinstance(outcome, RequestError):
-                outputs.reject(waiter, outcome)
-            else:
-                outputs.resolve(waiter, outcome)
-            self.wake()
-        elif waiter.done():
-            return
-        elif not isinstance(outcome, RequestError):
-            waiter.set_result(outcome)
-        elif outcome.code == "no_leader" and self.replica.writes.requeue_leader_request(pending, self.now()):
-            self.wake()
-        else:
-            waiter.set_exception(outcome)
+            self.context.loop.call_later(wait, self.wake)  # Requests that arrive in the meantime join the batch.
 
     def read(self, waiter: ReadWaiter) -> None:
         self.replica.read(waiter, self.now())
@@ -269,7 +209,7 @@ class Driver:
             self.wake()
 
     def receive(self, message: PeerMessage) -> None:
-        if self.halted:
+        if self.context.halted:
             return
         try:
             if message.__class__ in _URGENT_TYPES:
@@ -277,7 +217,7 @@ class Driver:
             elif isinstance(message, (TakeState, WantState, StateCondition)) or (
                 isinstance(message, Report) and message.is_damaged
             ):
-                self.state_repair.receive(message)
+                self.data.receive(message)
             elif self.execution is not None and isinstance(message, (ClusterTime, Wake, StopWaiting)):
                 self.execution.receive(message)
                 return
@@ -327,90 +267,41 @@ class Driver:
 
     def wake(self) -> None:
         """Schedules an iteration. Further calls have no effect until that iteration has run."""
-        if not self._iteration_scheduled and not self.halted:
+        if not self._iteration_scheduled and not self.context.halted:
             self._iteration_scheduled = True
-            self.loop.call_soon(self._iterate)
+            self.context.loop.call_soon(self._iterate)
 
     @property
     def leaderless_seconds(self) -> float | None:
         return self._changes.leaderless_seconds
-
-    def participant(self, node_id: NodeId) -> Member | None:
-        """Looks up `node_id` among the voters, learners and outgoing voters of the latest configuration."""
-        configuration = self.core.placed.configuration
-        for group in (configuration.voters, configuration.learners, configuration.outgoing):
-            for participant in group:
-                if participant.id == node_id:
-                    return participant
-        return None
-
-    def in_log_thread(self, function: Callable[..., Any]) -> asyncio.Future[Any]:
-        """Runs `function(wal)` on the WAL thread, between two writes."""
-        return self._wal.call(function)
-
-    def inspect_log(self, view: Callable[[Wal], T]) -> T:
-        """Returns the result of the read-only function `view(wal)`, even while a write waits for disk space."""
-        return self._wal.inspect(view)
 
     async def initialize_log(self) -> None:
         """Writes an empty record to the log if it has no records, so that the loss of the log can be detected later.
 
         Raises OutOfSpace or WalFailed.
         """
-        await self.in_log_thread(lambda wal: wal.initialize())
+        await self.data.log_tail.writer.call(lambda wal: wal.initialize())
 
     async def bootstrap_log(self, hard_state: HardState, entries: tuple[Entry, ...]) -> None:
         """Writes the first entries of a new cluster durably to the empty log, and then starts Raft from that log."""
         assert self.core.last_index == 0, "a bootstrap requires an empty log"
-        await self.in_log_thread(lambda wal: wal.append([Frame(hard_state, entries, None)]))
-        self.replica = self._create_replica(self._create_core(hard_state, entries, None, base_of(None)))
+        await self.data.log_tail.writer.call(lambda wal: wal.append([Frame(hard_state, entries, None)]))
+        core = self._create_core(hard_state, entries, None, base_of(None), 0, self.data.log_tail.stored_from)
+        self.replica.start_from(core, self.now(), self._first_request_number())
+        self._configure_replica()
         self.wake()
 
     def apply_now(self) -> None:
         """Applies committed entries for one time slice immediately, without a follower's usual delay."""
-        if not self.halted and not self._applier.idle:
-            self._applier.run(is_urgent=True)
-
-    def maintain(self, pinned: int | None) -> bool:
-        if self.snapshots.copier.is_reading:  # No freed page could be reused, so the sweep would enlarge the file.
-            return False
-        limits = MaintenanceLimits(pinned, self.replica.reports.low_on_space, FaultBudget(self.host).check)
-        return not self.halted and self.checkpoints.sweep(lambda: self._applier.maintain(limits))
-
-    @property
-    def applier(self) -> Applier:
-        return self._applier
-
-    def integrity_changed(self) -> None:
-        if self.halted:
-            return
-        self.replica.writes.is_stalled = self.integrity.is_stalled
-        self._note_can_serve()
-        if self.integrity.is_stalled:
-            self._applier.stall()
-        if self.integrity.damaged:
-            self.state_repair.start()
-        self.loop.call_soon(self.scrubber.save)
-        self.loop.call_soon(self._callbacks.changed)  # The request that found the damage is still running.
-
-    def can_suspend_checkpoints(self) -> bool:
-        """Returns whether a restart could cheaply rebuild the state. See safety rule 46 (checkpoints)."""
-        index = self.snapshots.rebuild_index()
-        return index is not None and self.log_tail.is_checked_after(index) and not self._applier.is_swapping
-
-    def checkpoint_ended(self) -> None:
-        self.log_tail.release()
-        self._applier.resume()
-
-    def checkpoint_failed(self, error: Exception) -> None:
-        self._halt_on_error(error)
+        if not self.context.halted and not self.state.applier.idle:
+            self.state.applier.run(is_urgent=True)
 
     def halt(self) -> None:
         """Stops all participation in the cluster, and completes every pending request."""
-        if self.halted:
+        if self.context.halted:
             return
-        self.halted = True
-        self._applier.halt()
+        self.context.halted = True
+        self.state.applier.halt()
         if self.execution is not None:
             self.execution.stop()
         self.replica.stop()
@@ -421,24 +312,14 @@ class Driver:
 
     async def close(self) -> None:
         """Stops the threads, takes a last checkpoint, and closes the log and the state. Must be called after `halt`."""
-        assert self.halted, "halt first"
-        await self.state_repair.close()
-        await self.scrubber.close()
-        await self._applier.close()  # This comes first, because a swap in progress needs the snapshot thread.
-        await self.defragmenter.close()
-        await self.snapshots.close()
-        await self.log_tail.close()
-        await self._wal.close()
-        try:
-            await self.checkpoints.close(self.environment)
-        finally:
-            self.environment.close()
+        assert self.context.halted, "halt first"
+        await self.data.close()
 
     # -- iterations -------------------------------------------------------------------------------------------------
 
     def _iterate(self) -> None:
         self._iteration_scheduled = False
-        if self.halted:
+        if self.context.halted:
             return
         try:
             self._run_iteration()
@@ -447,46 +328,46 @@ class Driver:
 
     def _run_iteration(self) -> None:
         """Handles all input since the last iteration as one batch. See safety rule 32 (entry batching)."""
-        replica = self.replica
+        replica, data, applier = self.replica, self.data, self.state.applier
         if self.admission.waiting:
             self.admission.admit(self.now())
         if self.execution is not None:
             self.execution.step()
         now = self.now()
-        work = replica.iterate(now, self.host.wall_ms)
+        work = replica.iterate(now, self.context.host.wall_ms)
         ready = work.ready
         send = self._transport.send
         for message in work.messages:  # Send first, because a follower's write takes longer than the local write.
             if not send(message):
                 replica.not_sent(message)
             if message.__class__ is Forward:
-                self.metrics.commands_forwarded = replica.writes.commands_forwarded
+                self.context.metrics.commands_forwarded = replica.writes.commands_forwarded
         if ready.token is not None:
             if ready.install is not None:
-                self._applier.add_swap(ready.install)
+                applier.add_swap(ready.install)
             frame = Frame(ready.hard_state, ready.entries, ready.install)
-            self._wal.submit(Submission(frame, ready.token, ready.messages_after_persist))
+            data.log_tail.writer.submit(Submission(frame, ready.token, ready.messages_after_persist))
         if ready.committed:
-            self._applier.add(ready.committed)
-        if ready.committed or not self._applier.idle:
+            applier.add(ready.committed)
+        if ready.committed or not applier.idle:
             # A follower delays applying unless its own clients are waiting. Applying immediately would hold up the
             # WAL thread, and therefore the leader's next commit. A shared transaction also makes each put cheaper.
             if replica.core.role is Role.LEADER or replica.awaits_applying:
                 if ready.committed:
                     self._observe_commits(ready.committed, now)
-                self._applier.run()
+                applier.run()
             elif changes_access(ready.committed):  # A permission change takes effect only when it is applied.
-                self._applier.run(is_urgent=True)
+                applier.run(is_urgent=True)
             elif replica.core.delivered_index < replica.core.commit_index:  # A backlog needs no time to grow.
-                self._applier.run()
+                applier.run()
             else:
-                self._applier.run_later(watched=bool(self._callbacks.applied))
+                applier.run_later(watched=bool(self._callbacks.applied))
         for request in ready.log_reads:
-            self.log_tail.serve(request)
+            data.log_tail.serve(request)
         if ready.fetch is not None:
-            self.fetch(*ready.fetch)
+            data.fetch(*ready.fetch)
         if ready.suspect_snapshot is not None:
-            self.snapshots.reverify(ready.suspect_snapshot)
+            data.snapshots.reverify(ready.suspect_snapshot)
         if work.results or work.rejections or work.readable:
             self._deliver(work)
         self._changes.check_for_changes(replica.core)
@@ -500,18 +381,20 @@ class Driver:
                 waiter.set_result(result)
         if work.rejections:
             self.admission.sample = None
-            self.scheduler.for_each(CHECKING, work.rejections, self._deliver_rejection)
+            self.context.scheduler.for_each(CHECKING, work.rejections, self._deliver_rejection)
         if self.admission.sample is not None:
             self.admission.finish_sample(self.now())
         if self.admission.waiting and (work.results or work.rejections):
             self.wake()
-        if work.readable and (leader_requests := serve_reads(work.readable, self.environment, self.scheduler)):
+        if work.readable and (
+            leader_requests := serve_reads(work.readable, self.state.environment, self.context.scheduler)
+        ):
             self._leader_requests.serve(leader_requests)
 
     def _deliver_rejection(self, rejection: tuple[Waiter, RequestError]) -> None:
         waiter, error = rejection
         if error.outcome == "not_applied":
-            self.metrics.commands_refused += 1
+            self.context.metrics.commands_refused += 1
         if waiter is not None and not waiter.done():
             waiter.set_exception(error)
 
@@ -519,11 +402,11 @@ class Driver:
         return self.replica.deadline
 
     def _tick(self, now: float) -> None:
-        if self.halted:
+        if self.context.halted:
             return
         try:
             if self.replica.tick(now):
-                self._note_can_serve()
+                self.data.note_can_serve()
                 self._leader_requests.tick(now)
                 if self.execution is not None:
                     self.execution.tick(now)
@@ -541,23 +424,25 @@ class Driver:
             proposal = self.replica.writes.proposal(entry.index, entry.term)
             if proposal is not None:
                 count, proposed_at = proposal
-                self.metrics.commit_latency.observe_many(now - proposed_at, count)
-                self.metrics.commands_proposed += count
+                self.context.metrics.commit_latency.observe_many(now - proposed_at, count)
+                self.context.metrics.commands_proposed += count
 
     # -- log --------------------------------------------------------------------------------------------------------
 
     def _on_durable(self, durable: Durable) -> None:
-        self.metrics.wal_fsync.observe(durable.seconds)
-        self.metrics.wal_bytes_written += durable.wal_bytes
+        self.context.metrics.wal_fsync.observe(durable.seconds)
+        self.context.metrics.wal_bytes_written += durable.wal_bytes
         self.admission.synced(durable.seconds)
-        if self.halted:
-            self.checkpoints.logged([entry for submission in durable.submissions for entry in submission.frame.entries])
+        if self.context.halted:
+            self.state.checkpoints.logged(
+                [entry for submission in durable.submissions for entry in submission.frame.entries]
+            )
             return
         send = self._transport.send
         for submission in durable.submissions:
             if submission.frame.marker is not None:
-                self._applier.marker_durable()
-                self._applier.run()
+                self.state.applier.marker_durable()
+                self.state.applier.run()
             for message in submission.after:
                 send(message)
         try:
@@ -567,34 +452,23 @@ class Driver:
             return
         if not self._iteration_scheduled and self.replica.has_work():
             self.wake()
-        self.log_tail.appended()
+        self.data.log_tail.appended()
 
     def _wal_failed(self, error: BaseException) -> None:
         self.halt()
         self._callbacks.fatal(f"the log could not be written: {error!r}")
 
-    def _space_changed(self, full: bool) -> None:
-        self.disk_full = full
-        if full:
-            log.error("disk_full", effect="writes are blocked until disk space is available")
-            self.replica.reports.low_on_space = True
-            self.loop.run_in_executor(None, self.directory.ballast.release)
-            self.log_tail.release()
-
     # -- state machine ----------------------------------------------------------------------------------------------
 
     def _on_applied(self, entries: Sequence[Entry], results: Sequence[Sequence[Result]], seconds: float) -> None:
-        if self.halted:
+        if self.context.halted:
             return
         replica = self.replica
         self._note_access()
-        self.metrics.apply_seconds.observe(seconds)
+        self.context.metrics.apply_seconds.observe(seconds)
         replica.applied(entries, results)
         self._note_state(replica)
-        self.checkpoints.applied(entries, results)
-        self.state_repair.applied()
-        if self.scrubber.is_replaying:
-            self.scrubber.applied()
+        self.data.applied(entries, results)
         self._deliver(replica.outputs.take())
         if self._leader_requests.deferred:
             self._leader_requests.retry()
@@ -608,155 +482,92 @@ class Driver:
         if not self._iteration_scheduled and replica.has_work():
             self.wake()
 
-    def _apply_failed(self, error: BaseException) -> None:
-        self._halt_on_error(error)
-
-    async def retire_state(self, environment: Environment) -> None:
-        """Closes and deletes a state that is not in use. Unmapping a large file is slow, so a thread does it."""
-        path = environment.path
-        environment.end_transactions()
-        try:
-            await asyncio.to_thread(environment.close)
-        except RuntimeError:  # No thread could be started.
-            environment.close()
-        await self.checkpoints.delete_state(path)
-
-    def _on_swapped(self, meta: SnapshotMeta) -> None:
-        if self.halted:
-            return
-        self.metrics.snapshots_installed += 1
-        if meta.index <= self.replica.applied_index:
-            self.snapshot_published(meta)
-        self.state_repair.finish()
-        self.history.record("snapshot_installed", meta.term, meta.index)
-        log.info("snapshot_installed", index=meta.index, term=meta.term, bytes=meta.size_bytes)
-        self.state_replaced()
-
-    def state_replaced(self) -> None:
+    def _on_state_replaced(self) -> None:
         """Continues with a state that has been installed or repaired. It can be ahead of the previous state."""
-        if self.halted:
+        if self.context.halted:
             return
         self._note_access()
         self._note_versions(self.replica)
-        if self.environment.applied.index > self.replica.applied_index:
-            self.replica.installed(self.environment.applied)
+        if self.state.environment.applied.index > self.replica.applied_index:
+            self.replica.installed(self.state.environment.applied)
         else:
             self.replica.reports.installed()
         self._note_state(self.replica)
-        self.scrubber.applied()
+        self.data.scrubber.applied()
         self._leader_requests.retry()
         for callback in self._callbacks.applied:
             callback()
         self._callbacks.changed()
         self.wake()
 
-    def restart_for_jump(self) -> None:
+    def _restart_for_jump(self) -> None:
         """Halts before a repaired state can serve a request. See `startup/repair_jump.py`."""
-        if not self.halted:
+        if not self.context.halted:
             self.halt()
             self._callbacks.jump()
-
-    # -- snapshots --------------------------------------------------------------------------------------------------
-
-    def replace_state(self, meta: SnapshotMeta) -> None:
-        """Rebuilds the state from the snapshot `meta`, and applies the later log entries again. The log is kept."""
-        self._applier.add_swap(meta, has_marker=False)
-        self._applier.run()
-
-    def fetch(self, source: NodeId, meta: SnapshotMeta) -> None:
-        self.snapshots.fetch(source, meta, partial(self.download, source, meta))
-
-    async def download(self, source: NodeId, meta: SnapshotMeta, destination: Path, pace: Pace) -> None:
-        participant = self.participant(source)
-        url = participant.peer_url if participant is not None else self._transport.url_of(source)
-        if url is None:
-            raise ConnectionError(f"the address of {source} is not known")
-        await self._transport.fetch_snapshot(Member(source, url, ""), meta, destination, pace=pace)
-
-    def snapshot_published(self, meta: SnapshotMeta) -> None:
-        """Makes a durable local snapshot available to peers, and discards the log entries that are no longer needed.
-
-        See safety rules 6 (segment deletion) and 19 (snapshot retention).
-        """
-        if self.halted:
-            return
-        self.core.snapshot_taken(meta)
-        self.log_tail.release()
-
-    def snapshot_fetched(self, meta: SnapshotMeta) -> None:
-        if self.halted:
-            return
-        if not self.core.install(meta, self.now()) and not self.state_repair.fetched(meta):
-            log.info("snapshot_not_needed", index=meta.index)
-        self.wake()
-
-    def snapshot_refused(self, meta: SnapshotMeta, why: str) -> None:
-        log.warning("snapshot_not_fetched", index=meta.index, why=why)
-        self.state_repair.finish()
-        if not self.halted:
-            self.core.refuse_snapshot(meta, self.now())
-            self.wake()
 
     # -- internals --------------------------------------------------------------------------------------------------
 
     def _create_core(
-        self, hard_state: HardState, entries: Sequence[Entry], snapshot: SnapshotMeta | None, base: LogBase
+        self,
+        hard_state: HardState,
+        entries: Sequence[Entry],
+        snapshot: SnapshotMeta | None,
+        base: LogBase,
+        applied: int,
+        stored_from: int,
     ) -> Core:
-        applied = max(base.index, self.environment.applied.index)  # A lost state is represented by an empty one.
+        applied = max(base.index, applied)  # A lost state is represented by an empty one.
         base, entries = part_in_memory(base, entries)
+        settings = self.context.settings
         return Core(
-            self.directory.identity.node_id,
-            rng=self.host.election_rng,
+            self.context.directory.identity.node_id,
+            rng=self.context.host.election_rng,
             now=self.now(),
             options=Options(
-                election_timeout_seconds=self.settings.election_timeout_seconds,
-                heartbeat_seconds=self.settings.heartbeat_seconds,
-                max_delivered_bytes=max(1, self.settings.tuning.backlog_bytes // 8),
+                election_timeout_seconds=settings.election_timeout_seconds,
+                heartbeat_seconds=settings.heartbeat_seconds,
+                max_delivered_bytes=max(1, settings.tuning.backlog_bytes // 8),
             ),
             hard_state=hard_state,
             snapshot=snapshot,
             base=base,
-            stored_from=self.log_tail.stored_from,
+            stored_from=stored_from,
             entries=entries,
             applied=applied,
         )
 
-    def _create_replica(self, core: Core) -> Replica:
-        limits = ReplicaLimits().for_execution() if self.machine.executes_since else ReplicaLimits()
-        # Request numbers start at a random value. A late response to an earlier process then matches no new request.
-        replica = Replica(core, self.now(), limits, first_number=self.host.rng.getrandbits(56))
-        self.admission: WriteAdmission = WriteAdmission(
-            replica, lambda: self._applier.is_working, self.settings.admission_seconds
-        )
-        replica.supported_version, replica.class_version = self.machine.version, self.machine.class_version
-        replica.holds_version = self.settings.hold_cluster_version
-        replica.holds_class_version = self.settings.hold_class_version
-        replica.executes_since = self.machine.executes_since
+    def _first_request_number(self) -> int:
+        """Returns a random number, so that a late response to an earlier process matches no new request."""
+        return self.context.host.rng.getrandbits(56)
+
+    def _configure_replica(self) -> None:
+        replica, settings, machine = self.replica, self.context.settings, self.context.machine
+        replica.supported_version, replica.class_version = machine.version, machine.class_version
+        replica.holds_version = settings.hold_cluster_version
+        replica.holds_class_version = settings.hold_class_version
+        replica.executes_since = machine.executes_since
         replica.writes.may_conflict = bool(replica.executes_since)
-        replica.declaration = self.machine.declaration
-        replica.reject_leader_request = self.reject
-        replica.reports.states_alike = self.directory.identity.states_alike
+        replica.declaration = machine.declaration
+        replica.reject_leader_request = self._leader_requests.reject
+        replica.reports.states_alike = self.context.directory.identity.states_alike
         self._note_versions(replica)
         self._note_state(replica)
-        return replica
 
     def _note_state(self, replica: Replica) -> None:
-        environment = self._applier.environment
+        environment = self.state.environment
         replica.reports.states.note(environment.applied.index, environment.state_hash)
         replica.reports.origin = environment.origin
 
-    def _note_can_serve(self) -> None:
-        self.core.set_can_serve(not (self.integrity.damaged or self.applying_blocked or self.disk_full))
-
     def _note_access(self) -> None:
-        access = self._applier.environment.access
+        access = self.state.environment.access
         if access is not self._access:
             self._access = access
             self._callbacks.access()
 
     def _note_versions(self, replica: Replica) -> None:
-        replica.cluster_version = self.environment.cluster_version
-        replica.active_class_version = self.environment.class_version
+        replica.cluster_version = self.state.environment.cluster_version
+        replica.active_class_version = self.state.environment.class_version
         replica.writes.executes = 0 < replica.executes_since <= replica.cluster_version
 
     def _halt_on_error(self, error: BaseException) -> None:
@@ -766,13 +577,17 @@ class Driver:
         version. The process then keeps running to report the problem. After any other error, the member's condition is
         unknown, so the process exits.
         """
-        if isinstance(error, StateDiverged) and self.integrity.damaged:  # The repair removes the difference.
-            self.integrity.has_diverged = True
-            self.integrity.stall(error, is_unusable=True)
+        if isinstance(error, StateDiverged) and self.state.integrity.damaged:  # The repair removes the difference.
+            self.state.integrity.has_diverged = True
+            self.state.integrity.stall(error, is_unusable=True)
         elif isinstance(error, (InvariantViolated, Corrupt, StateDiverged, *OUTDATED)):
             self.halt()
             disabled = disabled_by(error)
-            if isinstance(error, StateDiverged) and self.machine.class_version and not self.replica.writes.executes:
+            if (
+                isinstance(error, StateDiverged)
+                and self.context.machine.class_version
+                and not self.replica.writes.executes
+            ):
                 disabled = replace(disabled, why=f"{disabled.why}. {NOT_DETERMINISTIC}")
             self._callbacks.disabled(disabled)
         else:

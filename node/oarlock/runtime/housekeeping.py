@@ -21,6 +21,7 @@ from oarlock.runtime.admin import cluster_operations, restore
 from oarlock.runtime.clients.cold_reads import FaultBudget
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState, RequestError
+from oarlock.runtime.local_data import LocalData
 from oarlock.runtime.replica.state_hash_comparison import DivergenceFinding
 from oarlock.runtime.settings import MIN_HISTORY_SECONDS
 from oarlock.runtime.sharing.scheduler import REBUILDING, STEP_SECONDS, SWEEPING
@@ -94,7 +95,7 @@ async def run_housekeeping(node: Node) -> None:
     if driver is not None and not driver.halted:
         await attempt("finish the bootstrap", finish_bootstrap(node))
         await attempt("manage disk space", _manage_disk_space(node, driver, checks_files=checks_files))
-        await attempt("limit the log", driver.log_tail.maintain(node.disk.free_bytes))
+        await attempt("limit the log", _limit_log(driver.data, node.disk.free_bytes))
         await attempt("take snapshots and compact the log", _snapshot_and_compact(node.disk, driver))
         await attempt("maintain the state machine", _maintain_machine(node, driver))
         await attempt("schedule a defragmentation", _schedule_defragmentation(node, driver))
@@ -144,7 +145,7 @@ async def _free_bytes(node: Node) -> int:
     if other files have used part of the reserved space.
     """
     free = await asyncio.to_thread(node.directory.free_bytes)
-    return free if node.driver is None else free - node.driver.snapshots.compressor.saved_bytes
+    return free if node.driver is None else free - node.driver.data.snapshots.compressor.saved_bytes
 
 
 def _wanted_bytes(node: Node) -> int:
@@ -190,7 +191,7 @@ async def _manage_disk_space(node: Node, driver: Driver, *, checks_files: bool) 
     _update_space_flags(driver, node.disk.free_bytes, driver.environment.free_bytes)
     _set_state_budget(node.disk, driver)
     # Even a delete needs some free space before it releases any. The same is true of removing compacted revisions.
-    if driver.applying_blocked or driver.maintenance_blocked:
+    if driver.state.applying_blocked or driver.data.is_sweep_blocked:
         await asyncio.to_thread(node.directory.ballast.release)
     elif checks_files and (not driver.replica.reports.low_on_space or _can_spare_ballast(driver, node.disk.free_bytes)):
         await asyncio.to_thread(
@@ -200,18 +201,25 @@ async def _manage_disk_space(node: Node, driver: Driver, *, checks_files: bool) 
 
 def _next_snapshot_bytes(driver: Driver) -> int:
     """Returns the space that the member needs in order to truncate its log."""
-    return driver.environment.page_usage().copy if driver.snapshots.retains else 0
+    return driver.environment.page_usage().copy if driver.data.snapshots.retains else 0
 
 
 def _can_spare_ballast(driver: Driver, free_bytes: int) -> bool:
-    if driver.disk_full or driver.core.awaited_snapshot is not None:  # The log or the download needs the space.
+    if (
+        driver.data.log_tail.disk_full or driver.core.awaited_snapshot is not None
+    ):  # The log or the download needs the space.
         return False
-    tuning = driver.settings.tuning
+    tuning = driver.context.settings.tuning
     return ballast_fits(free_bytes, tuning.ballast_bytes, tuning.segment_bytes, _next_snapshot_bytes(driver))
 
 
+async def _limit_log(data: LocalData, free_bytes: int) -> None:
+    if await data.log_tail.maintain(free_bytes, retains_snapshots=data.snapshots.retains):
+        data.snapshots.take_in_background()
+
+
 async def _snapshot_and_compact(disk: DiskUsage, driver: Driver) -> None:
-    newest = driver.snapshots.newest
+    newest = driver.data.snapshots.newest
     snapshot_index = newest.index if newest is not None else 0
     applied = driver.environment.applied.index
 
@@ -219,31 +227,31 @@ async def _snapshot_and_compact(disk: DiskUsage, driver: Driver) -> None:
         before = wal.releasable_bytes(snapshot_index)
         return wal.bytes(), LogBytes(wal.bytes_since, before, wal.releasable_bytes(applied) - before)
 
-    disk.wal_bytes, log_bytes = driver.inspect_log(measure)
-    driver.snapshots.run_schedule(log_bytes, disk.free_bytes, accepts_puts=not driver.replica.reports.low_on_space)
+    disk.wal_bytes, log_bytes = driver.data.log_tail.writer.inspect(measure)
+    driver.data.snapshots.run_schedule(log_bytes, disk.free_bytes, accepts_puts=not driver.replica.reports.low_on_space)
 
 
 async def _maintain_machine(node: Node, driver: Driver) -> None:
     _report_divergence(node.reported, driver)
     _report_upgrade(node.reported, driver)
-    driver.scrubber.tick()
-    if driver.integrity.is_out_of_service:
+    driver.data.scrubber.tick()
+    if driver.state.integrity.is_out_of_service:
         return
-    driver.state_repair.offer()
-    _propose_housekeeping(node.reported, driver)
+    driver.data.divergence.offer()
+    _propose_housekeeping(node, driver)
     await _dry_run_migration(node.reported, driver)
     retry_until = driver.now() + SWEEP_RETRY_SECONDS
     while True:
-        await driver.checkpoints.pace()
+        await driver.state.checkpoints.pace()
         await node.scheduler.turn(SWEEPING)
-        if driver.applier.is_working and driver.now() < retry_until:
+        if driver.state.applier.is_working and driver.now() < retry_until:
             await asyncio.sleep(STEP_SECONDS)
         elif node.stopping or not node.maintain():
             return
 
 
 async def _schedule_defragmentation(node: Node, driver: Driver) -> None:
-    driver.defragmenter.tick(node.pins, node.disk.free_bytes)
+    driver.data.defragmenter.tick(node.pins, node.disk.free_bytes)
 
 
 async def _dry_run_migration(reported: ReportedProblems, driver: Driver) -> None:
@@ -261,8 +269,8 @@ async def _dry_run_migration(reported: ReportedProblems, driver: Driver) -> None
     environment = driver.environment
     try:
         with environment.reader() as trees:
-            for _ in driver.machine.dry_run_migration(trees, driver.core.next_time_ms):
-                await driver.scheduler.turn(REBUILDING)
+            for _ in driver.context.machine.dry_run_migration(trees, driver.core.next_time_ms):
+                await driver.context.scheduler.turn(REBUILDING)
     except Exception as error:
         if driver.environment is environment and not driver.halted and not isinstance(error, DamagedState):
             reported.failed_migration = version
@@ -284,10 +292,10 @@ def _update_space_flags(driver: Driver, disk_bytes: int, address_bytes: int) -> 
 
     If a member has run into a full disk, it counts as low on space regardless of what the file system reports.
     """
-    tuning, reports, pages = driver.settings.tuning, driver.replica.reports, driver.environment.page_usage()
+    tuning, reports, pages = driver.context.settings.tuning, driver.replica.reports, driver.environment.page_usage()
     low_space_bytes, needed = tuning.low_space_bytes, 2 * tuning.segment_bytes + _next_snapshot_bytes(driver)
-    is_blocked = driver.disk_full or bool(driver.applying_blocked) or driver.maintenance_blocked
-    spare = driver.checkpoints.reusable_bytes(pages.spare)
+    is_blocked = driver.data.log_tail.disk_full or bool(driver.state.applying_blocked) or driver.data.is_sweep_blocked
+    spare = driver.state.checkpoints.reusable_bytes(pages.spare)
     low = is_blocked or is_low(disk_bytes, spare, needed, low_space_bytes, was_low=reports.low_on_space)
     if low and not reports.low_on_space:
         log.warning(
@@ -298,7 +306,7 @@ def _update_space_flags(driver: Driver, disk_bytes: int, address_bytes: int) -> 
     elif reports.low_on_space and not low:
         log.warning("disk_space_sufficient", free_bytes=disk_bytes, free_in_store_bytes=pages.spare)
     reports.low_on_space = low
-    driver.checkpoints.tick(0 if is_blocked else min(disk_bytes, address_bytes), is_low=low)
+    driver.state.checkpoints.tick(0 if is_blocked else min(disk_bytes, address_bytes), is_low=low)
     if address_bytes < low_space_bytes and not reports.low_on_address_space:
         log.warning("address_space_low", free_bytes=address_bytes, effect="puts are rejected with 507")
     # This cannot flap, because the state file shrinks only when it is replaced.
@@ -312,12 +320,12 @@ def _set_state_budget(disk: DiskUsage, driver: Driver) -> None:
     """
     reports, pages = driver.replica.reports, driver.environment.page_usage()
     file_bytes = pages.copy + pages.spare
-    snapshots, own_bytes = driver.snapshots, file_bytes + disk.wal_bytes
+    snapshots, own_bytes = driver.data.snapshots, file_bytes + disk.wal_bytes
     if not snapshots.retains:  # A backup must not cost the cluster its history.
         own_bytes += sum(meta.size_bytes for meta in snapshots.inventory.metas)
         own_bytes += pages.copy if snapshots.is_taking or snapshots.copier.is_busy else 0
     on_disk = state_budget(
-        disk.free_bytes, own_bytes, driver.settings.tuning.low_space_bytes, retains=snapshots.retains
+        disk.free_bytes, own_bytes, driver.context.settings.tuning.low_space_bytes, retains=snapshots.retains
     )
     in_address_space = (file_bytes + driver.environment.free_bytes) // 2
     reports.state_budget = 0 if reports.low_on_space or reports.low_on_address_space else min(on_disk, in_address_space)
@@ -356,26 +364,27 @@ def _report_upgrade(reported: ReportedProblems, driver: Driver) -> None:
     if reported.delayed_rounds == DELAYED_ROUNDS:
         log.warning("cluster_version_delayed", why=why)
     end = driver.environment.legacy_calls_end
-    if end and not reported.has_retired_calls and driver.snapshots.has_only_snapshots_from(end):
+    if end and not reported.has_retired_calls and driver.data.snapshots.has_only_snapshots_from(end):
         reported.has_retired_calls = True
         log.info("old_calls_retired", index=end)
 
 
-def _propose_housekeeping(reported: ReportedProblems, driver: Driver) -> None:
+def _propose_housekeeping(node: Node, driver: Driver) -> None:
     """On the leader, proposes the state machine's own commands, such as a compaction, one at a time.
 
     The state machine uses the current cluster time to decide which command is due. It cannot use the time of the last
     entry, because that time stands still while no client writes.
     """
-    if driver.core.role is not Role.LEADER or driver.replica.writes.draining or not driver.housekeeping_result.done():
+    reported, previous = node.reported, node.housekeeping_result
+    if driver.core.role is not Role.LEADER or driver.replica.writes.draining or (previous and not previous.done()):
         return
-    keep_revisions, state_bytes = driver.settings.keep_revisions, driver.environment.page_usage().copy
-    keep_seconds = driver.settings.keep_history_seconds
+    keep_revisions, state_bytes = driver.context.settings.keep_revisions, driver.environment.page_usage().copy
+    keep_seconds = driver.context.settings.keep_history_seconds
     keeps_minimum = keep_revisions == 0 and keep_seconds <= MIN_HISTORY_SECONDS
     short_of_space = NOBODY if keeps_minimum else driver.replica.reports.first_over_budget(state_bytes)
     keep_ms = 0 if short_of_space else 1000 * keep_seconds
     with driver.environment.reader() as trees:
-        check, propose = FaultBudget(driver.host, MEASURING_SECONDS).check, driver.machine.housekeeping
+        check, propose = FaultBudget(driver.context.host, MEASURING_SECONDS).check, driver.context.machine.housekeeping
         payload = interruptible(
             check, propose, trees, driver.core.next_time_ms, 0 if short_of_space else keep_revisions, keep_ms
         )
@@ -390,14 +399,14 @@ def _propose_housekeeping(reported: ReportedProblems, driver: Driver) -> None:
             effect="only five minutes of history are kept",
         )
     if payload is not None:
-        result: asyncio.Future[Result] = driver.loop.create_future()
+        result: asyncio.Future[Result] = driver.context.loop.create_future()
         result.add_done_callback(_log_command_failure)
         try:
             driver.submit(driver.environment.access.build_command(MEMBER, payload), result, grows=False)
         except RequestError as e:
             log.debug("housekeeping_delayed", why=e.message)
         else:
-            driver.housekeeping_result = result
+            node.housekeeping_result = result
 
 
 def _log_command_failure(result: asyncio.Future[Result]) -> None:

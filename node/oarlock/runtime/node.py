@@ -155,6 +155,7 @@ class Node:
         self.participation = Participation(identity.node_id, copied_from=foreign_origin(identity, settings))
         self.disk = DiskUsage(directory.free_bytes())
         self.reported = ReportedProblems()
+        self.housekeeping_result: asyncio.Future[Result] | None = None  # of the state machine's last own command
         self.admin = AdminOperations()
 
         self.clients = ClientGate(self)
@@ -211,7 +212,9 @@ class Node:
         if driver is None:
             return 0, (0, NOBODY), member
         term_and_leader = driver.replica.core.term_and_leader
-        return driver.environment.revision, (term_and_leader[0], NOBODY) if driver.halted else term_and_leader, member
+        if driver.context.halted:
+            term_and_leader = term_and_leader[0], NOBODY
+        return driver.state.environment.revision, term_and_leader, member
 
     @property
     def environment(self) -> Environment:
@@ -235,15 +238,15 @@ class Node:
             raise self.participation.disabled.rejection
         if self.participation.removed:
             raise RequestError("removed", "this member was removed from the cluster; use another member")
-        if driver is None or driver.halted:
+        if driver is None or driver.context.halted:
             why = "this member is starting or stopping; use another member, or try again shortly"
             raise RequestError("not_ready", why, retry_after_seconds=1.0)
         if self.directory.identity.cluster_id is None:
             raise RequestError(
                 "idle", "this member does not belong to a cluster yet; bootstrap it, or add it to a cluster"
             )
-        if driver.integrity.is_unusable:
-            raise DamagedState(driver.integrity.explanation)
+        if driver.state.integrity.is_unusable:
+            raise DamagedState(driver.state.integrity.explanation)
         return driver
 
     # -- lifecycle --------------------------------------------------------------------------------------------------
@@ -527,7 +530,7 @@ class Node:
 
         The step deletes no revision that a request is still reading (see pins.py).
         """
-        return self.driver is not None and self.driver.maintain(self.pins.lowest)
+        return self.driver is not None and self.driver.state.sweep(self.pins.lowest)
 
     def propose(
         self,
@@ -587,7 +590,7 @@ class Node:
 
     @property
     def leader_client_url(self) -> str | None:
-        participant = self.driver.participant(self.leader) if self.driver is not None else None
+        participant = self.driver.replica.participant(self.leader) if self.driver is not None else None
         return participant.client_url if participant is not None else None
 
     @property
@@ -629,7 +632,7 @@ class Node:
 
     async def defragment(self) -> Defragmented:
         """Replaces the state file by a compact copy. The work continues if the caller is canceled."""
-        return await self.active_driver().defragmenter.run(self.pins)
+        return await self.active_driver().data.defragmenter.run(self.pins)
 
     async def clear_alarm(self) -> bool:
         """Clears the alarm of a repair that changed results. Returns False if there was no alarm."""
@@ -641,11 +644,11 @@ class Node:
         return was_raised
 
     async def take_snapshot(self) -> SnapshotMeta:
-        return await self.active_driver().snapshots.take()
+        return await self.active_driver().data.snapshots.take()
 
     async def finished_snapshot(self, *, fresh: bool = False) -> SnapshotMeta:
         """Returns the metadata of the snapshot that `newest_snapshot` would open."""
-        return await self.active_driver().snapshots.finished(fresh=fresh)
+        return await self.active_driver().data.snapshots.finished(fresh=fresh)
 
     def newest_snapshot(
         self, *, fresh: bool = False, inspect: Callable[[Path], None] | None = None
@@ -654,7 +657,7 @@ class Node:
 
         A snapshot is taken first if there is none or if `fresh` is set.
         """
-        return self.active_driver().snapshots.opened_newest(fresh=fresh, inspect=inspect)
+        return self.active_driver().data.snapshots.opened_newest(fresh=fresh, inspect=inspect)
 
     async def reset(self, request_id: str, node_id: NodeId, recovered_as: str | None = None) -> tuple[NodeId, str]:
         return await reset(self, request_id, node_id, recovered_as)
@@ -708,9 +711,8 @@ class Node:
         if self.cluster_id not in (None, handshake.cluster_id):
             return HandshakeResult.WRONG_CLUSTER
         if self.cluster_id is not None:
-            self.auth.record_switch(
-                handshake.access_at
-            )  # This must happen before any entry of that cluster is applied.
+            # This must happen before any entry of that cluster is applied.
+            self.auth.record_switch(handshake.access_at)
         return HandshakeResult.OK
 
     def _is_removed(self, node_id: NodeId) -> bool:
@@ -783,11 +785,11 @@ class Node:
             self.driver.peer_gone(peer)
 
     def _snapshot_file(self, digest: str) -> Path | None:
-        return self.driver.snapshots.file_for(digest) if self.driver is not None else None
+        return self.driver.data.snapshots.file_for(digest) if self.driver is not None else None
 
     def _snapshot_served(self, peer: NodeId, digest: str) -> None:
         if self.driver is not None:
-            self.driver.snapshots.record_transfer(peer, digest)
+            self.driver.data.snapshots.record_transfer(peer, digest)
 
     def _received_handshake(self, handshake: Handshake) -> None:
         if self.driver is not None:
@@ -846,7 +848,7 @@ async def _transfer_leadership(driver: Driver, timeout_seconds: float) -> None:
     The target is the most up-to-date follower. With a transfer, clients wait for one round trip instead of an election
     timeout. The transfer is best effort, and never delays the shutdown beyond its timeout.
     """
-    core, settings, now = driver.core, driver.settings, driver.now()
+    core, settings, now = driver.core, driver.context.settings, driver.now()
     if core.role is not Role.LEADER or driver.halted:
         return
     voters = {member.id for member in core.placed.configuration.voters}

@@ -123,7 +123,7 @@ def status_of(node: Node) -> NodeStatus:
     # None if the member does not participate
     active_core = driver.core if driver is not None and not driver.halted else None
     environment = driver.environment if driver is not None else None
-    snapshots = driver.snapshots if driver is not None else None
+    snapshots = driver.data.snapshots if driver is not None else None
     return NodeStatus(
         state=state,
         reason=reason,
@@ -161,7 +161,7 @@ def status_of(node: Node) -> NodeStatus:
             failure=failure,
             quarantines=node.disk.quarantines,
             quarantines_known=node.disk.quarantines_known,
-            integrity=driver.integrity.condition if driver is not None else "intact",
+            integrity=driver.state.integrity.condition if driver is not None else "intact",
             repair_alarm=node.directory.repair.alarm or None,
         ),
         snapshot=snapshots.newest or snapshots.inventory.expired if snapshots is not None else None,
@@ -190,11 +190,15 @@ def status_of(node: Node) -> NodeStatus:
 
 
 def _restricted_tables(driver: Driver | None) -> tuple[str, ...]:
-    if driver is None or driver.halted or not 0 < driver.environment.class_version < driver.machine.class_version:
+    if (
+        driver is None
+        or driver.halted
+        or not 0 < driver.environment.class_version < driver.context.machine.class_version
+    ):
         return ()
     try:
         with driver.environment.reader() as trees:
-            return driver.machine.restricted_tables(trees)
+            return driver.context.machine.restricted_tables(trees)
     except DamagedState:  # The status must stay available, because it reports the damage.
         return ()
 
@@ -213,7 +217,7 @@ def _storage_failure(participation: Participation, driver: Driver | None) -> str
         return participation.log_summary.failure
     if participation.disabled is not None and participation.disabled.state != "Frozen":
         return participation.disabled.why
-    return "the disk is full" if driver is not None and driver.disk_full else None
+    return "the disk is full" if driver is not None and driver.data.log_tail.disk_full else None
 
 
 def _peers(driver: Driver, now: float) -> dict[NodeId, PeerReplicationStatus]:
@@ -246,16 +250,16 @@ def state_of(node: Node) -> tuple[State, str]:
         return "Replaying", node.machine.hold or "reading the snapshot and the log"
     if node.cluster_id is None:
         return "Idle", "waiting to be bootstrapped or added to a cluster"
-    if driver.integrity.is_out_of_service:  # The state Corrupt would make the operator replace this member.
-        return "Lagging", driver.integrity.explanation
+    if driver.state.integrity.is_out_of_service:  # The state Corrupt would make the operator replace this member.
+        return "Lagging", driver.state.integrity.explanation
     if driver.halted and node.directory.repair.jump_from is not None:
         return "Replaying", "restarting to raise the revision after a repair"
     core = driver.core
     applied = driver.environment.applied.index
     if applied < driver.replay_target:
         return "Replaying", f"applied {applied} of {driver.replay_target} entries that were committed before startup"
-    if driver.applying_blocked:
-        return "Lagging", f"a committed entry cannot be applied yet: {driver.applying_blocked}"
+    if driver.state.applying_blocked:
+        return "Lagging", f"a committed entry cannot be applied yet: {driver.state.applying_blocked}"
     if core.awaited_snapshot is not None:
         return (
             "Lagging",
@@ -274,7 +278,7 @@ def state_of(node: Node) -> tuple[State, str]:
     if known_commit - applied > LAG_ENTRIES:
         return "Lagging", f"{known_commit - applied} committed entries are not applied yet"
     waits = filter(None, (why_version_waits(driver), _why_class_version_waits(driver)))
-    return "Participating", driver.integrity.explanation or "; ".join(waits)
+    return "Participating", driver.state.integrity.explanation or "; ".join(waits)
 
 
 def _why_class_version_waits(driver: Driver) -> str:
@@ -320,7 +324,7 @@ def is_ready(node: Node) -> bool:
     voters. A member is also not ready while it lacks the disk space to apply a committed entry.
     """
     driver = node.driver
-    if driver is None or driver.applying_blocked or driver.core.committed_placed.configuration.min_voters:
+    if driver is None or driver.state.applying_blocked or driver.core.committed_placed.configuration.min_voters:
         return False
     if node.machine.class_version and not driver.environment.class_version:
         return False  # No command is accepted before the first version of the state machine class is active.

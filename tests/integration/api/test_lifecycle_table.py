@@ -103,9 +103,9 @@ async def enter(phase, leader, member, monkeypatch) -> None:
         await member.node.freeze("test", member.node.cluster_id)
     elif phase in (Phase.REPAIRING, Phase.STALLED):
         driver = member.node.driver
-        monkeypatch.setattr(driver.state_repair, "start", lambda: None)
-        driver.integrity.stall(StateDamaged("a test"))
-        driver.integrity.set_repairable(phase is Phase.REPAIRING)
+        monkeypatch.setattr(driver.data.repair, "start", lambda: None)
+        driver.state.integrity.stall(StateDamaged("a test"))
+        driver.state.integrity.set_repairable(phase is Phase.REPAIRING)
     await member.reach(phase)
 
 

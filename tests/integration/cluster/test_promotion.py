@@ -110,12 +110,12 @@ async def test_damaged_learner_is_promoted_only_after_its_repair(
         await leader.configure([leader.configured()], [learner.configured()])
         await eventually(lambda: core.is_caught_up(learner.node.node_id))
         with monkeypatch.context() as patch:
-            patch.setattr(driver.state_repair, "start", lambda: None)
-            driver.integrity.report(StateDamaged("a checksum is wrong"))
+            patch.setattr(driver.data.repair, "start", lambda: None)
+            driver.state.integrity.report(StateDamaged("a checksum is wrong"))
             await eventually(lambda: not core.is_caught_up(learner.node.node_id), seconds=5)
             with pytest.raises(RequestError, match="intact state"):
                 await leader.configure([learner.configured()], [])
             await leader.configure([leader.configured()], [learner.configured(promote=True)])
-        driver.state_repair.start()
+        driver.data.repair.start()
         await eventually(lambda: len(core.placed.configuration.voters) == 2)
-        assert driver.integrity.condition == "intact"
+        assert driver.state.integrity.condition == "intact"

@@ -132,7 +132,7 @@ class Store:
         assert self.node.reported.failures == {}
         async with asyncio.timeout(PATIENCE):
             await settled(self.node, PATIENCE)
-            await driver.in_log_thread(Wal.bytes)  # what was let go of is gone
+            await driver.data.log_tail.writer.call(Wal.bytes)  # what was let go of is gone
 
     async def fill(self) -> int:
         """Rewrites one key until that is refused; how many times."""

@@ -49,10 +49,10 @@ async def test_member_repairs_itself_and_keeps_the_write(
         async with asyncio.timeout(PATIENCE):
             match finder:
                 case "commit":
-                    driver.applier._flush()
+                    driver.state.applier._flush()
                 case "checkpoint":
                     with pytest.raises(RequestError):
-                        await driver.checkpoints.take()
+                        await driver.state.checkpoints.take()
                 case "write":
                     await node.propose(encode_put(b"other", b"value"))
                 case "local read":
@@ -65,7 +65,7 @@ async def test_member_repairs_itself_and_keeps_the_write(
                     driver.submit_leader_request(b"", result)
                     with pytest.raises(DamagedState):
                         await result
-        await async_wait_until(lambda: failures or driver.metrics.state_repairs, node.status, seconds=PATIENCE)
+        await async_wait_until(lambda: failures or driver.context.metrics.state_repairs, node.status, seconds=PATIENCE)
         assert failures == []
         await node.propose(encode_put(b"afterward", b"value"))
         with node.environment.reader() as trees:

@@ -148,7 +148,7 @@ async def test_older_snapshot_is_deleted_for_a_sweep_if_the_ballast_is_too_small
             await m.put(b"hot", value)
             await m.node.take_snapshot()
         snapshots = tmp_path / "m/snapshots"
-        newest = m.node.driver.snapshots.newest
+        newest = m.node.driver.data.snapshots.newest
         assert len(list(snapshots.iterdir())) == 2
         sweep_all = compaction.sweep
 
@@ -162,9 +162,9 @@ async def test_older_snapshot_is_deleted_for_a_sweep_if_the_ballast_is_too_small
         for _ in range(6):
             await m.keep_house()
         assert m.revisions() == 1
-        assert m.node.driver.snapshots.newest is not None
+        assert m.node.driver.data.snapshots.newest is not None
         assert newest is not None
-        assert m.node.driver.snapshots.newest.index >= newest.index, "the newest never goes"
+        assert m.node.driver.data.snapshots.newest.index >= newest.index, "the newest never goes"
 
 
 @pytest.mark.ci_cases("12 MB of 100 are live")
@@ -184,13 +184,13 @@ async def test_puts_are_accepted_again_once_the_history_that_filled_the_disk_exp
             assert m.node.directory.files.free_bytes(tmp_path) > 8 * MB
             await m.keep_house(RETAIN_MS / 1000 + 1)
             for _ in range(30):
-                newest = driver.snapshots.newest
+                newest = driver.data.snapshots.newest
                 assert newest is not None
-                file = driver.snapshots.file_for(newest.digest)
+                file = driver.data.snapshots.file_for(newest.digest)
                 assert file is not None
                 assert file.exists()
                 await m.keep_house()
-            if len(driver.snapshots.inventory.metas) == 1:  # The next entry lets the member replace its fallback.
+            if len(driver.data.snapshots.inventory.metas) == 1:  # The next entry lets the member replace its fallback.
                 await m.put(b"hot", b"")
                 await m.keep_house()
             taken = m.node.metrics.snapshots_taken
@@ -283,7 +283,7 @@ async def test_housekeeping_continues_while_a_write_waits_for_space(tmp_path: Pa
         files.full = True
         write = m.node.propose(encode_put(b"hot", b"1"))
         async with asyncio.timeout(PATIENCE):
-            while not m.node.driver.disk_full:  # noqa: ASYNC110
+            while not m.node.driver.data.log_tail.disk_full:  # noqa: ASYNC110
                 await asyncio.sleep(0.001)
             await run_housekeeping(m.node)
             assert not write.done()

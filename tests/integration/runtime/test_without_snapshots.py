@@ -35,8 +35,8 @@ async def crashed(tmp_path: Path) -> Path:
     for key in KEYS[:-1]:
         await node.propose(encode_put(key, VALUE))
     index, state = node.environment.applied.index, node.environment.path
-    await node.driver.checkpoints.take()
-    assert await node.driver.in_log_thread(lambda wal: wal.release(index))
+    await node.driver.state.checkpoints.take()
+    assert await node.driver.data.log_tail.writer.call(lambda wal: wal.release(index))
     await node.propose(encode_put(KEYS[-1], VALUE))
     await crash(node)
     shutil.rmtree(node.directory.snapshots)

@@ -18,7 +18,7 @@ def pause_between_slices(cluster: ScriptedCluster, seconds: float) -> None:
         assert member.node is not None
         scheduler = member.node.scheduler
         slow = SimpleNamespace(submit=partial(member.loop.call_later, seconds, scheduler.submit), is_busy=False)
-        member.node.active_driver().applier._scheduler = slow  # type: ignore[assignment]
+        member.node.active_driver().state.applier._scheduler = slow  # type: ignore[assignment]
 
 
 @pytest.mark.parametrize("leader_changes", [False, True])

@@ -14,20 +14,19 @@ import random
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, failing, healthy
+from tests.support.member_parts import core_with_log, create_context
 from tests.support.state_machine_driver import Driver
 
 from oarlock.kv import KvMachine, encode_put
 from oarlock.machine.errors import StateDamaged
 from oarlock.machine.integrity.verify import inspect
 from oarlock.raft.configurations import NOTHING_PLACED
-from oarlock.runtime.host.injected_dependencies import Host
-from oarlock.runtime.metrics import Counters
+from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.settings import Tuning
 from oarlock.runtime.state.checkpointer import Checkpointer
 from oarlock.runtime.state.durable_state import DurableState, open_checkpoint
@@ -125,17 +124,13 @@ async def test_checkpoint_survives_garbage_in_every_unsynced_page(member: Member
     def fail(error: Exception) -> None:
         raise error
 
-    owner: Any = SimpleNamespace(
-        settings=SimpleNamespace(tuning=Tuning(checkpoint_bytes=1 << 30, checkpoint_seconds=3600, busy_bytes=1 << 30)),
-        host=Host(),
-        metrics=Counters(),
-        halted=False,
-        core=SimpleNamespace(durable_index=1 << 30),
-        checkpoint_ended=lambda: None,
-        checkpoint_failed=fail,
-    )
+    tuning = Tuning(checkpoint_bytes=1 << 30, checkpoint_seconds=3600, busy_bytes=1 << 30)
+    context, replica = create_context(member.directory, KvMachine(), tuning=tuning), Replica(core_with_log(), 0.0)
+    context.fail = fail
     for _ in range(2):
-        checkpoints = Interleaved(owner, member.state, 1 << 40)
+        checkpoints = Interleaved(
+            context, replica, member.state, 1 << 40, on_damage=fail, on_end=lambda: None, can_suspend=lambda: False
+        )
         for _ in range(2):
             applied = member.driver.environment.applied.index
             await checkpoints.take()

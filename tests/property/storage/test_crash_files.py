@@ -30,6 +30,7 @@ from oarlock.machine import Applied, StateContent
 from oarlock.machine.restore import RestoredState
 from oarlock.raft.types import Configuration, SnapshotMeta
 from oarlock.runtime.startup import crash_recovery, restore_staging
+from oarlock.runtime.startup.opened_log import OpenedLog
 from oarlock.storage.ballast import Ballast
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
@@ -117,7 +118,7 @@ def start(disk: SimulatedFiles) -> crash_recovery.StartupState:
 
 @pytest.fixture(autouse=True)
 def _without_lmdb(monkeypatch: pytest.MonkeyPatch) -> None:
-    def nothing(directory: object, machine: object, opened: crash_recovery.OpenedLog, durable_state: object) -> Any:
+    def nothing(directory: object, machine: object, opened: OpenedLog, durable_state: object) -> Any:
         applied = SimpleNamespace(index=opened.base_index)
         environment = SimpleNamespace(applied=applied, path=HOME / "state/state-1.mdb", close=lambda: None)
         return crash_recovery._OpenedState(opened, environment, False)

@@ -25,8 +25,8 @@ from tests.support.state_machine_driver import apply, replay
 
 from oarlock.machine import Batch, Command, Environment, encode_batch
 from oarlock.raft.types import NOBODY, Configuration, Entry, EntryKind, HardState, Member
-from oarlock.runtime.startup import crash_recovery
 from oarlock.runtime.startup.crash_recovery import StartupState, recover
+from oarlock.runtime.state.files import next_state
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import WalFailed
 from oarlock.storage.frame import Frame
@@ -77,7 +77,7 @@ class Member:
         with self.started() as (directory, found):
             self.disk.fail = hook
             self.checkpoint(found, CHECKPOINT)
-            previous, path = found.environment.path, crash_recovery.next_state(directory)
+            previous, path = found.environment.path, next_state(directory)
             found.environment.copy_to(path)
             with contextlib.closing(Environment.open(path, CounterMachine())) as found.environment:
                 found.durable_state.follow(found.environment)

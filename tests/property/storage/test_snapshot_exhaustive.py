@@ -24,7 +24,7 @@ from tests.support.state_machine_driver import Driver
 
 from oarlock.kv import KvMachine, encode_put
 from oarlock.raft.types import HardState, SnapshotMeta
-from oarlock.runtime.startup.crash_recovery import _find_base_snapshot
+from oarlock.runtime.startup.opened_log import _find_base_snapshot
 from oarlock.storage import snapshots
 from oarlock.storage.errors import Corrupt, NewerFormat
 from oarlock.storage.filesystem import FileSystem, read_file, write_file

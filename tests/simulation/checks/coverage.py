@@ -237,7 +237,7 @@ def count_up(world: World, node: Node) -> None:
         if getattr(counted, name):
             world.reach(f"runtime: {name}")
     if node.driver is not None:
-        if node.driver.snapshots.keep_from() is None:
+        if node.driver.data.snapshots.keep_from() is None:
             world.reach("storage: a process ended without any snapshot")
         if node.driver.replica.writes.conflicts:
             world.reach("execution: a conflict was requeued")

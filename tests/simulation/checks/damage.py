@@ -78,7 +78,9 @@ class Damage:
     def remains_in(self, process: Process) -> bool:
         assert process.node is not None
         driver = process.node.active_driver()
-        return bool(driver.integrity.damaged or (self.records and self.records & set(records_of(driver.environment))))
+        return bool(
+            driver.state.integrity.damaged or (self.records and self.records & set(records_of(driver.environment)))
+        )
 
     def on_log(self, name: str, event: Mapping[str, Any]) -> None:
         """A member must not lose data unless a fault has damaged it. Its repair would otherwise hide the loss."""
@@ -91,7 +93,7 @@ class Damage:
     def check_new_snapshots(self, process: Process) -> None:
         if process.node is None or process.node.driver is None:
             return
-        inventory = process.node.driver.snapshots.inventory
+        inventory = process.node.driver.data.snapshots.inventory
         for meta in inventory.metas:
             if meta.digest not in self._checked:
                 self._checked.add(meta.digest)

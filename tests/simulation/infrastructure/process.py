@@ -199,7 +199,7 @@ class Process:
     def log(self) -> LogThread | None:
         if self.node is None or self.node.driver is None:
             return None
-        thread = self.node.driver._wal
+        thread = self.node.driver.data.log_tail.writer
         assert isinstance(thread, LogThread)
         return thread
 

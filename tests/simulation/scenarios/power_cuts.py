@@ -107,14 +107,14 @@ class Run:
     def flush(self) -> None:
         for member in self.cluster.members:
             if member.state is not None:
-                member.loop.call_soon(driver(member)._applier.run)
+                member.loop.call_soon(driver(member).state.applier.run)
                 member.loop.call_soon(lambda member=member: member.state.flush())
 
     def settle(self) -> None:
         """Waits until all members have applied the same leader's whole log."""
 
         def is_settled() -> bool:
-            if not all(one.node and one.node.ready and not driver(one).integrity.damaged for one in members):
+            if not all(one.node and one.node.ready and not driver(one).state.integrity.damaged for one in members):
                 return False
             cores = [driver(one).core for one in members]
             positions = {(core.leader, core.term, core.last_index) for core in cores}
@@ -129,7 +129,7 @@ class Run:
     def snapshot(self, *members: Process) -> None:
         for member in members:
             self.cluster.on(member, lambda node: node.take_snapshot())
-            self.cluster.on(member, lambda node: node.active_driver().checkpoints.take())
+            self.cluster.on(member, lambda node: node.active_driver().state.checkpoints.take())
 
     def interrupt(self, fault: Fault, at: int) -> str:
         """Returns the operation of the recovery at which the power was cut, if there was one."""
@@ -179,24 +179,24 @@ Finished = Callable[[], object]
 
 def checkpoint(run: Run) -> Finished:
     run.member = run.leader  # Only a leader's state can be ahead of its log.
-    task = run.member.loop.create_task(driver(run.member).checkpoints.take())
+    task = run.member.loop.create_task(driver(run.member).state.checkpoints.take())
     return lambda: task.done() and run.member.log.idle
 
 
 def suspension(run: Run) -> Finished:
     """Suspends the checkpoints, writes without a pin, and takes a checkpoint again."""
-    member, settings = driver(run.member), driver(run.member).settings
+    member, settings = driver(run.member), driver(run.member).context.settings
 
     async def suspend_and_resume() -> None:
-        member.settings = override(settings, busy_bytes=1)
+        member.context.settings = override(settings, busy_bytes=1)
         commits = 0
         while commits < 4:
             run.keep_writing()
             run.flush()
             await asyncio.sleep(0.05)
-            commits += member.checkpoints.is_suspended
-        member.settings = settings
-        await member.checkpoints.take()
+            commits += member.state.checkpoints.is_suspended
+        member.context.settings = settings
+        await member.state.checkpoints.take()
 
     task = run.member.loop.create_task(suspend_and_resume())
     return lambda: task.done() and run.member.log.idle
@@ -231,7 +231,7 @@ def last_snapshot_deletion(run: Run) -> Finished:
 
 
 def relies_on_checkpoint(member: Process) -> bool:
-    return driver(member).snapshots.keep_from() is None and driver(member).log_tail.stored_from > 1
+    return driver(member).data.snapshots.keep_from() is None and driver(member).data.log_tail.stored_from > 1
 
 
 class Case(NamedTuple):

@@ -227,7 +227,7 @@ async def test_deferred_revocation_is_applied_before_a_watch_starts(
     member: RunningMember, tokens: dict[str, dict[str, str]]
 ) -> None:
     late = bearer(await issued(member, "late", read=["a/"]))
-    applier = member.node.driver._applier
+    applier = member.node.driver.state.applier
     with patch.object(applier, "run"):  # as a follower puts it off
         revoking = asyncio.create_task(member.client.delete("/v1/tokens/late", headers=tokens["root"]))
         await until(member.node, lambda: not applier.idle)

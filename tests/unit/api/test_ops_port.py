@@ -142,14 +142,14 @@ async def test_bytes_waiting_for_the_wal_have_a_metric(tmp_path: Path, monkeypat
     async with running_member(tmp_path / "data") as member:
         driver, writing, held = member.node.driver, asyncio.Event(), threading.Event()
         assert driver is not None
-        write = driver._wal._wal.append
+        write = driver.data.log_tail.writer._wal.append
 
         def slow(*args: Any) -> Any:
             member.node.loop.call_soon_threadsafe(writing.set)
             held.wait(PATIENCE_SECONDS)
             return write(*args)
 
-        monkeypatch.setattr(driver._wal._wal, "append", slow)
+        monkeypatch.setattr(driver.data.log_tail.writer._wal, "append", slow)
         put = asyncio.create_task(member.client.put("/v1/kv/a", content=bytes(10_000)))
         try:
             async with asyncio.timeout(PATIENCE_SECONDS):

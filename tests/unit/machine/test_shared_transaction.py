@@ -36,8 +36,17 @@ class Store:
         scheduler = SimpleNamespace(
             clock=self._now, is_busy=False, spend=lambda _: None, submit=lambda _, step: self.call_soon(step)
         )
-        self.applier = Applier(self.environment, self, self._applied, None, None, None, self._fail, scheduler)
-        self.applier.may_share = lambda: True
+        self.applier = Applier(
+            self.environment,
+            self,
+            scheduler,
+            on_applied=self._applied,
+            swap=None,
+            on_failure=self._fail,
+            on_damage=self._fail,
+            may_share=lambda: True,
+            is_held=lambda: False,
+        )
 
     def _now(self) -> float:
         return self.clock()

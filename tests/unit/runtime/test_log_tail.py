@@ -2,89 +2,107 @@
 
 from __future__ import annotations
 
-import asyncio
 import random
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 from tests.support.disk.fake_filesystem import SimulatedFiles
+from tests.support.member_parts import create_context, create_log_tail, create_state
 from tests.support.models.wal_model import frame, meta, open_wal
 from tests.support.raft.cluster import CoreCluster, node_id
+from tests.support.state_machine_driver import Driver
+from tests.unit.runtime.support import bank
 
-from oarlock.runtime.host.wal_thread import WalThread
-from oarlock.runtime.log_tail import LogTail
-from oarlock.runtime.metrics import Counters
-from oarlock.runtime.settings import NodeSettings, Tuning
+from oarlock.machine.environment import Environment, PageUsage
+from oarlock.raft.types import EntryKind
+from oarlock.runtime.host.injected_dependencies import Host
+from oarlock.runtime.replica.replica import Replica
+from oarlock.runtime.settings import Tuning
+from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import LogUnavailable
 
 A, C = node_id("a"), node_id("c")
 
 
-class Owner:
-    """Stands in for the driver of a member with 22 entries. The leader is a, and c stopped after entry 2."""
+class Member:
+    """A member with 22 entries, which needs none of them itself. The leader is a, and c stopped after entry 2."""
 
-    halted = disk_full = False
-
-    def __init__(self, name: str = "a") -> None:
+    def __init__(self, root: Path, name: str) -> None:
         cluster = self.cluster = CoreCluster("abc")
         cluster.elect("a")
         cluster.crash(C)
         for _ in range(20):
             cluster.propose("a", bytes(1000))
         cluster.run(0.2)
-        self.wal, _ = open_wal(SimulatedFiles(random.Random(0)), 4096)
+        wal, _ = open_wal(SimulatedFiles(random.Random(0)), 4096)
         for entry in cluster.nodes[A].disk.entries:
-            self.wal.append([frame(entry.term, [entry])])
-        self.core, self.now, self.loop = cluster[name], lambda: cluster.now, asyncio.get_running_loop()
-        self.settings = NodeSettings(name, Path(), "", "", "", tuning=Tuning(trailing_bytes=0))
-        self.metrics = Counters()
-        self.pages = SimpleNamespace(copy=0)
-        self.environment = SimpleNamespace(cluster_version=3, legacy_calls_end=0, page_usage=lambda: self.pages)
-        self.machine = SimpleNamespace(executes_since=3)
-        self.replica = SimpleNamespace(reports=SimpleNamespace(low_on_space=False))
-        self.snapshots = SimpleNamespace(keep_from=lambda: None, retains=False)
-        self.checkpoints = SimpleNamespace(durable=SimpleNamespace(index=22))
-        self.thread = WalThread(self.wal, self.loop, pytest.fail, pytest.fail, pytest.fail)
-        self.tail = LogTail(self, self.wal, self.thread, pytest.fail)
+            wal.append([frame(entry.term, [entry])])
+        self.core, self.driver = cluster[name], Driver(root / "state.mdb", bank())
+        host, replica = Host(monotonic=lambda: cluster.now), Replica(self.core, cluster.now)
+        directory = DataDirectory.open(root / "data", name)
+        self.context = create_context(directory, self.driver.machine, host, tuning=Tuning(trailing_bytes=0))
+        state = create_state(self.context, replica, self.driver.environment)
+        self.tail = create_log_tail(self.context, replica, state, wal, keep_from=22)
 
     async def maintain(self) -> None:
-        await self.tail.maintain(1 << 40)
-        self.thread.step([lambda: None])
+        await self.tail.maintain(1 << 40, retains_snapshots=False)
+        self.tail.writer.step([lambda: None])
+        assert not self.context.halted
 
 
-@pytest.mark.parametrize(("version", "calls_end", "gets_snapshot"), [(3, 0, False), (3, 10, True), (2, 0, True)])
-async def test_peer_that_needs_old_calls_gets_a_snapshot(version: int, calls_end: int, gets_snapshot: bool) -> None:
+@pytest.fixture
+async def member(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Member]:
+    made = Member(tmp_path, getattr(request, "param", "a"))
+    yield made
+    made.driver.close()
+    made.context.directory.close()
+
+
+@pytest.mark.parametrize(
+    ("version", "had_calls", "gets_snapshot"), [(3, False, False), (3, True, True), (2, True, True)]
+)
+async def test_peer_that_needs_old_calls_gets_a_snapshot(
+    member: Member, version: int, had_calls: bool, gets_snapshot: bool
+) -> None:
     """Rule 40 (execution on the leader)."""
-    owner = Owner()
-    owner.environment.cluster_version, owner.environment.legacy_calls_end = version, calls_end
-    owner.cluster.take_snapshot(A)
-    await owner.maintain()
-    owner.cluster.restart(C)
-    owner.cluster.run(0.3)
-    assert (owner.cluster.nodes[C].fetching is not None) == gets_snapshot
+    driver = member.driver
+    driver.version(2)
+    if had_calls:
+        driver.apply([driver.entry(EntryKind.MACHINE, driver.machine.declaration(1))])
+    for _ in range(5):
+        driver.noop()
+    driver.version(version)
+    member.cluster.take_snapshot(A)
+    await member.maintain()
+    member.cluster.restart(C)
+    member.cluster.run(0.3)
+    assert (member.cluster.nodes[C].fetching is not None) == gets_snapshot
 
 
 @pytest.mark.parametrize("until", ["the peer is silent", "a copy is cheaper"])
-async def test_log_beyond_the_limit_is_kept_for_a_peer_that_is_catching_up(until: str) -> None:
-    owner = Owner()
-    owner.settings, owner.pages.copy = replace(owner.settings, log_tail_bytes=1), 1 << 20
-    await owner.maintain()
-    assert owner.tail.first_index == 1
+async def test_log_beyond_the_limit_is_kept_for_a_peer_that_is_catching_up(
+    member: Member, monkeypatch: pytest.MonkeyPatch, until: str
+) -> None:
+    member.driver.version(3)
+    member.context.settings = replace(member.context.settings, log_tail_bytes=1)
+    monkeypatch.setattr(Environment, "page_usage", lambda _: PageUsage(0, 1 << 20, sweeping=False))
+    await member.maintain()
+    assert member.tail.first_index == 1
     if until == "the peer is silent":
-        owner.cluster.run(90.0, step=0.5)
+        member.cluster.run(90.0, step=0.5)
     else:
-        owner.pages.copy = 0
-    await owner.maintain()
-    assert owner.tail.first_index > 15
+        monkeypatch.setattr(Environment, "page_usage", lambda _: PageUsage(0, 0, sweeping=False))
+    await member.maintain()
+    assert member.tail.first_index > 15
 
 
-async def test_entries_on_disk_are_not_read_once_a_snapshot_replaces_them() -> None:
-    owner = Owner("b")
-    await owner.maintain()
-    assert [entry.index for entry in await owner.tail.read(20, 1 << 20)] == [20, 21, 22]
-    assert await owner.tail.read(23, 1) == []
-    assert owner.core.install(meta(30, owner.core.term), owner.now())
+@pytest.mark.parametrize("member", ["b"], indirect=True)
+async def test_entries_on_disk_are_not_read_once_a_snapshot_replaces_them(member: Member) -> None:
+    await member.maintain()
+    assert [entry.index for entry in await member.tail.read(20, 1 << 20)] == [20, 21, 22]
+    assert await member.tail.read(23, 1) == []
+    assert member.core.install(meta(30, member.core.term), member.cluster.now)
     with pytest.raises(LogUnavailable, match="an installed snapshot"):
-        await owner.tail.read(20, 1)
+        await member.tail.read(20, 1)

@@ -79,7 +79,7 @@ def _role(status: NodeStatus) -> Role:
 def _activity_model(node: Node) -> ActivityModel | None:
     if node.driver is None:
         return None
-    history, latency = node.driver.history, node.metrics.commit_latency
+    history, latency = node.driver.context.history, node.metrics.commit_latency
     lost_at = history.leader_lost_at
     return ActivityModel(
         commands_committed=latency.count,
@@ -105,7 +105,7 @@ def events_response(node: Node) -> EventsResponse:
                 learners=list(event.change.learners),
                 removed=list(event.change.removed),
             )
-            for event in (node.driver.history.events() if node.driver is not None else ())
+            for event in (node.driver.context.history.events() if node.driver is not None else ())
         ]
     )
 

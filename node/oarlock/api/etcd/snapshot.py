@@ -72,7 +72,7 @@ class SnapshotService:
         except ExportFailed as e:
             log.error("etcd_snapshot_failed", index=meta.index, why=str(e))
             if isinstance(e, SnapshotDamaged):
-                self._node.active_driver().snapshots.reverify(meta)
+                self._node.active_driver().data.snapshots.reverify(meta)
             raise own_error(Code.INTERNAL, f"oarlock: {e}; try again, or use another member") from None
 
 

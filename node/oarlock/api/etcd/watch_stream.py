@@ -239,7 +239,7 @@ class WatchStream:
         therefore gets one only if its last event is compacted, or so old that it may be compacted soon.
         """
         driver = self.node.driver
-        if driver is None or driver.halted or driver.integrity.damaged:
+        if driver is None or driver.halted or driver.state.integrity.damaged:
             return
         with driver.environment.reader() as trees:
             at_risk_revision = max(history.compact_revision(trees), self.node.revision - RECENT_REVISIONS)

@@ -420,14 +420,14 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
             "gauge",
             "Number of snapshots that were found damaged on disk and are kept for inspection.",
             unit="snapshots",
-            read=lambda scrape: scrape.driver.snapshots.inventory.damaged if scrape.driver else 0,
+            read=lambda scrape: scrape.driver.data.snapshots.inventory.damaged if scrape.driver else 0,
         ),
         Metric(
             "oarlock_snapshot_readers",
             "gauge",
             "Number of clients that are downloading a snapshot. The limit is 4.",
             unit="clients",
-            read=lambda scrape: scrape.driver.snapshots.downloads.readers if scrape.driver else 0,
+            read=lambda scrape: scrape.driver.data.snapshots.downloads.readers if scrape.driver else 0,
         ),
     ),
     Section.HTTP: (

@@ -26,7 +26,7 @@ from oarlock.machine.integrity.salvage import CopyContent, Lose, salvage_state
 from oarlock.machine.integrity.verify import StateReport
 from oarlock.machine.interface import Inspector
 from oarlock.raft.types import Entry, EntryKind
-from oarlock.runtime.startup.crash_recovery import continues_from, entries_after
+from oarlock.runtime.startup.opened_log import continues_from, entries_after
 from oarlock.storage.checkpoint_record import Checkpoint, read_checkpoint
 from oarlock.storage.errors import Corrupt, NewerFormat
 from oarlock.storage.filesystem import RealFiles

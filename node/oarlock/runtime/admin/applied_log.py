@@ -46,7 +46,7 @@ async def read_page(node: Node, after: int | None) -> LogPage:
 async def _read_entries(node: Node, after: int, applied: EntryId) -> tuple[EntryId | None, list[Entry] | None]:
     if after >= applied.index:
         return applied if after == applied.index else None, []
-    log_tail, previous = node.active_driver().log_tail, None
+    log_tail, previous = node.active_driver().data.log_tail, None
     if after:
         with suppress(LogUnavailable):
             previous = EntryId.of((await log_tail.read(after, 1))[0])

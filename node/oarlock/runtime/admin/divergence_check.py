@@ -30,13 +30,13 @@ if TYPE_CHECKING:
 
 async def repair_if_damaged(node: Node, driver: Driver) -> None:
     """Scrubs the state of the halted `driver`. If it is damaged, restarts the member without that state."""
-    await driver.applier.close()  # This ends any job or swap that the halt has interrupted.
+    await driver.state.applier.close()  # This ends any job or swap that the halt has interrupted.
     scrub = Scrub(driver.environment)
     while True:
         async with node.admin.lifecycle:
             if node.driver is not driver or node.stopping:
                 return
-            if driver.integrity.damaged:
+            if driver.state.integrity.damaged:
                 await _restart_without_state(node, driver)
                 return
             try:
@@ -49,7 +49,7 @@ async def repair_if_damaged(node: Node, driver: Driver) -> None:
 
 
 async def _restart_without_state(node: Node, driver: Driver) -> None:
-    record = IntegrityRecord(driver.environment.path.name, driver.integrity.damaged, is_diverged=True)
+    record = IntegrityRecord(driver.environment.path.name, driver.state.integrity.damaged, is_diverged=True)
     disabled = node.participation.disabled
     await asyncio.sleep(STREAM_END_SECONDS)  # An open watch could be ahead of the repaired state, and skip events.
     await stop_participating(node)

@@ -27,8 +27,9 @@ from oarlock.runtime.errors import OUTDATED, RequestError, disabled_by, disk_err
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.replica.state_hash_comparison import job_length
 from oarlock.runtime.settings import NodeSettings
-from oarlock.runtime.startup.crash_recovery import OpenedLog, copy_snapshot, open_log
+from oarlock.runtime.startup.opened_log import OpenedLog, open_log
 from oarlock.runtime.state.durable_state import DurableState, open_checkpoint, roll_back
+from oarlock.runtime.state.files import copy_snapshot
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.checkpoint_record import Checkpoint
 from oarlock.storage.directory import DataDirectory

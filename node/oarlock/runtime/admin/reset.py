@@ -81,7 +81,7 @@ def _quarantine_cause(node: Node, recovered_as: str | None) -> tuple[QuarantineC
         if node.participation.disabled is not None:
             raise node.participation.disabled.rejection
         raise RequestError("replaying", "this member is still reading its log; try again shortly")
-    if node.driver.participant(node.node_id) is not None:
+    if node.driver.replica.participant(node.node_id) is not None:
         why = (
             "this member is still listed in its own latest configuration; remove it from the cluster first. If it was"
             " already removed, and none of the peers that it knows still exists, no peer can notify it of the removal."

@@ -15,11 +15,10 @@ Invariants:
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final, Protocol
+from typing import Final
 
 import msgspec
 
@@ -29,15 +28,14 @@ from oarlock.machine.environment import Environment
 from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.machine.interface import LeaderState, Trees
 from oarlock.peers.messages import RESULT, Forward, ForwardedCommand, ForwardReply, ForwardResult
-from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind
+from oarlock.runtime.context import Context
 from oarlock.runtime.errors import DamagedState, RequestError, leader_changed
-from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
+from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.replica.types import ResultWaiter
 from oarlock.runtime.sharing.fair_queue import Flow
-from oarlock.runtime.sharing.scheduler import Scheduler
 
 # the total size of the entries that the `LeaderState` previews in one event loop iteration
 PREVIEW_BYTES: Final = 64 << 10
@@ -45,24 +43,6 @@ ENTRY_BYTES: Final = 64  # the overhead that is counted for each entry, in addit
 MAX_SERVED: Final = 1024  # Further requests of the same read round are deferred.
 STEP_REQUESTS: Final = 128  # the deferred requests that are retried in one step
 FLOW: Final[Flow] = ("leader requests",)
-
-
-class LeaderRequestsOwner(Protocol):
-    """The part of the driver that LeaderRequests uses."""
-
-    now: Callable[[], float]
-    host: Host
-    loop: asyncio.AbstractEventLoop
-    scheduler: Scheduler
-
-    @property
-    def core(self) -> Core: ...
-    @property
-    def environment(self) -> Environment: ...
-    def submit(self, command: Command, waiter: ResultWaiter | None, *, grows: bool) -> None: ...
-    def respond(self, pending: PendingWrite, outcome: Result | RequestError) -> None: ...
-    def reject(self, request: PendingWrite | Forward, error: RequestError) -> None: ...
-    def reply(self, message: ForwardReply) -> None: ...
 
 
 class OwnCommandWaiter:
@@ -85,8 +65,17 @@ class OwnCommandWaiter:
 
 
 class LeaderRequests:
-    def __init__(self, driver: LeaderRequestsOwner, leader_state: LeaderState | None) -> None:
-        self._driver, self._leader_state = driver, leader_state
+    """`submit` queues a command of the `LeaderState` as a write, and raises RequestError."""
+
+    def __init__(
+        self,
+        context: Context,
+        replica: Replica,
+        environment: Callable[[], Environment],
+        submit: Callable[[Command, ResultWaiter], None],
+    ) -> None:
+        self._context, self._replica, self._environment, self._submit = context, replica, environment, submit
+        self._leader_state = context.machine.leader_state()
         self._term = 0  # the term that the `LeaderState` was initialized for
         # The `LeaderState` knows every entry up to this index, from the state or from `_preview`.
         self._previewed_index = 0
@@ -99,29 +88,27 @@ class LeaderRequests:
         self._has_next_step = False
 
     def tick(self, now: float) -> None:
-        leader_state, driver = self._leader_state, self._driver
+        leader_state = self._leader_state
         if self.deferred:
             self.retry()
         if leader_state is None or not self._check_leadership(leader_state, now):
             return
-        applied = driver.environment.applied
+        applied = self._environment().applied
         leader_state.on_applied(applied.index)
         if applied.term != self._term:
             return
         payloads: list[bytes] = []
-        with suppress(DamagedState), driver.environment.reader() as trees:
-            payloads = leader_state.due_commands(trees, driver.now())
-        access = driver.environment.access
+        with suppress(DamagedState), self._environment().reader() as trees:
+            payloads = leader_state.due_commands(trees, self._context.now())
+        access = self._environment().access
         for payload in payloads:
             try:
-                driver.submit(
-                    access.build_command(MEMBER, payload), OwnCommandWaiter(leader_state, payload), grows=False
-                )
+                self._submit(access.build_command(MEMBER, payload), OwnCommandWaiter(leader_state, payload))
             except RequestError:
                 leader_state.on_settled(payload)
 
     def _check_leadership(self, leader_state: LeaderState, now: float) -> bool:
-        core = self._driver.core
+        core = self._replica.core
         is_leader = core.role is Role.LEADER and core.noop_committed
         if self.deferred and (not is_leader or core.term != self._term):
             self.stop(leader_changed())
@@ -135,19 +122,19 @@ class LeaderRequests:
 
         A request is served even if some committed entries are not applied yet, unless it depends on those entries.
         """
-        leader_state, driver = self._leader_state, self._driver
-        now, index = driver.now(), driver.core.commit_index
+        leader_state = self._leader_state
+        now, index = self._context.now(), self._replica.core.commit_index
         if leader_state is None or not self._check_leadership(leader_state, now):
             for request in requests:
-                driver.reject(request, leader_changed())
+                self.reject(request, leader_changed())
             return
-        if not driver.environment.is_readable():
+        if not self._environment().is_readable():
             for request in requests:
-                driver.reject(request, _leader_damaged())
+                self.reject(request, _leader_damaged())
             return
         self._preview(leader_state)
         served = 0
-        with driver.environment.reader() as trees:
+        with self._environment().reader() as trees:
             for request in requests:
                 if served >= MAX_SERVED:
                     rest = (request,) if isinstance(request, PendingWrite) else leader_requests_of(request)
@@ -165,7 +152,7 @@ class LeaderRequests:
                     [ForwardResult(RESULT, r.status, r.revision, r.body) for r in results if type(r) is Result]
                 )
                 if len(outcome) == len(results):
-                    driver.reply(ForwardReply(request.to, request.sender, request.request, outcome))
+                    self._reply(ForwardReply(request.to, request.sender, request.request, outcome))
                     continue
                 for pending, result in zip(leader_requests_of(request), results, strict=True):
                     self._respond_or_defer(pending, index, result)
@@ -180,22 +167,22 @@ class LeaderRequests:
     def _submit_next_step(self) -> None:
         if self._unvisited and not self._has_next_step:
             self._has_next_step = True
-            self._driver.scheduler.submit(FLOW, self._retry_step)
+            self._context.scheduler.submit(FLOW, self._retry_step)
 
     def _retry_step(self) -> None:
         self._has_next_step = False
-        leader_state, driver = self._leader_state, self._driver
-        now = driver.now()
+        leader_state = self._leader_state
+        now = self._context.now()
         if leader_state is None or not self.deferred or not self._check_leadership(leader_state, now):
             return
-        if not driver.environment.is_readable():
+        if not self._environment().is_readable():
             self.stop(_leader_damaged())
             return
         self._preview(leader_state)
         deferred = [self.deferred.popleft() for _ in range(min(self._unvisited, STEP_REQUESTS))]
         self._unvisited -= len(deferred)
         self._submit_next_step()
-        with driver.environment.reader() as trees:
+        with self._environment().reader() as trees:
             for index, pending in deferred:
                 if isinstance(pending.waiter, ForwardSlot) or not pending.waiter.done():
                     self._respond_or_defer(
@@ -208,7 +195,7 @@ class LeaderRequests:
 
     def _preview(self, leader_state: LeaderState) -> None:
         """Passes the entries that are committed but not yet applied to the `LeaderState`. Each entry is passed once."""
-        core, applied = self._driver.core, self._driver.environment.applied.index
+        core, applied = self._replica.core, self._environment().applied.index
         leader_state.on_applied(applied)
         self._previewed_index = max(self._previewed_index, applied)
         remaining_bytes = PREVIEW_BYTES
@@ -217,7 +204,7 @@ class LeaderRequests:
             if remaining_bytes <= 0:
                 if not self._retry_due:
                     self._retry_due = True
-                    self._driver.loop.call_soon(self._retry_next_iteration)
+                    self._context.loop.call_soon(self._retry_next_iteration)
                 return
             self._previewed_index += 1
             (entry,) = core.entries(self._previewed_index, self._previewed_index)
@@ -240,30 +227,56 @@ class LeaderRequests:
     def _evaluate(
         self, leader_state: LeaderState, request: Command | ForwardedCommand, index: int, trees: Trees, now: float
     ) -> Result | RequestError | None:
-        driver = self._driver
-        access, applied = driver.environment.access, driver.environment.applied.index
+        access, applied = self._environment().access, self._environment().applied.index
         behind = applied < index
         if behind and (self._previewed_index < index or applied < self._barrier_index):
             return None
-        if access.on and access.rejects(request.by, driver.host.wall_ms()):
+        if access.on and access.rejects(request.by, self._context.host.wall_ms()):
             return None if behind else Result(access.rejection(request.by), 0)
         try:
             return leader_state.handle_request(
                 request.payload, trees, now, access.permissions_of(request.by), behind=behind
             )
         except DAMAGE_ERRORS as error:
-            driver.environment.on_damage(error)
+            self._environment().on_damage(error)
             return _leader_damaged()
 
     def _respond_or_defer(self, pending: PendingWrite, index: int, result: Result | RequestError | None) -> None:
         if result is None:
             self.deferred.append((index, pending))
         else:
-            self._driver.respond(pending, result)
+            self._respond(pending, result)
+
+    def reject(self, request: PendingWrite | Forward, error: RequestError) -> None:
+        """Rejects one leader-only request, or all the requests that another member forwarded in one message."""
+        for pending in (request,) if isinstance(request, PendingWrite) else leader_requests_of(request):
+            self._respond(pending, error)
+
+    def _reply(self, message: ForwardReply) -> None:
+        self._replica.outputs.send(message)
+        self._context.wake()
+
+    def _respond(self, pending: PendingWrite, outcome: Result | RequestError) -> None:
+        """Delivers the outcome of a request to a local client, or to the member that forwarded the request."""
+        context, replica, waiter = self._context, self._replica, pending.waiter
+        if isinstance(waiter, ForwardSlot):
+            if isinstance(outcome, RequestError):
+                replica.outputs.reject(waiter, outcome)
+            else:
+                replica.outputs.resolve(waiter, outcome)
+            context.wake()
+        elif waiter.done():
+            return
+        elif not isinstance(outcome, RequestError):
+            waiter.set_result(outcome)
+        elif outcome.code == "no_leader" and replica.writes.requeue_leader_request(pending, context.now()):
+            context.wake()
+        else:
+            waiter.set_exception(outcome)
 
     def stop(self, error: RequestError) -> None:
         deferred, self.deferred, self._unvisited = self.deferred, deque(), 0
-        self._driver.scheduler.for_each(FLOW, deferred, lambda item: self._driver.respond(item[1], error))
+        self._context.scheduler.for_each(FLOW, deferred, lambda item: self._respond(item[1], error))
 
 
 def _leader_damaged() -> DamagedState:

@@ -17,11 +17,14 @@ from oarlock.peers.messages import ClusterTime, ExecutionMessage, StopWaiting, W
 from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, EntryKind, NodeId
+from oarlock.runtime.context import Context
 from oarlock.runtime.execution.cluster_clock import ANNOUNCE_SECONDS, ClusterClock
-from oarlock.runtime.execution.pipeline import Pipeline, PipelineOwner
+from oarlock.runtime.execution.pipeline import Pipeline
 from oarlock.runtime.execution.tickets import MAX_WAITING, Tickets
 from oarlock.runtime.host.command_thread import CommandThread, Job
+from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.state.state_file import StateFile
 
 CHECKPOINT_MS = 600_000
 """While a timer is pending, an idle leader appends an empty entry at this interval to record the cluster time. If all
@@ -42,28 +45,31 @@ BLAME_SECONDS = 5.0
 
 
 class ExecutionCoordinator:
-    def __init__(self, owner: PipelineOwner, new_executor: Callable[[int], Executor]) -> None:
-        self.tickets = Tickets(owner.loop, owner.host.rng.getrandbits(56), self._on_ticket_canceled)
-        self._owner, self._new_executor = owner, new_executor
-        self._thread = owner.host.command_thread(owner.loop, owner.wake)
+    def __init__(
+        self, context: Context, replica: Replica, state: StateFile, new_executor: Callable[[int], Executor]
+    ) -> None:
+        self.tickets = Tickets(context.loop, context.host.rng.getrandbits(56), self._on_ticket_canceled)
+        self._context, self._replica, self._state, self._new_executor = context, replica, state, new_executor
+        self._now = context.host.monotonic
+        self._thread = context.host.command_thread(context.loop, context.wake)
         self._clock = ClusterClock()
         self._pipeline: Pipeline | None = None
         self._orphan: tuple[Job, Executor] | None = None  # a round of an earlier term that is still running
         self._term_and_leader = (0, NOBODY)  # the term and the leader in the last step
         self._stopped_waiting: list[Ticket] = []  # the ended waits that have not been reported to the executor yet
-        self._limit = TimeLimit(owner.settings, self._thread, owner.now())
-        self._announced_at = self._not_before = owner.now()
+        self._limit = TimeLimit(context.settings, self._thread, self._now())
+        self._announced_at = self._not_before = self._now()
         self._alarm: asyncio.TimerHandle | None = None
         self._alarm_ms = NEVER_MS
 
     def now_ms(self) -> int:
         """Returns the present cluster time."""
-        return self._clock.now_ms(self._owner.replica.core, self._owner.now())
+        return self._clock.now_ms(self._replica.core, self._now())
 
     # -- iterations -------------------------------------------------------------------------------------------------
 
     def step(self) -> None:
-        replica = self._owner.replica
+        replica = self._replica
         if replica.core.term_and_leader != self._term_and_leader:
             self._term_and_leader, replica.pending_class_version = replica.core.term_and_leader, 0
             self._end_term()
@@ -75,7 +81,7 @@ class ExecutionCoordinator:
             self._advance(pipeline)
         if self._busy_executor() is None:
             self._limit.unguard()  # The watchdog cannot distinguish a paused process from a frozen process.
-        ready = pipeline is not None and pipeline.accepts_commands and self._owner.now() >= self._not_before
+        ready = pipeline is not None and pipeline.accepts_commands and self._now() >= self._not_before
         replica.writes.executor_busy = replica.writes.executes and not ready
 
     def _advance(self, pipeline: Pipeline) -> None:
@@ -87,26 +93,28 @@ class ExecutionCoordinator:
                 self._wake_waiting(pipeline.executor)
                 self._set_alarm(pipeline)
         except DAMAGE_ERRORS as error:
-            self._owner.environment.on_damage(error)
-            if self._owner.now() >= self._not_before:
-                self._not_before = self._owner.now() + DAMAGE_SECONDS
-                self._owner.loop.call_later(2 * DAMAGE_SECONDS, self._owner.wake)
+            self._state.environment.on_damage(error)
+            if self._now() >= self._not_before:
+                self._not_before = self._now() + DAMAGE_SECONDS
+                self._context.loop.call_later(2 * DAMAGE_SECONDS, self._context.wake)
 
     def applied(self) -> None:
         """Called after entries have been applied. Schedules an iteration if the leader was waiting for them."""
         pipeline = self._pipeline
-        if self._owner.replica.core.role is Role.LEADER and (pipeline is None or pipeline.awaits_applying):
-            self._owner.wake()
+        if self._replica.core.role is Role.LEADER and (pipeline is None or pipeline.awaits_applying):
+            self._context.wake()
 
     def _begin_term(self) -> Pipeline | None:
         """Creates this term's `Pipeline` once this leader has applied all entries of earlier terms."""
-        owner, core = self._owner, self._owner.replica.core
-        if core.role is not Role.LEADER or not owner.replica.writes.executes:
+        core = self._replica.core
+        if core.role is not Role.LEADER or not self._replica.writes.executes:
             return None
         if self._orphan is not None and self._orphan[0].outcome is not None:
             self._orphan = None
-        if self._orphan is None and owner.environment.applied.term == core.term:
-            self._pipeline = Pipeline(owner, self._new_executor(core.term), self._thread)
+        if self._orphan is None and self._state.environment.applied.term == core.term:
+            self._pipeline = Pipeline(
+                self._context, self._replica, self._state, self._new_executor(core.term), self._thread
+            )
             self._announce_time(*core.peers)
         return self._pipeline
 
@@ -114,19 +122,18 @@ class ExecutionCoordinator:
         pipeline, self._pipeline = self._pipeline, None
         self._stopped_waiting.clear()
         if pipeline is not None:
-            if self._limit.was_frozen(self._owner.now()):
+            if self._limit.was_frozen(self._now()):
                 pipeline.executor.froze(self.now_ms())
             if pipeline.running is not None:
                 self._orphan = (pipeline.running.job, pipeline.executor)
             pipeline.close()
 
     def _may_execute(self, pipeline: Pipeline) -> bool:
-        owner = self._owner
-        return pipeline.accepts_commands and owner.replica.writes.has_leader and owner.now() >= self._not_before
+        return pipeline.accepts_commands and self._replica.writes.has_leader and self._now() >= self._not_before
 
     def _execute(self, pipeline: Pipeline) -> None:
-        replica = self._owner.replica
-        batch = replica.writes.take(self._owner.now())
+        replica = self._replica
+        batch = replica.writes.take(self._now())
         if not batch and pipeline.executor.due_ms(replica.pending_class_version, own_work=True) == NEVER_MS:
             return  # This is the case in most iterations, so it is checked before the more expensive conditions.
         time_ms, own_work = self.now_ms(), replica.writes.accepts_growth
@@ -135,12 +142,12 @@ class ExecutionCoordinator:
         if pipeline.executor.due_ms(replica.pending_class_version, own_work=False) <= time_ms:
             self._limit.unguard()  # This round runs a migration, which has no time limit.
         else:
-            self._limit.guard(self._owner.now())
+            self._limit.guard(self._now())
         try:
             pipeline.start(batch, time_ms, own_work=own_work)
         except OSError as error:
             log.error("commands_delayed", why=f"no thread can be started: {error}")
-            self._not_before = self._owner.now() + NO_THREAD_SECONDS
+            self._not_before = self._now() + NO_THREAD_SECONDS
         pipeline.advance()
 
     def _set_alarm(self, pipeline: Pipeline) -> None:
@@ -149,7 +156,7 @@ class ExecutionCoordinator:
         Such a task needs no client request. Examples are firing a timer, running a periodic command, and waking a
         waiting command.
         """
-        replica, executor = self._owner.replica, pipeline.executor
+        replica, executor = self._replica, pipeline.executor
         due_ms = executor.wake_ms()
         if executor.due_ms(replica.pending_class_version, own_work=True) < self._alarm_ms and self._may_execute(
             pipeline
@@ -160,11 +167,11 @@ class ExecutionCoordinator:
         if self._alarm is not None:
             self._alarm.cancel()
         self._alarm_ms, wait_ms = due_ms, due_ms - self.now_ms()
-        self._alarm = self._owner.loop.call_later(max(wait_ms + 1, 0) / 1000 if wait_ms > 0 else 0, self._on_alarm)
+        self._alarm = self._context.loop.call_later(max(wait_ms + 1, 0) / 1000 if wait_ms > 0 else 0, self._on_alarm)
 
     def _on_alarm(self) -> None:
         self._alarm, self._alarm_ms = None, NEVER_MS
-        self._owner.wake()
+        self._context.wake()
 
     def stop(self) -> None:
         """Stops executing commands.
@@ -183,11 +190,11 @@ class ExecutionCoordinator:
     # -- periodic checks --------------------------------------------------------------------------------------------
 
     def tick(self, now: float) -> None:
-        replica, core = self._owner.replica, self._owner.replica.core
+        replica, core = self._replica, self._replica.core
         self._check_time_limit(now)
         if core.role is not Role.LEADER or not replica.writes.executes:
             if self._pipeline is not None:
-                self._owner.wake()
+                self._context.wake()
             return
         if now - self._announced_at >= ANNOUNCE_SECONDS:
             self._announced_at = now
@@ -197,7 +204,7 @@ class ExecutionCoordinator:
         if self.now_ms() - core.cluster_time_ms > CHECKPOINT_MS and has_timers:
             with suppress(Busy):
                 core.propose(core.node_id.encode(), now, EntryKind.NOOP)
-        self._owner.wake()
+        self._context.wake()
 
     def _busy_executor(self) -> Executor | None:
         """Returns the executor whose batch of commands is in the command thread, or None if that thread is idle."""
@@ -222,7 +229,7 @@ class ExecutionCoordinator:
 
     def receive(self, message: ExecutionMessage) -> None:
         if isinstance(message, ClusterTime):
-            self._clock.record_announcement(message, self._owner.replica.core, self._owner.now())
+            self._clock.record_announcement(message, self._replica.core, self._now())
         elif isinstance(message, Wake):
             self.tickets.wake_all() if ALL_TICKETS in message.tickets else self.tickets.wake(message.tickets)
         else:
@@ -235,14 +242,14 @@ class ExecutionCoordinator:
         If `peer` is the leader, this member therefore retries all its waiting commands. If this member is the leader,
         it tells `peer` to retry the peer's own waiting commands. This member also sends its cluster time again.
         """
-        replica = self._owner.replica
+        replica = self._replica
         if peer == replica.core.leader:
             self.tickets.wake_all()
         elif replica.core.role is Role.LEADER and replica.writes.executes:
             self._announce_time(peer)
             replica.outputs.send(Wake(replica.core.node_id, peer, (ALL_TICKETS,)))
             return
-        if replica.writes.executes and (estimate := self._clock.estimate_for(peer, replica.core, self._owner.now())):
+        if replica.writes.executes and (estimate := self._clock.estimate_for(peer, replica.core, self._now())):
             replica.outputs.send(estimate)  # The peer may have restarted, and may become the next leader.
 
     def disconnected(self, peer: NodeId) -> None:
@@ -253,23 +260,23 @@ class ExecutionCoordinator:
         self._stop_waiting([Ticket(peer, ALL_TICKETS)])
 
     def _announce_time(self, *peers: NodeId) -> None:
-        replica, time_ms = self._owner.replica, self.now_ms()
+        replica, time_ms = self._replica, self.now_ms()
         for peer in peers:
             if peer != replica.core.node_id:
                 replica.outputs.send(ClusterTime(replica.core.node_id, peer, replica.core.term, time_ms))
 
     def _on_ticket_canceled(self, number: int) -> None:
-        replica, core = self._owner.replica, self._owner.replica.core
+        replica, core = self._replica, self._replica.core
         if core.role is Role.LEADER:
             self._stop_waiting([Ticket(core.node_id, number)])
         elif core.leader:
             replica.outputs.send(StopWaiting(core.node_id, core.leader, (number,)))
-            self._owner.wake()
+            self._context.wake()
 
     def _stop_waiting(self, tickets: list[Ticket]) -> None:
         if self._pipeline is not None and len(self._stopped_waiting) < MAX_CANCELED:
             self._stopped_waiting += tickets
-            self._owner.wake()
+            self._context.wake()
 
     def _wake_waiting(self, executor: Executor) -> None:
         stopped, self._stopped_waiting = self._stopped_waiting, []
@@ -277,12 +284,12 @@ class ExecutionCoordinator:
             executor.stop_waiting(ticket)
         if executor.wake_ms() == NEVER_MS or executor.wake_ms() > (time_ms := self.now_ms()):
             return
-        with self._owner.environment.thread_reader() as reader:
+        with self._state.environment.thread_reader() as reader:
             woken = executor.wakes(reader, time_ms)
         by_member: dict[NodeId, list[int]] = {}
         for ticket in woken:
             by_member.setdefault(ticket.member, []).append(ticket.number)
-        replica = self._owner.replica
+        replica = self._replica
         for member, numbers in by_member.items():
             if member == replica.core.node_id:
                 self.tickets.wake(numbers)

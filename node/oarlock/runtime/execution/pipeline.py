@@ -16,40 +16,24 @@ Invariants (safety rule 40, execution on the leader):
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from oarlock.machine.command import Batch, Result, encode_batch
-from oarlock.machine.environment import Environment
 from oarlock.machine.errors import is_damage
 from oarlock.machine.execution import OWN, Assignment, Executor, PlannedEntry, Round
 from oarlock.machine.thread_reader import ThreadReader
 from oarlock.raft.errors import Busy
 from oarlock.raft.types import EntryKind
+from oarlock.runtime.context import Context
 from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.host.command_thread import CommandThread, Job
-from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.replica.forwarding import PendingWrite
 from oarlock.runtime.replica.replica import Replica
-from oarlock.runtime.settings import NodeSettings
-
-
-class PipelineOwner(Protocol):
-    """The part of the driver that the `execution` package uses."""
-
-    settings: NodeSettings
-    host: Host
-    now: Callable[[], float]
-    loop: asyncio.AbstractEventLoop
-    replica: Replica
-
-    @property
-    def environment(self) -> Environment: ...
-    def wake(self) -> None: ...
+from oarlock.runtime.state.state_file import StateFile
 
 
 class Running(NamedTuple):
@@ -86,11 +70,14 @@ class Unconfirmed:
 
 
 class Pipeline:
-    def __init__(self, owner: PipelineOwner, executor: Executor, thread: CommandThread) -> None:
-        self.term = owner.replica.core.term
+    def __init__(
+        self, context: Context, replica: Replica, state: StateFile, executor: Executor, thread: CommandThread
+    ) -> None:
+        self.term = replica.core.term
         self.executor = executor
         self.running: Running | None = None
-        self._owner, self._thread, self._writes = owner, thread, owner.replica.writes
+        self._context, self._replica, self._state = context, replica, state
+        self._thread, self._writes = thread, replica.writes
         self._outbox: deque[tuple[PlannedEntry, list[PendingWrite]]] = deque()
         self._activation = b""
         self._appending = False
@@ -125,8 +112,8 @@ class Pipeline:
         if self._appending:
             self._append()
         if self.idle:
-            if self._settled_index != self._owner.environment.applied.index:
-                with self._owner.environment.thread_reader() as reader:
+            if self._settled_index != self._state.environment.applied.index:
+                with self._state.environment.thread_reader() as reader:
                     self.executor.settle(reader)
                     self._settled_index = reader.applied_index
             if self._unconfirmed:
@@ -140,17 +127,16 @@ class Pipeline:
         If entries have been applied since the last call to `advance`, the caller must call `advance` first. If no
         thread can be started, this method requeues the batch and raises OSError.
         """
-        owner = self._owner
         commands = [pending.command for pending in batch]
         assignment = Assignment(
             commands,
             time_ms,
-            owner.host.wall_ms(),
-            owner.replica.pending_class_version,
+            self._context.host.wall_ms(),
+            self._replica.pending_class_version,
             own_work,
-            owner.environment.cluster_version,
+            self._state.environment.cluster_version,
         )
-        reader = owner.environment.thread_reader()
+        reader = self._state.environment.thread_reader()
         self.running = Running(Job(partial(self.executor.run, reader, assignment)), reader, batch)
         try:
             self._thread.run(self.running.job)
@@ -201,7 +187,7 @@ class Pipeline:
             self._outbox.append((entry, writes))
         if outcome.unconfirmed:
             results = [(batch[position], result) for position, result in outcome.unconfirmed]
-            self._newest = Unconfirmed(results, self.executor.resets, self._owner.wake)
+            self._newest = Unconfirmed(results, self.executor.resets, self._context.wake)
         self._activation, self._appending = outcome.activation, True
 
     def _append(self) -> None:
@@ -209,19 +195,19 @@ class Pipeline:
 
         If too much data is uncommitted, the remaining entries stay queued for a later call.
         """
-        owner, core = self._owner, self._owner.replica.core
+        context, core = self._context, self._replica.core
         try:
             while self._outbox:
                 entry, writes = self._outbox[0]
                 self._writes.append(
-                    writes, encode_batch(Batch(owner.host.wall_ms(), tuple(entry.commands))), owner.now()
+                    writes, encode_batch(Batch(context.host.wall_ms(), tuple(entry.commands))), context.now()
                 )
                 self._outbox.popleft()
                 if self._outbox:  # A large change is appended over several iterations, to keep each of them short.
-                    owner.wake()
+                    context.wake()
                     return
             if self._activation:
-                core.propose(self._activation, owner.now(), EntryKind.MACHINE)
+                core.propose(self._activation, context.now(), EntryKind.MACHINE)
         except Busy:
             return  # The next commit or tick tries again.
         self._activation, self._appending = b"", False
@@ -230,7 +216,7 @@ class Pipeline:
             self._newest, newest.index = None, core.last_index
             self._unconfirmed.append(newest)
             try:
-                owner.replica.read(newest, owner.now())
+                self._replica.read(newest, context.now())
             except RequestError as error:
                 for pending, _ in newest.results:
                     self._writes.reject(pending, error)

@@ -10,32 +10,30 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from oarlock.base.event_logging import log
-from oarlock.machine.command import MEMBER, Command
+from oarlock.machine.command import MEMBER
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateDamaged, StateOutOfSpace, is_damage
-from oarlock.machine.interface import MaintenanceLimits, StateMachine
+from oarlock.machine.interface import MaintenanceLimits
 from oarlock.raft.state import Role
 from oarlock.runtime.clients.pins import Pins
+from oarlock.runtime.context import Context
 from oarlock.runtime.errors import RequestError, stopping
-from oarlock.runtime.metrics import Counters
+from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.replacement import defragmentation_schedule as schedule
-from oarlock.runtime.replacement.replacer import CatchUpOwner, catch_up, write_back
+from oarlock.runtime.replacement.replacer import Replacer, StateSource
 from oarlock.runtime.replica.defragmentation_turns import Stage
 from oarlock.runtime.replica.replica import Replica
-from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.sharing.scheduler import SWEEPING
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
-from oarlock.runtime.startup.crash_recovery import next_state
-from oarlock.runtime.state.applier import Applier
-from oarlock.runtime.state.checkpointer import Checkpointer
+from oarlock.runtime.snapshots.state_copy import StateCopier
 from oarlock.runtime.state.disk_space import SLACK_BYTES
-from oarlock.runtime.state.integrity import Integrity
-from oarlock.storage.directory import DataDirectory
+from oarlock.runtime.state.state_file import StateFile
 from oarlock.storage.errors import StorageError, is_full_disk
 
 POLL_SECONDS = 0.01
@@ -54,37 +52,27 @@ class Defragmented(NamedTuple):
     after_bytes: int
 
 
-class DefragmenterOwner(CatchUpOwner, Protocol):
-    """The part of the driver that Defragmenter uses."""
-
-    settings: NodeSettings
-    machine: StateMachine
-    directory: DataDirectory
-    metrics: Counters
-    replica: Replica
-    snapshots: Snapshotter
-    checkpoints: Checkpointer
-    integrity: Integrity
-    disk_full: bool
-
-    def submit(self, command: Command, waiter: None, *, grows: bool) -> None: ...
-    def maintain(self, pinned: int | None) -> bool: ...
-    async def retire_state(self, environment: Environment) -> None: ...
-
-
 class Defragmenter:
-    def __init__(self, owner: DefragmenterOwner, applier: Applier) -> None:
-        self._owner, self._applier, self._now = owner, applier, owner.host.monotonic
-        self._schedule = schedule.Schedule(owner.settings.tuning.defragment_after_seconds, False, self._now())
+    def __init__(
+        self,
+        context: Context,
+        replica: Replica,
+        state: StateFile,
+        log_tail: LogTail,
+        snapshots: Snapshotter,
+        replacer: Replacer,
+    ) -> None:
+        self._context, self._replica, self._state = context, replica, state
+        self._log_tail, self._snapshots, self._replacer = log_tail, snapshots, replacer
+        self._now = context.host.monotonic
+        self._schedule = schedule.Schedule(context.settings.tuning.defragment_after_seconds, False, self._now())
         self._task: asyncio.Task[Defragmented | RequestError] | None = None
-        self._unused: Environment | None = None  # the copy before the switch, and the previous state after it
-        self._is_switching = False
 
     async def run(self, pins: Pins) -> Defragmented:
         """Starts a run unless one is in progress, and waits for it. Raises RequestError."""
-        if self._task is None and (obstacle := self._obstacle(self._applier.environment)):
+        if self._task is None and (obstacle := self._obstacle(self._state.environment)):
             raise obstacle
-        copier = self._owner.snapshots.copier
+        copier = self._snapshots.copier
         copier.waiting_callers += 1  # This gives the copy and its verification a higher priority.
         try:
             outcome = await asyncio.shield(self._task or self._start(pins, is_automatic=False))
@@ -96,8 +84,8 @@ class Defragmenter:
 
     def tick(self, pins: Pins, free_bytes: int) -> None:
         """Asks for a turn if a run is due, and starts the run once it is this member's turn. Called once a second."""
-        owner, environment, now = self._owner, self._applier.environment, self._now()
-        tuning, turns = owner.settings.tuning, owner.replica.reports.turns
+        environment, now = self._state.environment, self._now()
+        tuning, turns = self._context.settings.tuning, self._replica.reports.turns
         if self._task is not None:
             return
         turns.stage = Stage.IDLE
@@ -106,7 +94,7 @@ class Defragmenter:
         pages = environment.page_usage()
         fragmented = schedule.is_fragmented(pages.copy, pages.spare, tuning.defragment_min_bytes)
         self._schedule = schedule.observe(self._schedule, now, tuning.defragment_after_seconds, fragmented=fragmented)
-        is_due = schedule.is_due(self._schedule, now, is_leader=owner.replica.core.role is Role.LEADER)
+        is_due = schedule.is_due(self._schedule, now, is_leader=self._replica.core.role is Role.LEADER)
         if is_due and schedule.has_room(pages.copy, free_bytes, tuning.low_space_bytes):
             turns.stage = Stage.WAITING
             if turns.may_start(now):
@@ -119,19 +107,19 @@ class Defragmenter:
             await asyncio.wait([self._task])
 
     def _obstacle(self, source: Environment) -> RequestError | None:
-        owner, applier = self._owner, self._applier
-        is_replacing = applier.is_swapping or owner.snapshots.suspended or owner.replica.core.awaited_snapshot
-        if owner.halted:
+        context, applier = self._context, self._state.applier
+        is_replacing = applier.is_swapping or self._snapshots.suspended or self._replica.core.awaited_snapshot
+        if context.halted:
             return stopping()
-        if owner.integrity.damaged:
+        if self._state.integrity.damaged:
             return _refusal("its state is damaged; `oarlock member status` shows whether it is being repaired")
-        if is_replacing or applier.environment is not source:
+        if is_replacing or self._state.environment is not source:
             return _refusal("a snapshot is replacing its state, which also makes the file compact")
-        if owner.disk_full or applier.out_of_space:
+        if self._log_tail.disk_full or applier.out_of_space:
             return _lack_of_space("its disk is full")
-        if source.cluster_version < owner.machine.executes_since:
+        if source.cluster_version < context.machine.executes_since:
             # The catch-up would run the class's commands a second time, possibly with different effects.
-            version = owner.machine.executes_since
+            version = context.machine.executes_since
             return _refusal(f"a custom state machine needs cluster version {version} for that; upgrade all members")
         return None
 
@@ -139,23 +127,23 @@ class Defragmenter:
 
     def _start(self, pins: Pins, *, is_automatic: bool) -> asyncio.Task[Defragmented | RequestError]:
         log.info("defragmentation_started", automatic=is_automatic)
-        self._owner.replica.reports.turns.stage = Stage.RUNNING
+        self._replica.reports.turns.stage = Stage.RUNNING
         self._task = asyncio.create_task(self._run_and_report(pins))
         return self._task
 
     async def _run_and_report(self, pins: Pins) -> Defragmented | RequestError:
-        owner, started_at = self._owner, self._now()
+        started_at = self._now()
         try:
             result = await self._supervise(pins)
         except Exception as error:
             is_expected = is_damage(error) or isinstance(error, (RequestError, OSError, StorageError, StateOutOfSpace))
-            owner.metrics.defragmentation_failures += 1
+            self._context.metrics.defragmentation_failures += 1
             log.warning("defragmentation_failed", why=str(error), exc_info=None if is_expected else error)
             return _to_request_error(error)
         finally:
-            self._task, self._is_switching = None, False
-            owner.replica.reports.turns.stage = Stage.IDLE
-        owner.metrics.defragmentations += 1
+            self._task = None
+            self._replica.reports.turns.stage = Stage.IDLE
+        self._context.metrics.defragmentations += 1
         log.info("defragmentation_finished", **result._asdict(), seconds=round(self._now() - started_at, 3))
         self._allow_smaller_snapshot(result.after_bytes)
         return result
@@ -165,91 +153,108 @@ class Defragmenter:
 
         The snapshot schedule replaces an oversized snapshot, but it can take only one snapshot for each log index.
         """
-        owner, environment, newest = self._owner, self._applier.environment, self._owner.snapshots.newest
-        if owner.halted or newest is None or newest.index < environment.applied.index:
+        environment, newest = self._state.environment, self._snapshots.newest
+        if self._context.halted or newest is None or newest.index < environment.applied.index:
             return
         if newest.size_bytes > 2 * state_bytes + SLACK_BYTES:
             with suppress(RequestError):  # Any later entry serves the same purpose.
-                owner.submit(environment.access.build_command(MEMBER, b""), None, grows=False)
+                command = environment.access.build_command(MEMBER, b"")
+                self._replica.writes.submit(command, None, self._now(), grows=False)
+                self._context.wake()
 
     async def _supervise(self, pins: Pins) -> Defragmented:
-        """Does the work in a task that an obstacle can cancel, and then deletes the file that is not in use."""
-        owner, source = self._owner, self._applier.environment
-        path, obstacle = next_state(owner.directory), None
-        work = asyncio.create_task(self._defragment(source, path, pins))
+        """Does the work in a task that an obstacle can cancel."""
+        source, obstacle = self._state.environment, None
+        copy = LiveCopy(self._replica, source, self._snapshots.copier, self._replacer, self._now, self._obstacle)
+        work = asyncio.create_task(self._defragment(source, copy, pins))
         while not work.done():
-            if obstacle is None and not self._is_switching and (obstacle := self._obstacle(source)):
+            if obstacle is None and copy.is_cancelable and (obstacle := self._obstacle(source)):
                 work.cancel()
             await asyncio.wait([work], timeout=OBSTACLE_POLL_SECONDS)
-        unused, self._unused = self._unused, None
-        if unused is None:
-            await owner.checkpoints.delete_state(path)
-        else:
-            while unused.has_thread_readers and not owner.halted:  # noqa: ASYNC110
-                await asyncio.sleep(POLL_SECONDS)
-            await owner.retire_state(unused)
         if work.cancelled():
             raise obstacle or stopping()
         if work.exception() and (obstacle := self._obstacle(source)):  # For example, an installation closed the source.
             raise obstacle
         return work.result()
 
-    async def _defragment(self, source: Environment, path: Path, pins: Pins) -> Defragmented:
-        owner = self._owner
+    async def _defragment(self, source: Environment, copy: LiveCopy, pins: Pins) -> Defragmented:
         await self._finish_sweep(source, pins)
         needed = schedule.needed_bytes(source.page_usage().copy)
-        if (free := await asyncio.to_thread(owner.directory.free_bytes)) < needed:
+        if (free := await asyncio.to_thread(self._context.directory.free_bytes)) < needed:
             raise _lack_of_space(f"the copy needs {needed} bytes, but only {free} bytes are free")
-        with owner.log_tail.hold(source.applied.index):
-            await owner.snapshots.copy_state(path)
-            self._unused = copy = Environment.open(path, owner.machine)
-            await self._approach(source, copy)
-            async with self._applier.paused():
-                await catch_up(owner, copy, lambda: source.applied.index)
-                return await self._switch(source, copy)
+        with self._log_tail.hold(source.applied.index):
+            await self._replacer.replace(copy)
+        return copy.result
 
     async def _finish_sweep(self, source: Environment, pins: Pins) -> None:
         """Deletes the history that committed compactions have released, which the copy would otherwise contain."""
-        owner, deadline = self._owner, self._now() + SWEEP_SECONDS
-        committed = owner.replica.core.commit_index
-        while self._applier.environment is source and not self._applier.no_space_to_maintain and self._now() < deadline:
+        deadline = self._now() + SWEEP_SECONDS
+        committed = self._replica.core.commit_index
+        while (
+            self._state.environment is source
+            and not self._state.applier.no_space_to_maintain
+            and self._now() < deadline
+        ):
             with source.reader() as trees:
-                is_due = owner.machine.maintenance_due(trees, MaintenanceLimits(pins.lowest))
+                is_due = self._context.machine.maintenance_due(trees, MaintenanceLimits(pins.lowest))
             if not is_due and source.applied.index >= committed:
                 return
-            await (owner.scheduler.turn(SWEEPING) if owner.maintain(pins.lowest) else asyncio.sleep(POLL_SECONDS))
+            await (
+                self._context.scheduler.turn(SWEEPING)
+                if self._state.sweep(pins.lowest)
+                else asyncio.sleep(POLL_SECONDS)
+            )
 
-    async def _approach(self, source: Environment, copy: Environment) -> None:
-        """Catches up and syncs the copy while applying continues, until little is left to do during the pause."""
+
+class LiveCopy(StateSource):
+    """A compact copy of the state `source`. `find_obstacle` returns the reason why the copy must not be used."""
+
+    waits_for_readers = True
+
+    def __init__(
+        self,
+        replica: Replica,
+        source: Environment,
+        copier: StateCopier,
+        replacer: Replacer,
+        now: Callable[[], float],
+        find_obstacle: Callable[[Environment], RequestError | None],
+    ) -> None:
+        self._replica, self._source, self._copier, self._replacer = replica, source, copier, replacer
+        self._now, self._find_obstacle = now, find_obstacle
+        self.result = Defragmented(0, 0)
+
+    async def fill(self, path: Path) -> None:
+        await self._copier.copy(path)
+
+    async def approach(self, new: Environment) -> None:
         for _ in range(MAX_ROUNDS):
             started_at = self._now()
-            await self._catch_up_round(copy, source.applied.index)
+            await self._catch_up_round(new, self._source.applied.index)
             seconds = self._now() - started_at
-            if seconds <= SHORT_ROUND_SECONDS or copy.applied == source.applied:
+            if seconds <= SHORT_ROUND_SECONDS or new.applied == self._source.applied:
                 return
         if seconds > MAX_ROUND_SECONDS:
             raise _refusal("the copy does not catch up with the writes; try again when the load is lower")
 
-    async def _catch_up_round(self, copy: Environment, index: int) -> None:
-        await catch_up(self._owner, copy, lambda: index)
-        await write_back(self._owner.host, copy.path)
+    async def _catch_up_round(self, new: Environment, index: int) -> None:
+        await self._replacer.catch_up(new, lambda: index)
+        await self._replacer.sync(new)
 
-    async def _switch(self, source: Environment, copy: Environment) -> Defragmented:
-        owner = self._owner
+    async def check(self, new: Environment) -> None:
+        source = self._source
         # The checkpoint would wait for the log too, but could not be canceled if the log needs the copy's space.
-        while owner.replica.core.durable_index < copy.applied.index:  # noqa: ASYNC110
+        while self._replica.core.durable_index < new.applied.index:  # noqa: ASYNC110
             await asyncio.sleep(POLL_SECONDS)
-        if obstacle := self._obstacle(source):
+        if obstacle := self._find_obstacle(source):
             raise obstacle
-        if (copy.applied, copy.state_hash) != (source.applied, source.state_hash):
+        if (new.applied, new.state_hash) != (source.applied, source.state_hash):
             raise StateDamaged(f"the copy differs from the state at index {source.applied.index}")
-        before, after = source.page_usage(), copy.page_usage()
-        self._is_switching = True
-        await owner.checkpoints.adopt(copy)
-        copy.lineage = source.lineage
-        self._unused = self._applier.switch(copy)
-        owner.integrity.mark_verified(copy)
-        return Defragmented(before.copy + before.spare, after.copy + after.spare)
+        before, after = source.page_usage(), new.page_usage()
+        self.result = Defragmented(before.copy + before.spare, after.copy + after.spare)
+
+    async def recorded(self, new: Environment) -> None:
+        new.lineage = self._source.lineage
 
 
 def _refusal(why: str) -> RequestError:

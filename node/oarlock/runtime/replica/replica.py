@@ -20,7 +20,7 @@ from oarlock.peers.messages import Compared, Diverged, Forward, ForwardReply, Pe
 from oarlock.raft.core import Core
 from oarlock.raft.errors import Busy, NotLeader
 from oarlock.raft.state import Role
-from oarlock.raft.types import Entry, EntryKind, NodeId, SnapshotMeta
+from oarlock.raft.types import Entry, EntryKind, Member, NodeId, SnapshotMeta
 from oarlock.runtime.errors import RequestError, no_leader, stopping
 from oarlock.runtime.replica.forwarding import PendingWrite, unpack
 from oarlock.runtime.replica.outputs import Outputs
@@ -48,9 +48,8 @@ class Replica:
         The numbers must differ from all numbers that this member used before it restarted. Otherwise a late response to
         a request from before the restart could be matched to a new request.
         """
-        self.core = core
         self.limits = limits or ReplicaLimits()
-        self.applied_index = core.applied_index
+        self.last_index_at_start = core.last_index
         self.cluster_version = 0
         self.supported_version = 1
         self.holds_version = False  # whether this member keeps the cluster version from rising
@@ -68,14 +67,26 @@ class Replica:
         self.declaration: Callable[[int], bytes] = msgspec.msgpack.encode  # encodes the entry for a class version
         self.peer_versions: dict[NodeId, MemberVersions] = {}
         self.outputs = Outputs()
+        self.reject_leader_request: Callable[[PendingWrite | Forward, RequestError], None] = lambda request, error: None
+        self.start_from(core, now, first_number)
+
+    def start_from(self, core: Core, now: float, first_number: int) -> None:
+        """Continues with a different Raft core, as a bootstrap does. No request may be pending."""
+        self.core = core
+        self.applied_index = core.applied_index
         self.reports = PeerReports(core, self.outputs, self.limits.report_seconds, now)
         self.writes = Proposals(core, self.limits, self.outputs, self.reports, first_number, self._queue_leader_request)
-        self.reject_leader_request: Callable[[PendingWrite | Forward, RequestError], None] = lambda request, error: None
         self._reads = Reads(core, self.limits.waiting_reads, first_number)
         self._ticked_at = now
         self._busy_tick_seconds = min(self.limits.report_seconds, core.options.election_timeout_seconds / 4)
         self._check_seconds = min(self.limits.check_seconds, self._busy_tick_seconds / 2)
         self._proposed = {EntryKind.VERSION: (0, 0), EntryKind.MACHINE: (0, 0)}  # (term, version)
+
+    def participant(self, node_id: NodeId) -> Member | None:
+        """Looks up `node_id` among the voters, learners and outgoing voters of the latest configuration."""
+        configuration = self.core.placed.configuration
+        members = (*configuration.voters, *configuration.learners, *configuration.outgoing)
+        return next((member for member in members if member.id == node_id), None)
 
     # -- inputs -----------------------------------------------------------------------------------------------------
 
@@ -105,7 +116,7 @@ class Replica:
             self.reports.on_compared(message, now)
         elif isinstance(message, Diverged):
             self.reports.on_diverged(message)
-        # The driver handles TakeState. See snapshots/state_repair.py.
+        # `LocalData` handles TakeState.
 
     def not_sent(self, message: PeerMessage) -> None:
         """Handles a message that the transport could not send.

@@ -8,16 +8,21 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import TypeVar, TypeVarTuple, Unpack
 
 from oarlock.base.event_logging import log
-from oarlock.machine.errors import StateDamaged
+from oarlock.machine.errors import StateDamaged, StateOutOfSpace, convert_space_errors
 from oarlock.raft.types import SnapshotMeta
-from oarlock.runtime.errors import thread_failure_as_os_error
+from oarlock.runtime.context import Context
+from oarlock.runtime.errors import stopping, thread_failure_as_os_error
+from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.snapshots.compressor import Compressor
-from oarlock.runtime.snapshots.owner import SnapshotOwner
+from oarlock.runtime.snapshots.paced_sync import PACED_STEP_BYTES, write_back, write_paced
+from oarlock.runtime.state.files import copy_snapshot
+from oarlock.runtime.state.state_file import StateFile
 from oarlock.storage.snapshots import SnapshotStore
 
 T = TypeVar("T")
@@ -42,16 +47,18 @@ class Worker:
 class Inventory:
     def __init__(
         self,
-        owner: SnapshotOwner,
+        context: Context,
+        replica: Replica,
+        state: StateFile,
         store: SnapshotStore,
         newest: SnapshotMeta | None,
         is_fallback: Callable[[SnapshotMeta], bool],
         reverify: Callable[[SnapshotMeta], None],
     ) -> None:
-        self._owner, self.store = owner, store
+        self._context, self._replica, self._state, self.store = context, replica, state, store
         self.newest = newest  # the newest snapshot that this member has taken or installed, and still has
         self.expired: SnapshotMeta | None = None  # the previous value of `newest`, if that was a temporary snapshot
-        self.used_at = owner.host.monotonic()  # when `newest` was last requested, installed or sent to a peer
+        self.used_at = context.now()  # when `newest` was last requested, installed or sent to a peer
         self.thread = Worker("snapshot")
         self.lock = asyncio.Lock()
         self.compressor = Compressor(store, self.thread.run, is_fallback, reverify)
@@ -62,7 +69,7 @@ class Inventory:
     def use(self, meta: SnapshotMeta) -> None:
         """Records that the member has taken, installed or sent a published snapshot."""
         if self.newest is None or meta.index >= self.newest.index:
-            self.newest, self.used_at = meta, self._owner.host.monotonic()
+            self.newest, self.used_at = meta, self._context.now()
 
     async def change(self, function: Callable[[Unpack[Ts]], T], *args: *Ts) -> T:
         """Runs a method of the store that adds or removes snapshots. The caller must hold `lock`."""
@@ -77,7 +84,7 @@ class Inventory:
     async def delete(self, metas: Sequence[SnapshotMeta]) -> None:
         """Deletes temporary snapshots, and all damaged ones. The caller must hold `lock`."""
         for meta in metas:
-            self._owner.core.snapshot_deleted(meta)
+            self._replica.core.snapshot_deleted(meta)
             if meta == self.newest:
                 self.newest, self.expired = None, meta
         await self.change(self.store.delete, metas)
@@ -98,19 +105,58 @@ class Inventory:
                 return True
             log.error("snapshot_damaged", index=meta.index, term=meta.term, effect="the snapshot will not be used")
             await self.change(self.store.mark_damaged, meta)
-            self._owner.core.snapshot_deleted(meta)
+            self._replica.core.snapshot_deleted(meta)
             if self.newest == meta:
                 self.newest = self.metas[-1] if self.metas else None
             return False
 
     async def _has_intact_records(self, meta: SnapshotMeta) -> bool:
         try:
-            await self._owner.integrity.verify_copy(self.store.path(meta))
+            await self._state.verify_copy(self.store.path(meta))
         except StateDamaged:
             return False
         return True
+
+    async def copy_to(self, meta: SnapshotMeta, path: Path) -> None:
+        """Copies a snapshot to the new file `path`, and flushes it gradually, so that its first checkpoint is no burst.
+
+        Raises StateOutOfSpace or OSError, or RequestError if the member halts. A failed copy leaves no file.
+        """
+        async with self.lock:
+            if meta.size_bytes > self._context.settings.tuning.paced_copy_bytes:
+                await self.thread.run(self._copy_large, meta, path)
+            else:
+                await self.thread.run(copy_snapshot, self.store, meta, path)
+                await write_back(path, meta.size_bytes, self._context.host.files)
+            self.use(meta)
+
+    def _copy_large(self, meta: SnapshotMeta, path: Path) -> None:
+        context, store = self._context, self.store
+
+        def chunks() -> Iterator[bytes]:
+            for chunk in store.decompress(meta) if store.is_compressed(meta) else _read(store.path(meta)):
+                if context.halted:  # The next start completes the installation.
+                    raise stopping()
+                yield chunk
+
+        if (free := context.host.files.free_bytes(path.parent)) < meta.size_bytes:
+            raise StateOutOfSpace(
+                f"installing the snapshot needs {meta.size_bytes} bytes, but only {free} bytes are free"
+            )
+        try:
+            with convert_space_errors:
+                write_paced(path, chunks(), context.host)
+        except Exception:
+            path.unlink(missing_ok=True)
+            raise
 
     def _reload(self) -> None:
         self.metas = self.store.metas()
         self.compressor.measure_savings(self.metas)
         self.damaged = len(self.store.damaged())
+
+
+def _read(path: Path) -> Iterator[bytes]:
+    with path.open("rb") as file:
+        while chunk := file.read(PACED_STEP_BYTES):
+            yield chunk

@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from oarlock.runtime.host.injected_dependencies import Host
+from oarlock.runtime.state.files import sync_file
 from oarlock.storage.filesystem import FileSystem
 
 BYTES_PER_SECOND = 64 << 20  # a rate that a disk can sustain without delaying writes to the log
@@ -32,13 +33,9 @@ def write_paced(path: Path, chunks: Iterable[bytes], host: Host) -> None:
 
 def timed_sync(path: Path, host: Host) -> float:
     """Syncs a file, and returns the pause in seconds that leaves half of the disk's time to others, at any speed."""
-    handle = host.files.open(path)
-    try:
-        started_at = host.monotonic()
-        host.files.sync(handle)
-        return min(host.monotonic() - started_at, MAX_PAUSE_SECONDS)
-    finally:
-        host.files.close(handle)
+    started_at = host.monotonic()
+    sync_file(path, host.files)
+    return min(host.monotonic() - started_at, MAX_PAUSE_SECONDS)
 
 
 async def write_back(path: Path, size_bytes: int, files: FileSystem) -> None:

@@ -11,8 +11,10 @@ from __future__ import annotations
 from oarlock.base.event_logging import log
 from oarlock.cluster.versions import OPTIONAL_SNAPSHOTS_SINCE
 from oarlock.raft.types import SnapshotMeta
+from oarlock.runtime.context import Context
+from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.settings import NodeSettings, RetainSnapshots
-from oarlock.runtime.snapshots.owner import SnapshotOwner
+from oarlock.runtime.state.state_file import StateFile
 
 
 def should_retain(
@@ -28,28 +30,29 @@ def should_retain(
 
 
 class Retention:
-    def __init__(self, owner: SnapshotOwner, snapshot_count: int, *, is_format_raised: bool) -> None:
-        self._owner = owner
+    def __init__(
+        self, context: Context, state: StateFile, log_tail: LogTail, snapshot_count: int, *, is_format_raised: bool
+    ) -> None:
+        self._context, self._state, self._log_tail = context, state, log_tail
         self.is_format_raised = is_format_raised
         # This is the policy of the previous process, until the first call of `update`.
         self.retains = not is_format_raised or snapshot_count > 1
         self.should_raise_format = self.awaits_verification = False
 
     def update(self, state_bytes: int) -> None:
-        owner = self._owner
         self.should_raise_format = self.awaits_verification = False
-        if owner.integrity.damaged:
+        if self._state.integrity.damaged:
             return
-        checkpoint = owner.checkpoints.durable
+        checkpoint = self._state.checkpoints.durable
         is_wanted = should_retain(
-            owner.settings,
+            self._context.settings,
             checkpoint_version=checkpoint.cluster_version if checkpoint is not None else 0,
-            voters=len(owner.environment.placed.configuration.voters),
+            voters=len(self._state.environment.placed.configuration.voters),
             state_bytes=state_bytes,
             was_retaining=self.retains,
         )
         if not is_wanted and not self.is_format_raised:
-            self.should_raise_format = owner.integrity.is_verified
+            self.should_raise_format = self._state.is_verified
             self.awaits_verification = not self.should_raise_format
         elif is_wanted != self.retains:
             self.retains = is_wanted
@@ -57,17 +60,17 @@ class Retention:
 
     def keeps_small_copies(self, state_bytes: int) -> bool:
         """Returns whether the member retains snapshots of a small state, and is not about to stop."""
-        settings = self._owner.settings
+        settings = self._context.settings
         is_small = state_bytes < settings.tuning.retain_below_bytes
         return self.retains and is_small and settings.retain_snapshots != RetainSnapshots.NEVER
 
     async def raise_format(self) -> None:
-        await self._owner.in_log_thread(lambda wal: wal.raise_format())
+        await self._log_tail.writer.call(lambda wal: wal.raise_format())
         self.is_format_raised = True
 
     def is_dispensable(self, meta: SnapshotMeta) -> bool:
         """Returns whether the member can restart without this snapshot and without any older one."""
-        owner, checkpoint = self._owner, self._owner.checkpoints.durable
-        if self.retains or checkpoint is None or owner.integrity.damaged or owner.halted:
+        checkpoint = self._state.checkpoints.durable
+        if self.retains or checkpoint is None or self._state.integrity.damaged or self._context.halted:
             return False
-        return checkpoint.index >= meta.index and checkpoint.file == owner.environment.path.name
+        return checkpoint.index >= meta.index and checkpoint.file == self._state.environment.path.name

@@ -1,4 +1,4 @@
-"""Takes and deletes snapshots as the schedule decides, and is the driver's entry point to all snapshot work.
+"""Takes and deletes snapshots as the schedule decides, and is the entry point to all snapshot work.
 
 See safety rules 19 (snapshot retention), 20 (snapshot scheduling) and 47 (snapshot policy).
 
@@ -18,19 +18,21 @@ from pathlib import Path
 from typing import BinaryIO
 
 from oarlock.base.event_logging import log
-from oarlock.machine.environment import PageUsage, StateContent
+from oarlock.machine.environment import PageUsage
 from oarlock.machine.errors import is_damage
 from oarlock.raft.progress import PeerProgress
 from oarlock.raft.types import NodeId, SnapshotMeta
+from oarlock.runtime.context import Context
 from oarlock.runtime.errors import RequestError, overloaded, stopping
-from oarlock.runtime.replacement.installation import copy_to_state
-from oarlock.runtime.snapshots.fetcher import Fetcher, Transfer
+from oarlock.runtime.log_tail import LogTail
+from oarlock.runtime.replica.replica import Replica
+from oarlock.runtime.snapshots.fetcher import Fetcher
 from oarlock.runtime.snapshots.inventory import Inventory
-from oarlock.runtime.snapshots.owner import SnapshotOwner
 from oarlock.runtime.snapshots.retention import Retention
 from oarlock.runtime.snapshots.schedule import LogBytes, Situation, Step, Stored, is_expired, plan
 from oarlock.runtime.snapshots.state_copy import StateCopier
 from oarlock.runtime.snapshots.transfers import ClientDownloads, TransferPins
+from oarlock.runtime.state.state_file import StateFile
 from oarlock.storage.snapshots import SnapshotStore
 
 DURABLE_SECONDS = 30.0  # how long a new snapshot waits for the log to become durable up to the snapshot's index
@@ -40,14 +42,25 @@ RETRY_SECONDS = 10.0  # the minimum delay after a failure
 
 class Snapshotter:
     def __init__(
-        self, owner: SnapshotOwner, store: SnapshotStore, newest: SnapshotMeta | None, *, is_format_raised: bool = False
+        self,
+        context: Context,
+        replica: Replica,
+        state: StateFile,
+        log_tail: LogTail,
+        store: SnapshotStore,
+        newest: SnapshotMeta | None,
+        *,
+        is_format_raised: bool = False,
     ) -> None:
-        self._owner, self._store = owner, store
-        self.inventory = Inventory(owner, store, newest, self._is_fallback, self.reverify)
+        self._context, self._replica, self._state, self._log_tail = context, replica, state, log_tail
+        self._store = store
+        self.inventory = Inventory(context, replica, state, store, newest, self._is_fallback, self.reverify)
         self.compressor = self.inventory.compressor
-        self.retention = Retention(owner, len(self.inventory.metas), is_format_raised=is_format_raised)
-        self.copier = StateCopier(owner)
-        self.fetcher = Fetcher(owner, self.inventory, self._record_result)
+        self.retention = Retention(
+            context, state, log_tail, len(self.inventory.metas), is_format_raised=is_format_raised
+        )
+        self.copier = StateCopier(context, replica, state)
+        self.fetcher = Fetcher(context, state, self.inventory, self._record_result)
         self.pins = TransferPins(store)
         self.downloads = ClientDownloads(self.inventory)
         self.state_bytes = 0  # the size of a new snapshot, as of the last housekeeping round
@@ -58,7 +71,7 @@ class Snapshotter:
         self._checking: asyncio.Task[None] | None = None  # verifies or deletes snapshots
         self._not_before = self._check_not_before = self._failed_at = 0.0
         self._blocked_rounds = 0
-        self._unverified, self._verify_at = newest, owner.host.monotonic() + VERIFY_DELAY_SECONDS
+        self._unverified, self._verify_at = newest, context.now() + VERIFY_DELAY_SECONDS
         # True if a second snapshot is due, because the older snapshots were oversized or had legacy calls.
         self._wants_second = False
         # The last snapshot that this process took, and the lineage of the state that it copied.
@@ -95,14 +108,14 @@ class Snapshotter:
 
         The snapshot must be a small, verified copy of the current state. An older one may predate a repair.
         """
-        owner, newest = self._owner, self.newest
-        if not self.retention.keeps_small_copies(self.state_bytes) or owner.integrity.damaged or self.suspended:
+        newest = self.newest
+        if not self.retention.keeps_small_copies(self.state_bytes) or self._state.integrity.damaged or self.suspended:
             return None
-        if not self.has_only_snapshots_from(owner.environment.legacy_calls_end):
+        if not self.has_only_snapshots_from(self._state.environment.legacy_calls_end):
             return None
         if newest is None:
             return 0 if self.keep_from() == 0 else None
-        return newest.index if self._last_taken == (newest, owner.environment.lineage) else None
+        return newest.index if self._last_taken == (newest, self._state.environment.lineage) else None
 
     async def close(self) -> None:
         for task in (self.compressor.task, self._checking, self._taking, self.fetcher.task):
@@ -116,16 +129,17 @@ class Snapshotter:
 
     def run_schedule(self, log: LogBytes, free_bytes: int, *, accepts_puts: bool) -> None:
         """Applies the policy, and starts the next step of the schedule. Called once a second."""
-        owner, settings, now = self._owner, self._owner.settings, self._owner.host.monotonic()
-        self.pins.expire(now, log.since, self._responding_peers(), owner.core.first_index)
-        pages = owner.environment.page_usage()
+        settings, now = self._context.settings, self._context.now()
+        self.pins.expire(now, log.since, self._responding_peers(), self._replica.core.first_index)
+        pages = self._state.environment.page_usage()
         self.state_bytes = pages.copy
         self.retention.update(pages.copy)
         if self._taking is not None or self._checking is not None or now < self._not_before:
             return
         if not self.retention.retains and now - self._failed_at > settings.tuning.temporary_snapshot_seconds:
             self.failure = None  # No scheduled snapshot will clear it.
-        self._blocked_rounds = self._blocked_rounds + 1 if owner.maintenance_blocked else 0
+        is_blocked = self._state.is_sweep_blocked(is_log_full=self._log_tail.disk_full)
+        self._blocked_rounds = self._blocked_rounds + 1 if is_blocked else 0
         metas = self.inventory.metas
         situation = self._observe(metas, pages, log, free_bytes, accepts_puts=accepts_puts)
         if self.fetcher.is_abandoned:
@@ -143,7 +157,7 @@ class Snapshotter:
             case Step.TAKE:
                 self._start()
             case Step.OFFER if self.newest is not None:
-                self._owner.snapshot_published(self.newest)
+                self.offer(self.newest)
             case Step.PRUNE | Step.PRUNE_AND_TAKE:
                 self._clean_up(lambda: self._delete_older_snapshots(and_take=step is Step.PRUNE_AND_TAKE))
             case Step.PRUNE_OVERSIZED:
@@ -155,13 +169,13 @@ class Snapshotter:
                 self.compressor.start(metas[0])
             case Step.EXPIRE:
                 pairs = zip(metas, situation.stored, strict=True)
-                expired = [meta for meta, stored in pairs if is_expired(stored, situation, self._owner.settings)]
+                expired = [meta for meta, stored in pairs if is_expired(stored, situation, self._context.settings)]
                 self._clean_up(lambda: self._delete_temporary(expired))
 
     def _observe(
         self, metas: list[SnapshotMeta], pages: PageUsage, log: LogBytes, free_bytes: int, *, accepts_puts: bool
     ) -> Situation:
-        owner, environment, newest = self._owner, self._owner.environment, self.newest
+        environment, newest = self._state.environment, self.newest
         offered = [peer.offer for peer in self._responding_peers().values()]
 
         def describe(meta: SnapshotMeta) -> Stored:
@@ -172,7 +186,7 @@ class Snapshotter:
                 is_compressed=self.compressor.is_compressed(meta),
                 is_pinned=meta in self.pins.metas,
                 is_in_use=meta in offered or (meta == newest and self.downloads.readers > 0),
-                idle_seconds=owner.host.monotonic() - self.inventory.used_at,
+                idle_seconds=self._context.now() - self.inventory.used_at,
             )
 
         stored = tuple(map(describe, metas))
@@ -190,20 +204,20 @@ class Snapshotter:
             cluster_version=environment.cluster_version,
             legacy_calls_end=environment.legacy_calls_end,
             retains=self.retention.retains,
-            has_checkpoint=owner.checkpoints.durable is not None,
+            has_checkpoint=self._state.checkpoints.durable is not None,
             lacks_fallback=self._wants_second
             or (not metas and (self.retention.is_format_raised or self.inventory.damaged > 0)),
             has_damaged_snapshot=self.inventory.damaged > 0,
-            is_state_damaged=bool(owner.integrity.damaged),
-            is_needed_by_peer=owner.core.needs_snapshot,
+            is_state_damaged=bool(self._state.integrity.damaged),
+            is_needed_by_peer=self._replica.core.needs_snapshot,
             accepts_puts=accepts_puts,
             is_sweeping=pages.sweeping,
             blocked_rounds=self._blocked_rounds,
-            is_disk_full=owner.disk_full or bool(owner.applying_blocked),
+            is_disk_full=self._log_tail.disk_full or bool(self._state.applying_blocked),
         )
 
     def _responding_peers(self) -> dict[NodeId, PeerProgress]:
-        core = self._owner.core
+        core = self._replica.core
         return {peer: core.peers[peer] for peer, responds in core.contacts().items() if responds}
 
     def _is_fallback(self, meta: SnapshotMeta) -> bool:
@@ -216,7 +230,7 @@ class Snapshotter:
 
     def pause(self, seconds: float) -> None:
         """Suspends automatic snapshots for `seconds`. Snapshots can still be requested."""
-        self._not_before = max(self._not_before, self._owner.host.monotonic() + seconds)
+        self._not_before = max(self._not_before, self._context.now() + seconds)
 
     # -- deleting and verifying -------------------------------------------------------------------------------------
 
@@ -241,7 +255,7 @@ class Snapshotter:
             if inventory.metas[-1:] == [newest]:  # No fetched snapshot awaits installation.
                 deleted = await inventory.change(self._store.prune, 1)
                 log.warning("old_snapshots_deleted", indices=[m.index for m in deleted], why=why)
-        if (released := self._owner.log_tail.release(needs_space=True)) is not None:
+        if (released := self._log_tail.release(needs_space=True)) is not None:
             await released
         if and_take:
             self._start()
@@ -258,7 +272,7 @@ class Snapshotter:
             async with inventory.lock:
                 self.pins.drop(lambda meta: meta.index < end)
                 await inventory.change(self._store.prune, sum(meta.index >= end for meta in inventory.metas))
-            self._owner.log_tail.release()
+            self._log_tail.release()
 
     async def _delete_temporary(self, metas: list[SnapshotMeta]) -> None:
         """Deletes those of the snapshots that a durable checkpoint has made unnecessary."""
@@ -268,7 +282,7 @@ class Snapshotter:
                 return
             self.pins.drop(lambda meta: meta in metas)
             await self.inventory.delete(metas)
-        self._owner.log_tail.release()
+        self._log_tail.release()
 
     def reverify(self, meta: SnapshotMeta) -> None:
         """Verifies, in the background, a snapshot that appears to be damaged.
@@ -276,12 +290,12 @@ class Snapshotter:
         A damaged snapshot is marked. A member that retains snapshots then takes a new one, unless a later one exists.
         Verification reads the whole file, so it is rate-limited.
         """
-        if self._checking is None and self._owner.host.monotonic() >= self._check_not_before:
+        if self._checking is None and self._context.now() >= self._check_not_before:
             is_offered = meta == self.newest and not self.compressor.is_compressed(meta)
             self._checking = asyncio.get_running_loop().create_task(self._check(meta, check_records=is_offered))
 
     async def _check(self, meta: SnapshotMeta, *, check_records: bool) -> None:
-        now = self._owner.host.monotonic
+        now = self._context.host.monotonic
         started_at = now()
         try:
             is_intact = await self.inventory.has_intact(meta, check_records=check_records)
@@ -295,13 +309,9 @@ class Snapshotter:
 
     # -- taking -----------------------------------------------------------------------------------------------------
 
-    async def copy_state(self, path: Path) -> StateContent:
-        """Writes a verified, compact copy of the state that is not a snapshot. See `StateCopier.copy`."""
-        return (await self.copier.copy(path)).content
-
     async def take(self) -> SnapshotMeta:
         """Returns a snapshot that includes every entry applied so far. Raises RequestError if that fails."""
-        applied = self._owner.environment.applied.index
+        applied = self._state.environment.applied.index
         self.copier.waiting_callers += 1
         try:
             meta = await self._await_snapshot()
@@ -313,7 +323,7 @@ class Snapshotter:
     async def _await_snapshot(self) -> SnapshotMeta:
         """Waits for the snapshot in progress. If there is none and the newest is outdated, takes a new snapshot."""
         newest = self.newest
-        if self._taking is None and newest is not None and newest.index >= self._owner.environment.applied.index:
+        if self._taking is None and newest is not None and newest.index >= self._state.environment.applied.index:
             self.inventory.use(newest)
             return newest
         task = self._start()
@@ -331,19 +341,19 @@ class Snapshotter:
     def take_in_background(self) -> None:
         """Takes a snapshot in the background, unless the newest snapshot is up to date."""
         newest = self.newest
-        if newest is None or newest.index < self._owner.environment.applied.index:
+        if newest is None or newest.index < self._state.environment.applied.index:
             self._start()
 
     def _start(self) -> asyncio.Task[SnapshotMeta]:
         if self._taking is None:
-            self._taking_from = self._owner.environment.applied.index
+            self._taking_from = self._state.environment.applied.index
             self._taking = asyncio.get_running_loop().create_task(self._take())
             self._taking.add_done_callback(_retrieve_exception)
         return self._taking
 
     async def _take(self) -> SnapshotMeta:
-        owner, inventory = self._owner, self.inventory
-        started_at, lineage = owner.host.work_clock(), owner.environment.lineage
+        context, inventory = self._context, self.inventory
+        started_at, lineage = context.host.work_clock(), self._state.environment.lineage
         try:
             if self.suspended:
                 raise overloaded("this member is replacing its state with the leader's; try again later")
@@ -370,22 +380,21 @@ class Snapshotter:
         finally:
             self._taking = None
         self._record_result(None)
-        owner.metrics.snapshots_taken += 1
-        owner.metrics.snapshot_bytes += meta.size_bytes
-        owner.metrics.snapshot_seconds.observe(owner.host.work_clock() - started_at)
-        owner.history.record("snapshot_taken", meta.term, meta.index)
+        context.metrics.snapshots_taken += 1
+        context.metrics.snapshot_bytes += meta.size_bytes
+        context.metrics.snapshot_seconds.observe(context.host.work_clock() - started_at)
+        context.history.record("snapshot_taken", meta.term, meta.index)
         log.info("snapshot_taken", index=meta.index, term=meta.term, bytes=meta.size_bytes)
-        owner.snapshot_published(meta)
+        self.offer(meta)
         return meta
 
     async def _make_space(self, directory: Path) -> None:
         """Deletes the temporary snapshots that no peer needs, unless the next one fits beside them with a margin."""
-        owner = self._owner
-        if not self.retains and self.inventory.metas and not owner.integrity.damaged:
-            self.retention.update(copy_bytes := owner.environment.page_usage().copy)
-            wanted_bytes = copy_bytes * 3 // 2 + 2 * owner.settings.tuning.low_space_bytes
-            if await self.inventory.thread.run(owner.host.files.free_bytes, directory) < wanted_bytes:
-                await owner.checkpoints.take()
+        if not self.retains and self.inventory.metas and not self._state.integrity.damaged:
+            self.retention.update(copy_bytes := self._state.environment.page_usage().copy)
+            wanted_bytes = copy_bytes * 3 // 2 + 2 * self._context.settings.tuning.low_space_bytes
+            if await self.inventory.thread.run(self._context.host.files.free_bytes, directory) < wanted_bytes:
+                await self._state.checkpoints.take()
                 await self._delete_temporary([meta for meta in self.inventory.metas if meta not in self.pins.metas])
 
     async def _wait_until_durable(self, index: int) -> None:
@@ -394,25 +403,28 @@ class Snapshotter:
         A leader can apply an entry as soon as a quorum of followers has stored it. At that point, the entry may not be
         durable on the leader's own disk. See safety rule 6 (segment deletion).
         """
-        deadline = self._owner.host.monotonic() + DURABLE_SECONDS
-        while self._owner.core.durable_index < index:
-            if self._owner.host.monotonic() > deadline:
+        deadline = self._context.now() + DURABLE_SECONDS
+        while self._replica.core.durable_index < index:
+            if self._context.now() > deadline:
                 raise RequestError("disk_slow", "the log did not become durable in time for the snapshot")
             await asyncio.sleep(0.01)
 
     def _record_result(self, failure: str | None) -> None:
         self.failure = failure
         if failure is not None:
-            self._failed_at = self._owner.host.monotonic()
-            self._owner.metrics.snapshot_failures += 1
+            self._failed_at = self._context.now()
+            self._context.metrics.snapshot_failures += 1
 
     # -- transfers --------------------------------------------------------------------------------------------------
 
-    def fetch(self, source: NodeId, meta: SnapshotMeta, transfer: Transfer) -> None:
-        self.fetcher.start(source, meta, transfer)
+    def offer(self, meta: SnapshotMeta) -> None:
+        """Makes a durable local snapshot available to peers, and discards the log entries that are no longer needed.
 
-    async def copy_to(self, meta: SnapshotMeta, path: Path) -> None:
-        await copy_to_state(self._owner, self.inventory, meta, path)
+        See safety rules 6 (segment deletion) and 19 (snapshot retention).
+        """
+        if not self._context.halted:
+            self._replica.core.snapshot_taken(meta)
+            self._log_tail.release()
 
     def file_for(self, digest: str) -> Path | None:
         """Returns the path of the snapshot that a peer requests by `digest`, or None if it is missing or compressed."""
@@ -425,7 +437,7 @@ class Snapshotter:
         """Records that part of a snapshot was sent to `peer`, which pins the snapshot."""
         for meta in self.inventory.metas:
             if meta.digest == digest:
-                self.pins.record_progress(peer, meta, self._owner.host.monotonic())
+                self.pins.record_progress(peer, meta, self._context.now())
                 if meta == self.newest:
                     self.inventory.use(meta)
 

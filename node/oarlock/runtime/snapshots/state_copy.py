@@ -23,10 +23,12 @@ from typing import NamedTuple
 
 from oarlock.machine.environment import Environment, StateContent
 from oarlock.machine.errors import EnvironmentClosed, is_damage
+from oarlock.runtime.context import Context
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.snapshots.inventory import Worker
-from oarlock.runtime.snapshots.owner import SnapshotOwner
 from oarlock.runtime.snapshots.paced_sync import BYTES_PER_SECOND, PACED_STEP_BYTES, write_paced
+from oarlock.runtime.state.state_file import StateFile
 from oarlock.storage.snapshots import SYNC_STEP_BYTES, IncrementalSync
 
 SYNC_STEP_SECONDS = SYNC_STEP_BYTES / BYTES_PER_SECOND  # the minimum duration of one step of an incremental sync
@@ -39,11 +41,10 @@ class Copy(NamedTuple):
 
 
 class StateCopier:
-    def __init__(self, owner: SnapshotOwner) -> None:
-        self._owner = owner
+    def __init__(self, context: Context, replica: Replica, state: StateFile) -> None:
+        self._context, self._replica, self._state = context, replica, state
         self.thread = Worker("state-copy")  # A copy can take minutes, during which snapshots must still be served.
         self._lock = asyncio.Lock()
-        self.is_reading = False  # whether a copy has a read transaction open
         self.waiting_callers = 0  # the number of callers that are waiting for a snapshot
 
     @property
@@ -57,42 +58,42 @@ class StateCopier:
         """
         while True:
             async with self._lock:
-                environment = self._owner.environment
+                environment = self._state.environment
                 try:
                     return await self._copy_and_verify(environment, path)
                 except (Exception, asyncio.CancelledError) as error:
-                    is_current = environment is self._owner.environment
+                    is_current = environment is self._state.environment
                     if is_current and is_damage(error):
-                        self._owner.integrity.report(error)
+                        self._state.integrity.report(error)
                     with suppress(OSError):  # This also waits for the thread, if it is still copying.
                         await self.thread.run(self._delete, path)
                     if is_current or not isinstance(error, EnvironmentClosed):
                         raise
 
     async def _copy_and_verify(self, environment: Environment, path: Path) -> Copy:
-        owner = self._owner
-        if owner.integrity.damaged:
+        context = self._context
+        if self._state.integrity.damaged:
             raise RequestError("snapshot_failed", "this member's state is damaged; use another member")
         environment.flush()
         needed_bytes = environment.page_usage().copy
-        free = await self.thread.run(owner.host.files.free_bytes, path.parent)
+        free = await self.thread.run(context.host.files.free_bytes, path.parent)
         if free < needed_bytes:  # The copy would fill the disk and then fail.
             raise RequestError("out_of_space", f"a snapshot needs {needed_bytes} bytes, but only {free} bytes are free")
-        if needed_bytes > owner.settings.tuning.paced_copy_bytes:
-            reserved_bytes = min(owner.settings.tuning.low_space_bytes, (free - needed_bytes) // 2)
+        if needed_bytes > context.settings.tuning.paced_copy_bytes:
+            reserved_bytes = min(context.settings.tuning.low_space_bytes, (free - needed_bytes) // 2)
             copy = await self._copy_large(environment, path, needed_bytes + reserved_bytes)
         else:
             copy = await self._copy_small(environment, path)
         if copy.content.applied.index == 0:
             raise RequestError("nothing_applied", "there is nothing to snapshot yet")
-        is_urgent = self.waiting_callers > 0 or owner.core.needs_snapshot
-        await owner.integrity.verify_copy(path, source=environment, urgent=is_urgent)
+        is_urgent = self.waiting_callers > 0 or self._replica.core.needs_snapshot
+        await self._state.verify_copy(path, source=environment, urgent=is_urgent)
         return copy
 
     async def _copy_small(self, environment: Environment, path: Path) -> Copy:
         """Copies into the page cache, which keeps the read transaction short, and then flushes at a limited rate."""
         content = await self._read(lambda: environment.copy_to(path))
-        sync, now = IncrementalSync(path, self._owner.host.files), self._owner.host.monotonic
+        sync, now = IncrementalSync(path, self._context.host.files), self._context.host.monotonic
         while True:
             next_at = now() + (SYNC_STEP_SECONDS / 2 if self.waiting_callers else SYNC_STEP_SECONDS)
             if not await self.thread.run(sync.step):
@@ -101,14 +102,14 @@ class StateCopier:
 
     async def _copy_large(self, environment: Environment, path: Path, needed_bytes: int) -> Copy:
         """Copies at the pace of the disk, so that the copy needs no memory."""
-        owner, digest, size, cancelled = self._owner, hashlib.sha256(), 0, threading.Event()
+        context, digest, size, cancelled = self._context, hashlib.sha256(), 0, threading.Event()
 
         def checked(chunks: Iterable[bytes]) -> Iterator[bytes]:
             nonlocal size
             for chunk in chunks:
-                if cancelled.is_set() or owner.halted or environment is not owner.environment:
+                if cancelled.is_set() or context.halted or environment is not self._state.environment:
                     raise EnvironmentClosed("the copy is no longer needed")
-                if owner.host.files.free_bytes(path.parent) < needed_bytes - size:
+                if context.host.files.free_bytes(path.parent) < needed_bytes - size:
                     raise RequestError(
                         "out_of_space", "concurrent writes used up the space for the snapshot; enlarge the volume"
                     )
@@ -117,7 +118,7 @@ class StateCopier:
                 yield chunk
 
         def write(chunks: Iterable[bytes]) -> None:
-            write_paced(path, checked(chunks), owner.host)
+            write_paced(path, checked(chunks), context.host)
 
         try:
             content = await self._read(lambda: environment.copy_to(path, _piped_to(write)))
@@ -126,15 +127,15 @@ class StateCopier:
         return Copy(content, digest.hexdigest(), size)
 
     async def _read(self, copy: Callable[[], StateContent]) -> StateContent:
-        self.is_reading = True
+        self._state.is_being_copied = True
         try:
             return await self.thread.run(copy)
         finally:
-            self.is_reading = False
+            self._state.is_being_copied = False
 
     def _delete(self, path: Path) -> None:
-        if self._owner.host.files.exists(path):
-            self._owner.host.files.unlink_gradually(path)
+        if self._context.host.files.exists(path):
+            self._context.host.files.unlink_gradually(path)
 
 
 @contextmanager

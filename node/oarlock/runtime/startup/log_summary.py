@@ -15,7 +15,7 @@ from oarlock.raft.configurations import NOTHING_PLACED, Configurations, placed_i
 from oarlock.raft.types import Entry, HardState, PlacedConfiguration
 from oarlock.runtime.errors import disabled_by
 from oarlock.runtime.startup import restore_staging
-from oarlock.runtime.startup.crash_recovery import Base, entries_after, open_log
+from oarlock.runtime.startup.opened_log import Base, entries_after, open_log
 from oarlock.runtime.state.durable_state import check_file
 from oarlock.storage import log_dump
 from oarlock.storage.checkpoint_record import Checkpoint, read_checkpoint

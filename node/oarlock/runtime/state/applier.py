@@ -60,26 +60,29 @@ class StateSwap(NamedTuple):
 class Applier:
     """Applies queued entries and snapshots in order.
 
-    `on_applied(entries, results, seconds)` is called after each finished job. `swap(meta)` opens a snapshot as
-    the new state (an LMDB environment), and `retire(previous)` closes and deletes the previous state.
+    `on_applied(entries, results, seconds)` is called after each finished job. `swap(meta)` must replace the state with
+    a snapshot, by calling `switch`. `may_share` returns whether a job may be acknowledged before LMDB commits it. No
+    job starts while `is_held` returns True, and `resume` must be called afterward.
     """
 
     def __init__(
         self,
         environment: Environment,
         loop: asyncio.AbstractEventLoop,
-        on_applied: Callable[[Sequence[Entry], Sequence[Sequence[Result]], float], None],
-        swap: Callable[[SnapshotMeta], Awaitable[Environment]],
-        retire: Callable[[Environment], Awaitable[None]],
-        on_swapped: Callable[[SnapshotMeta], None],
-        on_failure: Callable[[BaseException], None],
         scheduler: Scheduler,
+        *,
+        on_applied: Callable[[Sequence[Entry], Sequence[Sequence[Result]], float], None],
+        swap: Callable[[SnapshotMeta], Awaitable[None]],
+        on_failure: Callable[[BaseException], None],
+        on_damage: Callable[[BaseException], None],
+        may_share: Callable[[], bool],
+        is_held: Callable[[], bool],
     ) -> None:
         self.environment = environment
         self._loop = loop
         self._scheduler, self._work_clock = scheduler, scheduler.clock
-        self._on_applied, self._on_failure = on_applied, on_failure
-        self._swap, self._retire, self._on_swapped = swap, retire, on_swapped
+        self._on_applied, self._on_failure, self._on_damage = on_applied, on_failure, on_damage
+        self._swap, self._may_share, self._is_held = swap, may_share, is_held
         self._queue: deque[list[Entry] | StateSwap] = deque()
         self._job: ApplyJob | None = None
         self._entries: list[Entry] = []
@@ -94,10 +97,6 @@ class Applier:
         self._closed = self._is_paused = False
         self._pause_lock = asyncio.Lock()
         self._flush_timer: asyncio.Handle | None = None
-        self.may_share: Callable[[], bool] = lambda: False  # whether a job may be acknowledged before LMDB commits it
-        self.is_held: Callable[[], bool] = lambda: False  # No job starts while this is true. Call `resume` afterward.
-        self.on_damage: Callable[[BaseException], None] = on_failure
-        self.on_switch: Callable[[Environment], None] = lambda environment: None
         self._is_stalled = False
         self.out_of_space = ""  # why a committed entry is waiting for space; the member is not ready while this is set
         self.no_space_to_maintain = False  # Maintenance frees pages, but it needs a few free pages to do so.
@@ -211,7 +210,7 @@ class Applier:
             if self._entries:
                 self._queue.appendleft(self._entries)
             self.stall()
-            self.on_damage(e)
+            self._on_damage(e)
         except Exception as e:
             self.halt()
             self._on_failure(e)
@@ -235,7 +234,7 @@ class Applier:
             self._flush_after(NO_SPACE_SECONDS)
         except DAMAGE_ERRORS as e:
             self.stall()
-            self.on_damage(e)
+            self._on_damage(e)
         except Exception as e:
             self.halt()
             self._on_failure(e)
@@ -248,7 +247,7 @@ class Applier:
         """Whether nothing can be applied right now."""
         if self._job is not None:
             return False
-        if self._swap_task is not None or not self._queue or self._is_paused or self.is_held():
+        if self._swap_task is not None or not self._queue or self._is_paused or self._is_held():
             return True
         head = self._queue[0]
         if self._is_stalled and isinstance(head, list):
@@ -284,6 +283,9 @@ class Applier:
     @asynccontextmanager
     async def paused(self) -> AsyncIterator[None]:
         """Waits for the job or swap in progress. The state then stays unchanged, unless the block calls `switch`."""
+        if asyncio.current_task() is self._swap_task:  # Nothing is applied during a swap.
+            yield
+            return
         async with self._pause_lock:
             self._is_paused = True
             try:
@@ -294,12 +296,12 @@ class Applier:
                 self._is_paused = False
                 self.resume()
 
-    def switch(self, environment: Environment) -> Environment:
-        """Makes `environment` the state, and returns the previous state, which the caller must close.
+    def switch(self, environment: Environment) -> None:
+        """Applies all later entries to `environment`.
 
         The new state must not be behind the previous one. Queued entries that it already contains are dropped.
         """
-        previous, self.environment = self.environment, environment
+        self.environment = environment
         while self._queue and isinstance(head := self._queue[0], list):
             if rest := [entry for entry in head if entry.index > environment.applied.index]:
                 self._queue[0] = rest
@@ -307,8 +309,6 @@ class Applier:
             self._queue.popleft()
         self.out_of_space, self.no_space_to_maintain = "", False
         self._is_stalled = False
-        self.on_switch(environment)
-        return previous
 
     def halt(self) -> None:
         """Permanently stops applying log entries."""
@@ -342,7 +342,7 @@ class Applier:
                 head = self._take_job_entries(head)
             self._entries = head
             self._job_started_at = self._work_clock()
-            self._job = self.environment.begin(head, share=not self.out_of_space and self.may_share())
+            self._job = self.environment.begin(head, share=not self.out_of_space and self._may_share())
         pending = self.environment.pending
         has_joined = bool(pending.entries)  # Such a job gets a full slice, because it must start over if it needs more.
         if self._job.run(SLICE_SECONDS if has_joined else slice_seconds, self._work_clock):
@@ -382,11 +382,8 @@ class Applier:
             self._queue.popleft()
 
     async def _run_swap(self, meta: SnapshotMeta) -> None:
-        """Replaces the state with a snapshot. The old state is closed last, so readers never see a closed state."""
         try:
-            previous = self.switch(await self._swap_with_space(meta))
-            self._on_swapped(meta)
-            await self._retire(previous)
+            await self._swap_with_space(meta)
         except Exception as e:
             if not self._closed:
                 self.halt()
@@ -396,8 +393,8 @@ class Applier:
             self._swap_task = None
         self.run()
 
-    async def _swap_with_space(self, meta: SnapshotMeta) -> Environment:
-        """Opens the snapshot as the new state, and retries until there is enough disk space.
+    async def _swap_with_space(self, meta: SnapshotMeta) -> None:
+        """Replaces the state with the snapshot, and retries until there is enough disk space.
 
         The member cannot make progress without this state.
 
@@ -406,12 +403,11 @@ class Applier:
         while True:
             try:
                 with convert_space_errors:
-                    environment = await self._swap(meta)
+                    await self._swap(meta)
             except StateOutOfSpace as e:
                 if self._closed:
                     raise
                 self.out_of_space = str(e)
                 await asyncio.sleep(NO_SPACE_SECONDS)
             else:
-                self.out_of_space = ""
-                return environment
+                return

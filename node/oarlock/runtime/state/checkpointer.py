@@ -14,23 +14,20 @@ import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 from oarlock.base.event_logging import log
 from oarlock.machine.command import Result
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateOutOfSpace, is_damage, out_of_space
-from oarlock.raft.core import Core
 from oarlock.raft.types import Entry
+from oarlock.runtime.context import Context
 from oarlock.runtime.errors import stopping, thread_failure_as_os_error
-from oarlock.runtime.host.injected_dependencies import Host
-from oarlock.runtime.metrics import Counters
-from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.state import checkpoint_schedule as schedule
 from oarlock.runtime.state.durable_state import DurableState
-from oarlock.runtime.state.integrity import Integrity
+from oarlock.runtime.state.files import delete_state
 from oarlock.storage.checkpoint_record import Checkpoint
-from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import is_full_disk
 
 T = TypeVar("T")
@@ -40,30 +37,26 @@ RETRY_SECONDS = 0.5  # the interval between attempts while the host lacks disk s
 PACE_SECONDS = 1.0  # the longest time for which a sweep delays the other housekeeping tasks to wait for a checkpoint
 
 
-class CheckpointerOwner(Protocol):
-    """The part of the driver that Checkpointer uses."""
-
-    settings: NodeSettings
-    host: Host
-    metrics: Counters
-    directory: DataDirectory
-    integrity: Integrity
-    halted: bool
-
-    @property
-    def core(self) -> Core: ...
-    def can_suspend_checkpoints(self) -> bool: ...
-    def checkpoint_ended(self) -> None: ...
-    def checkpoint_failed(self, error: Exception) -> None: ...
-
-
 class Checkpointer:
-    def __init__(self, owner: CheckpointerOwner, state: DurableState, free_bytes: int) -> None:
-        self._owner, self._state = owner, state
+    """`on_end` is called after each checkpoint. `can_suspend` returns whether the state can do without its record."""
+
+    def __init__(
+        self,
+        context: Context,
+        replica: Replica,
+        state: DurableState,
+        free_bytes: int,
+        *,
+        on_damage: Callable[[BaseException], None],
+        on_end: Callable[[], None],
+        can_suspend: Callable[[], bool],
+    ) -> None:
+        self._context, self._replica, self._state = context, replica, state
+        self._on_damage, self._on_end, self._can_suspend = on_damage, on_end, can_suspend
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="checkpoint")
         self._lock = asyncio.Lock()
         self._tasks: set[asyncio.Task[bool]] = set()
-        self._interval = schedule.interval_bytes(owner.settings.tuning.checkpoint_bytes, free_bytes)
+        self._interval = schedule.interval_bytes(context.settings.tuning.checkpoint_bytes, free_bytes)
         self._work_bytes = 0
         self.waits_for_log = self.is_suspended = False
         self._last_logged = (0, 0)  # the term and index of the last entry that the log has reported as durable
@@ -71,7 +64,7 @@ class Checkpointer:
         # suspended, they describe the start of the period in which the load is being measured.
         self._durable_progress = self._progress()
         self._durable_spare_bytes: int | None = None
-        self._durable_at = owner.host.monotonic()
+        self._durable_at = context.now()
 
     @property
     def durable(self) -> Checkpoint | None:
@@ -120,7 +113,7 @@ class Checkpointer:
 
     def tick(self, free_bytes: int, *, is_low: bool) -> None:
         """Adapts the interval to the free space, and starts a checkpoint if one is due. Called once a second."""
-        self._interval = schedule.interval_bytes(self._owner.settings.tuning.checkpoint_bytes, free_bytes)
+        self._interval = schedule.interval_bytes(self._context.settings.tuning.checkpoint_bytes, free_bytes)
         if self.is_suspended:
             self._resume_if_due()
         else:
@@ -132,22 +125,22 @@ class Checkpointer:
             self._last_logged = entries[-1].term, entries[-1].index
 
     def _start_if_due(self, *, is_urgent: bool = False) -> None:
-        owner, environment = self._owner, self._state.environment
-        if self.is_suspended or self._tasks or owner.halted or environment is None or not environment.applied.index:
+        context, environment = self._context, self._state.environment
+        if self.is_suspended or self._tasks or context.halted or environment is None or not environment.applied.index:
             return
-        backlog, max_seconds = self.backlog_bytes, 0.0 if is_urgent else owner.settings.tuning.checkpoint_seconds
-        if backlog >= owner.settings.tuning.busy_bytes and owner.can_suspend_checkpoints():
+        backlog, max_seconds = self.backlog_bytes, 0.0 if is_urgent else context.settings.tuning.checkpoint_seconds
+        if backlog >= context.settings.tuning.busy_bytes and self._can_suspend():
             self._spawn(self._suspend)
-        elif schedule.is_due(backlog, self._interval, owner.host.monotonic() - self._durable_at, max_seconds):
+        elif schedule.is_due(backlog, self._interval, context.now() - self._durable_at, max_seconds):
             self._start(None)
 
     def _resume_if_due(self) -> None:
-        owner, now = self._owner, self._owner.host.monotonic()
-        if self._tasks or owner.halted:
+        context, now = self._context, self._context.now()
+        if self._tasks or context.halted:
             return
-        is_due = not owner.can_suspend_checkpoints()
-        if is_due or now - self._durable_at >= owner.settings.tuning.checkpoint_seconds:
-            if is_due or schedule.is_quiet(self.backlog_bytes, owner.settings.tuning.busy_bytes):
+        is_due = not self._can_suspend()
+        if is_due or now - self._durable_at >= context.settings.tuning.checkpoint_seconds:
+            if is_due or schedule.is_quiet(self.backlog_bytes, context.settings.tuning.busy_bytes):
                 self._start(None)
             self._durable_progress, self._durable_at = self._progress(), now
 
@@ -173,7 +166,7 @@ class Checkpointer:
         if not await asyncio.shield(self._start(environment)):
             raise stopping()
         if previous is not None and previous.file != open_name:  # This file was too damaged to be opened.
-            await self.delete_state(self._owner.directory.state / previous.file)
+            await self.delete_state(self._context.directory.state / previous.file)
 
     def _start(self, successor: Environment | None) -> asyncio.Task[bool]:
         return self._spawn(lambda: self._checkpoint(successor), is_current_state=successor is None)
@@ -191,19 +184,19 @@ class Checkpointer:
                 await work()
         except Exception as error:
             if is_damage(error) and is_current_state:
-                self._owner.integrity.report(error)
-            elif not self._owner.halted:
-                self._owner.checkpoint_failed(error)
+                self._on_damage(error)
+            elif not self._context.halted:
+                self._context.fail(error)
             is_complete = False
         finally:
             self._tasks.discard(task)
         if is_complete:
             self._start_if_due()
-        self._owner.checkpoint_ended()
+        self._on_end()
         return is_complete
 
     async def _checkpoint(self, successor: Environment | None) -> None:
-        owner, state = self._owner, self._state
+        context, state = self._context, self._state
         self._check_running()
         environment = successor or state.environment
         if environment is None or state.environment is None or not environment.applied.index:
@@ -212,12 +205,12 @@ class Checkpointer:
             await self._in_thread(state.follow, successor)
         with contextlib.suppress(StateOutOfSpace):  # A checkpoint of the previous commit can free the missing space.
             environment.flush()
-        progress, spare_bytes, started_at = self._progress(), environment.page_usage().spare, owner.host.monotonic()
+        progress, spare_bytes, started_at = self._progress(), environment.page_usage().spare, context.now()
         if successor is not None:
             self._durable_progress = progress  # The counters of the previous file cannot be compared with these.
         record = state.begin()
         await self._in_thread(state.sync, record)
-        while owner.core.durable_index < record.index:
+        while self._replica.core.durable_index < record.index:
             self._check_running()
             self.waits_for_log = True
             await asyncio.sleep(LOG_POLL_SECONDS)
@@ -226,19 +219,19 @@ class Checkpointer:
         state.finish(record)
         self.is_suspended = False
         self._durable_progress, self._durable_spare_bytes, self._durable_at = progress, spare_bytes, started_at
-        owner.metrics.checkpoint_seconds.observe(owner.host.monotonic() - started_at)
+        context.metrics.checkpoint_seconds.observe(context.now() - started_at)
 
     async def _suspend(self) -> None:
         """Clears the record, and then lets LMDB reuse the pages of the last checkpoint."""
         state, environment = self._state, self._state.environment
         self._check_running()
-        if environment is not None and self._owner.can_suspend_checkpoints():
+        if environment is not None and self._can_suspend():
             state.record, self.is_suspended = None, True  # From here on, the member cannot give up its snapshots.
             await self._in_thread(state.store, None)
             environment.release_all_pins()
 
     def _check_running(self) -> None:
-        if self._owner.halted:
+        if self._context.halted:
             raise stopping()
 
     async def _in_thread(self, step: Callable[[T], None], argument: T) -> None:
@@ -253,14 +246,14 @@ class Checkpointer:
                     result = asyncio.get_running_loop().run_in_executor(self._thread, step, argument)
                 return await result
             except OSError as error:
-                if not out_of_space(error) or self._owner.halted:
+                if not out_of_space(error) or self._context.halted:
                     raise
                 if not has_warned:
                     has_warned = True
                     log.warning("checkpoint_delayed", why=str(error), effect="writes may have to wait")
                 if is_full_disk(error):
                     await asyncio.get_running_loop().run_in_executor(
-                        self._thread, self._owner.directory.ballast.release
+                        self._thread, self._context.directory.ballast.release
                     )
             await asyncio.sleep(RETRY_SECONDS)
 
@@ -281,7 +274,7 @@ class Checkpointer:
         environment.flush()
         final = self._state.begin(is_final=True)
         term, index = self._last_logged
-        if self._owner.core.durable_index >= final.index or (term == final.term and index >= final.index):
+        if self._replica.core.durable_index >= final.index or (term == final.term and index >= final.index):
             await self._in_thread(self._state.sync, final)
             await self._in_thread(self._state.store, final)
             self._state.finish(final)
@@ -297,12 +290,8 @@ class Checkpointer:
             return
         try:
             with thread_failure_as_os_error():
-                await asyncio.to_thread(self._delete, path)
+                await asyncio.to_thread(delete_state, path, self._context.host.files)
         except OSError as error:
             log.warning(
                 "old_states_not_deleted", why=str(error), effect="the old state files use disk space until a restart"
             )
-
-    def _delete(self, path: Path) -> None:
-        for file in sorted(path.parent.glob(f"{path.name}*"), reverse=True):
-            self._owner.host.files.unlink_gradually(file)

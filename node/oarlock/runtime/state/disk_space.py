@@ -47,6 +47,11 @@ def ballast_fits(free_bytes: int, ballast_bytes: int, segment_bytes: int, copy_b
     return free_bytes >= ballast_bytes + segment_bytes + copy_bytes + SLACK_BYTES
 
 
+def installation_copy_fits(free_bytes: int, snapshot_bytes: int, low_space_bytes: int) -> bool:
+    """Returns whether a copy of a received snapshot leaves a margin for the log, which grows during the copy."""
+    return free_bytes >= snapshot_bytes * 5 // 4 + low_space_bytes
+
+
 def state_budget(free_bytes: int, own_bytes: int, low_space_bytes: int, *, retains: bool = True) -> int:
     """Returns this member's state budget: the largest state size that still leaves disk space for a long history.
 

@@ -10,7 +10,6 @@ import asyncio
 import os
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -19,15 +18,13 @@ from oarlock.machine.environment import Environment
 from oarlock.machine.errors import DAMAGE_ERRORS, StateDamaged
 from oarlock.machine.integrity.scrub import Scrub
 from oarlock.machine.integrity.verify import Check
-from oarlock.machine.interface import StateMachine
 from oarlock.runtime.clients.cold_reads import FaultBudget
+from oarlock.runtime.context import Context
 from oarlock.runtime.errors import DamagedState, thread_failure_as_os_error
-from oarlock.runtime.host.injected_dependencies import Host
-from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.replica import Replica
-from oarlock.runtime.settings import NodeSettings
-from oarlock.runtime.sharing.scheduler import SCRUBBING, Scheduler
-from oarlock.runtime.state.integrity import Integrity
+from oarlock.runtime.sharing.scheduler import SCRUBBING
+from oarlock.runtime.state.files import sync_file
+from oarlock.runtime.state.state_file import StateFile
 from oarlock.storage import integrity_record
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.integrity_record import IntegrityRecord
@@ -53,63 +50,55 @@ def due_ms(stored_ms: int | None, now_ms: int, period_seconds: float, *, is_veri
     return latest if stored_ms is None else min(stored_ms, latest)
 
 
-class ScrubberOwner(Protocol):
-    """The part of the driver that Scrubber uses."""
-
-    settings: NodeSettings
-    host: Host
-    scheduler: Scheduler
-    machine: StateMachine
-    metrics: Counters
-    directory: DataDirectory
-    integrity: Integrity
-    replica: Replica
-    loop: asyncio.AbstractEventLoop
-    replay_target: int
-    halted: bool
-
-    @property
-    def environment(self) -> Environment: ...
-
-
 class Scrubber:
-    def __init__(self, owner: ScrubberOwner, record: IntegrityRecord, is_awaited: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        context: Context,
+        replica: Replica,
+        state: StateFile,
+        record: IntegrityRecord,
+        replay_target: int,
+        is_awaited: Callable[[], bool],
+    ) -> None:
         """`is_awaited` returns whether safety rule 47 (snapshot policy) is waiting for a verification."""
-        self._owner, self._is_awaited = owner, is_awaited
+        self._context, self._replica, self._state = context, replica, state
+        self._replay_target, self._is_awaited = replay_target, is_awaited
         self._record = self._stored = record
         self._pass: asyncio.Task[None] | None = None
         self._saving: asyncio.Task[None] | None = None
-        self._saved_at = self._not_before = owner.host.monotonic()
+        self._saved_at = self._not_before = context.now()
         self._cleanup = ExitStack()
         self.is_replaying = bool(record.replays_from)
 
     def start(self) -> None:
         """Restores what the previous process knew."""
-        owner, record = self._owner, self._record
+        record = self._record
         if record.is_verified:
-            owner.integrity.mark_verified(owner.environment)
+            self._state.mark_verified(self._state.environment)
         if record.damage:
-            owner.integrity.report(StateDamaged(record.damage))
+            self._state.integrity.report(StateDamaged(record.damage))
         with suppress(OSError):
-            self._cleanup.enter_context(owner.host.trace_faults(owner.directory.state / integrity_record.NAME))
+            self._cleanup.enter_context(
+                self._context.host.trace_faults(self._context.directory.state / integrity_record.NAME)
+            )
         self.applied()
 
     def applied(self) -> None:
         """Records the end of the replay, after which a kill no longer counts as a crash."""
-        if self.is_replaying and self._owner.environment.applied.index >= self._owner.replay_target:
+        if self.is_replaying and self._state.environment.applied.index >= self._replay_target:
             self.is_replaying = False
             self.save()
 
     def tick(self) -> None:
         """Starts a pass if one is due. Called once a second."""
-        owner, integrity = self._owner, self._owner.integrity
+        context, integrity = self._context, self._state.integrity
         self.save()
         if self._pass is not None or self.is_replaying or integrity.is_out_of_service:
             return
-        if (due := self._record.scrub_due_ms) is None or owner.host.monotonic() < self._not_before:
+        if (due := self._record.scrub_due_ms) is None or context.now() < self._not_before:
             return
-        if due <= owner.host.wall_ms() or self._is_urgent:
-            self._pass = owner.loop.create_task(self._run_pass(owner.environment))
+        if due <= context.host.wall_ms() or self._is_urgent:
+            self._pass = context.loop.create_task(self._run_pass(self._state.environment))
 
     async def close(self) -> None:
         if self._pass is not None:
@@ -120,17 +109,16 @@ class Scrubber:
 
     @property
     def _is_urgent(self) -> bool:
-        integrity = self._owner.integrity
-        return self._is_awaited() and not integrity.is_verified and not integrity.damaged
+        return self._is_awaited() and not self._state.is_verified and not self._state.integrity.damaged
 
     # -- the record -------------------------------------------------------------------------------------------------
 
     def save(self) -> None:
         """Updates the record, and stores it in the background if it has changed."""
-        owner, integrity, environment = self._owner, self._owner.integrity, self._owner.environment
-        if owner.halted or not environment.applied.index:  # An empty state may stand in for the recorded file.
+        context, integrity, environment = self._context, self._state.integrity, self._state.environment
+        if context.halted or not environment.applied.index:  # An empty state may stand in for the recorded file.
             return
-        name, is_verified = environment.path.name, integrity.is_verified
+        name, is_verified = environment.path.name, self._state.is_verified
         record = self._record if self._record.file == name else IntegrityRecord(name)
         self._record = replace(
             record,
@@ -139,32 +127,35 @@ class Scrubber:
             is_verified=is_verified,
             replays_from=record.replays_from if self.is_replaying and not integrity.is_stalled else 0,
             scrub_due_ms=due_ms(
-                record.scrub_due_ms, owner.host.wall_ms(), owner.settings.tuning.scrub_seconds, is_verified=is_verified
+                record.scrub_due_ms,
+                context.host.wall_ms(),
+                context.settings.tuning.scrub_seconds,
+                is_verified=is_verified,
             ),
         )
         known = self._stored
-        if owner.host.monotonic() - self._saved_at < SAVE_SECONDS:
+        if context.now() - self._saved_at < SAVE_SECONDS:
             known = replace(known, scrub_position=self._record.scrub_position)
         if self._record != known and (self._saving is None or self._saving.done()):
-            self._saving = owner.loop.create_task(self._store())
+            self._saving = context.loop.create_task(self._store())
 
     async def _store(self) -> None:
         if (record := self._record) != self._stored:
             with suppress(OSError), thread_failure_as_os_error():  # The next tick tries again.
-                await asyncio.to_thread(store_record, self._owner.directory, record)
-                self._stored, self._saved_at = record, self._owner.host.monotonic()
+                await asyncio.to_thread(store_record, self._context.directory, record)
+                self._stored, self._saved_at = record, self._context.now()
 
     # -- a pass -----------------------------------------------------------------------------------------------------
 
     def _may_continue(self, environment: Environment) -> bool:
-        owner = self._owner
-        return environment is owner.environment and not owner.halted and not owner.integrity.is_out_of_service
+        state = self._state
+        return environment is state.environment and not self._context.halted and not state.integrity.is_out_of_service
 
     async def _run_pass(self, environment: Environment) -> None:
-        owner, integrity = self._owner, self._owner.integrity
+        context, integrity = self._context, self._state.integrity
         # Only a pass from the beginning checks everything, so only that can verify the state or clear its damage.
         start = b"" if self._is_urgent or integrity.damaged else self._record.scrub_position
-        started_ms, was_damaged = owner.host.wall_ms(), integrity.damaged
+        started_ms, was_damaged = context.host.wall_ms(), integrity.damaged
         try:
             has_all_pages = not start and await self._check_pages(environment, free_list_only=False)
             if not start and not has_all_pages and self._may_continue(environment):
@@ -172,38 +163,38 @@ class Scrubber:
                 await self._check_pages(environment, free_list_only=True)
             if await self._check_records(environment, start):
                 if was_damaged and has_all_pages:  # The damage was only in the page cache, or in a copy.
-                    integrity.follow(environment)
+                    integrity.clear(environment.applied.index)
                 if not start:
-                    integrity.mark_verified(environment)
-                owner.metrics.scrub_passes += 1
-                log.info("scrub_finished", seconds=(owner.host.wall_ms() - started_ms) // 1000)
+                    self._state.mark_verified(environment)
+                context.metrics.scrub_passes += 1
+                log.info("scrub_finished", seconds=(context.host.wall_ms() - started_ms) // 1000)
                 self._end_pass(started_ms)
         except (DamagedState, *DAMAGE_ERRORS) as error:
-            if environment is owner.environment:
+            if environment is self._state.environment:
                 integrity.report(error)
                 self._end_pass(started_ms)
         except Exception as error:
             log.warning("scrub_failed", why=repr(error))
-            self._not_before = owner.host.monotonic() + owner.settings.tuning.scrub_seconds * SOON_SHARE
+            self._not_before = context.now() + context.settings.tuning.scrub_seconds * SOON_SHARE
         finally:
             self._pass = None
 
     def _end_pass(self, started_ms: int) -> None:
-        next_ms = started_ms + int(1000 * self._owner.settings.tuning.scrub_seconds)
+        next_ms = started_ms + int(1000 * self._context.settings.tuning.scrub_seconds)
         self._record = replace(self._record, scrub_due_ms=next_ms, scrub_position=b"")
 
     async def _check_pages(self, environment: Environment, *, free_list_only: bool) -> bool:
         """Checks the pages of the last transaction. Returns False if there is no result, and raises StateDamaged."""
-        owner = self._owner
+        context = self._context
         if not self._may_continue(environment):
             return False
         with environment.thread_reader() as pin:  # LMDB must not reuse the pages that the child is reading.
             check = Check(os.fsencode(environment.path), environment.first_pages(), False, free_list_only)
-            limit = environment.write_position[1] + PIN_INTERVALS * owner.settings.tuning.checkpoint_bytes
-            task = asyncio.ensure_future(owner.host.verify(check, owner.machine, False))
+            limit = environment.write_position[1] + PIN_INTERVALS * context.settings.tuning.checkpoint_bytes
+            task = asyncio.ensure_future(context.host.verify(check, context.machine, False))
             try:
                 while not (await asyncio.wait([task], timeout=POLL_SECONDS))[0]:
-                    is_wanted = self._may_continue(environment) and not owner.replica.reports.low_on_space
+                    is_wanted = self._may_continue(environment) and not self._replica.reports.low_on_space
                     if not is_wanted or environment.write_position[1] > limit:
                         return False
             finally:
@@ -215,21 +206,21 @@ class Scrubber:
 
     async def _check_records(self, environment: Environment, start: bytes) -> bool:
         """Returns False if the pass was interrupted."""
-        owner, scrub = self._owner, Scrub(environment, start)
+        context, scrub = self._context, Scrub(environment, start)
         state_bytes = environment.page_usage().copy if self._may_continue(environment) else 0
         try:
             while self._may_continue(environment):
-                started_at = owner.host.work_clock()
-                if scrub.step(STEP_BYTES, FaultBudget(owner.host).check):
+                started_at = context.host.work_clock()
+                if scrub.step(STEP_BYTES, FaultBudget(context.host).check):
                     return True
                 self._record = replace(self._record, scrub_position=scrub.position)
-                seconds = owner.host.work_clock() - started_at
+                seconds = context.host.work_clock() - started_at
                 pause = pause_seconds(
-                    seconds, state_bytes, owner.settings.tuning.scrub_seconds, is_urgent=self._is_urgent
+                    seconds, state_bytes, context.settings.tuning.scrub_seconds, is_urgent=self._is_urgent
                 )
                 if not scrub.is_behind:
                     await asyncio.sleep(pause)
-                await owner.scheduler.turn(SCRUBBING)
+                await context.scheduler.turn(SCRUBBING)
         finally:
             environment.handles.report_writes_to(None)
         return False
@@ -239,9 +230,5 @@ def store_record(directory: DataDirectory, record: IntegrityRecord) -> None:
     """Writes the record, and makes it durable if it reports damage. Blocks, and raises OSError."""
     integrity_record.write_record(directory.state, record)
     if record.damage:
-        handle = directory.files.open(directory.state / integrity_record.NAME)
-        try:
-            directory.files.sync(handle)
-        finally:
-            directory.files.close(handle)
+        sync_file(directory.state / integrity_record.NAME, directory.files)
         directory.files.sync_directory(directory.state)

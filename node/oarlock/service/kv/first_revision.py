@@ -53,7 +53,7 @@ class FirstRevision:
         return (
             driver is not None
             and not self._node.leader
-            and driver.environment.applied.index >= driver.last_index_at_start
+            and driver.environment.applied.index >= driver.replica.last_index_at_start
         )
 
     @property

@@ -40,7 +40,7 @@ async def test_older_snapshot_is_not_served_in_place_of_a_damaged_snapshot(tmp_p
         node = member.node
         await node.take_snapshot()
         await member.client.put("/v1/kv/a", content=b"1")
-        newest, snapshots = await node.take_snapshot(), node.active_driver().snapshots
+        newest, snapshots = await node.take_snapshot(), node.active_driver().data.snapshots
         snapshots.file_for(newest.digest).write_bytes(b"damaged")
         snapshots.reverify(newest)
         await asyncio.sleep(0)  # The verification has started, but it has no result yet.

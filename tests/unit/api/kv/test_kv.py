@@ -202,7 +202,7 @@ async def test_expired_idempotency_key_returns_409_with_unknown_outcome(
     """Rule 30: a UUIDv7 older than a record lives may have been applied long ago. Or a clock is wrong, and the error
     says by how much."""
     made_ms, driver = 0x01890A5DAC96, member.node.driver
-    monkeypatch.setattr(driver, "host", replace(driver.host, wall_ms=lambda: made_ms + seconds * 1000))
+    monkeypatch.setattr(driver.context, "host", replace(driver.context.host, wall_ms=lambda: made_ms + seconds * 1000))
     response = await member.client.put(
         "/v1/kv/expired", content=b"", headers={"idempotency-key": "01890a5d-ac96-774b-bcce-b302099a8057"}
     )
@@ -261,7 +261,7 @@ async def test_stale_read_skips_the_read_barrier(member: RunningMember) -> None:
 
 async def test_stale_read_first_applies_committed_entries(member: RunningMember) -> None:
     """Rule 27."""
-    applier = member.node.driver._applier
+    applier = member.node.driver.state.applier
     with patch.object(applier, "run"):  # as a follower puts it off
         put = asyncio.create_task(member.client.put("/v1/kv/late", content=b"x"))
         await until(member.node, lambda: not applier.idle)

@@ -41,12 +41,12 @@ async def crashed_directory(tmp_path, *, held=False):
         await until(node, lambda: node.environment.cluster_version >= 4)
         for key, value in (*FILLERS.items(), (b"account", b"outdated"), (b"account", b"balance=1000")):
             result = await node.propose(kv.encode_put(key, value))
-        await node.driver.checkpoints.take()
+        await node.driver.state.checkpoints.take()
         await node.propose(kv.encode_put(b"late", b"value"))
         with pytest.raises(CommandError, match="stop the member first"):
             salvage_backup(settings.data_dir, tmp_path / "backup", print)
         for part in ("state", "wal"):
-            await node.driver.in_log_thread(
+            await node.driver.data.log_tail.writer.call(
                 lambda _, part=part: shutil.copytree(tmp_path / "m" / part, tmp_path / "copy" / part)
             )
     finally:

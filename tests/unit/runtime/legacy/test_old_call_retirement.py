@@ -7,24 +7,19 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from tests.support.member_parts import SnapshotParts
 from tests.support.node_control import snapshot_tasks
-from tests.support.snapshot_owner import FakeDriver
 from tests.support.state_machine_driver import Driver
 from tests.unit.runtime.support import bank
 
 from oarlock.raft.types import EntryKind
 from oarlock.runtime.snapshots.schedule import LogBytes
-from oarlock.runtime.snapshots.snapshotter import Snapshotter
-from oarlock.storage.filesystem import RealFiles
-from oarlock.storage.snapshots import SnapshotStore
 
 
-class Owner(FakeDriver):
+class Member(SnapshotParts):
     def __init__(self, path: Path) -> None:
         self.driver = Driver(path / "state.mdb", bank())
-        super().__init__(self.driver.environment)
-        self.store = SnapshotStore(path / "snapshots", RealFiles())
-        self.snapshots = Snapshotter(self, self.store, None)  # type: ignore[arg-type]
+        super().__init__(path, self.driver.environment)
 
     async def settled(self) -> list[int]:
         """Runs three rounds of housekeeping, and returns the indices of the snapshots."""
@@ -35,29 +30,28 @@ class Owner(FakeDriver):
 
 
 @pytest.fixture
-async def owner(tmp_path: Path) -> AsyncIterator[Owner]:
-    made = Owner(tmp_path)
+async def member(tmp_path: Path) -> AsyncIterator[Member]:
+    made = Member(tmp_path)
     yield made
-    await made.snapshots.close()
-    made.driver.close()
+    await made.close()
 
 
-async def test_snapshots_transfers_and_log_before_the_activation_are_dropped(owner: Owner) -> None:
-    driver = owner.driver
+async def test_snapshots_transfers_and_log_before_the_activation_are_dropped(member: Member) -> None:
+    driver = member.driver
     driver.version(2)
     driver.apply([driver.entry(EntryKind.MACHINE, driver.machine.declaration(1))])
-    owner.snapshots.record_transfer("peer", (await owner.snapshots.take()).digest)
+    member.snapshots.record_transfer("peer", (await member.snapshots.take()).digest)
     driver.noop()
-    assert await owner.settled() == [2]
+    assert await member.settled() == [2]
     driver.version(3)
-    assert await owner.settled() == [4]
-    assert not owner.snapshots.is_serving("peer")
+    assert await member.settled() == [4]
+    assert not member.snapshots.is_serving("peer")
     for _ in range(2):  # The first new entry allows a fallback snapshot, and later entries cause no further snapshots.
         driver.noop()
-        assert await owner.settled() == [4, 5]
+        assert await member.settled() == [4, 5]
 
 
-async def test_cluster_without_old_calls_takes_no_extra_snapshot(owner: Owner) -> None:
-    owner.driver.version(3)
-    owner.driver.noop()
-    assert await owner.settled() == []
+async def test_cluster_without_old_calls_takes_no_extra_snapshot(member: Member) -> None:
+    member.driver.version(3)
+    member.driver.noop()
+    assert await member.settled() == []

@@ -17,8 +17,9 @@ from oarlock import Machine
 from oarlock.machine import Command, applied_metadata
 from oarlock.machine.errors import CannotApply, UnknownEntry
 from oarlock.raft.types import NOBODY, EntryKind, HardState
-from oarlock.runtime.startup.crash_recovery import next_state, recover
+from oarlock.runtime.startup.crash_recovery import recover
 from oarlock.runtime.state.durable_state import DurableState
+from oarlock.runtime.state.files import next_state
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.filesystem import RealFiles

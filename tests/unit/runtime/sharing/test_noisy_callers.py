@@ -46,7 +46,7 @@ async def test_a_write_overtakes_the_backlog_of_another_connection(kv, caller):
 
 async def test_writes_that_are_rejected_or_canceled_while_they_wait_are_never_applied(kv):
     before = kv.node.revision
-    async with kv.node.driver.applier.paused():
+    async with kv.node.driver.state.applier.paused():
         calls = flood(kv, 20)
         await asyncio.sleep(0)
         admitted = 20 - len(kv.admission.waiting)

@@ -35,7 +35,7 @@ async def two_snapshots(member):
 
 async def keep_house(member):
     await run_housekeeping(member.node)
-    snapshots = member.node.driver.snapshots
+    snapshots = member.node.driver.data.snapshots
     await until(member.node, lambda: not (snapshots.compressor.task or snapshots.is_taking or snapshots._checking))
 
 
@@ -50,7 +50,7 @@ async def test_older_snapshot_is_compressed_and_its_space_stays_reserved(tmp_pat
         await keep_house(member)
         await keep_house(member)
         assert files(tmp_path) == ["state.mdb.zst", "state.mdb"]
-        assert member.node.driver.snapshots.file_for(older.digest) is None
+        assert member.node.driver.data.snapshots.file_for(older.digest) is None
         assert FREE - older.size_bytes < member.node.disk.free_bytes < FREE - len(VALUE)
 
 
@@ -64,9 +64,9 @@ async def test_compression_is_skipped_for_old_versions_transfers_or_low_space(tm
         if why == "no room":
             monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: newest.size_bytes + older.size_bytes // 2)
         if why.endswith("meanwhile"):
-            member.node.driver.snapshots.compressor.start(older)
+            member.node.driver.data.snapshots.compressor.start(older)
         if why.startswith("a transfer"):
-            member.node.driver.snapshots.record_transfer("peer", older.digest)
+            member.node.driver.data.snapshots.record_transfer("peer", older.digest)
         await keep_house(member)
         assert files(tmp_path) == ["state.mdb", "state.mdb"]
 
@@ -92,7 +92,7 @@ async def test_space_planning_uses_the_compressed_size_of_the_older_snapshot(tmp
 async def test_compression_does_not_touch_the_newest_snapshot(tmp_path):
     async with running_member(tmp_path) as member:
         _, newest = await two_snapshots(member)
-        member.node.driver.snapshots.file_for(newest.digest).with_name("meta").write_bytes(b"rotten")
+        member.node.driver.data.snapshots.file_for(newest.digest).with_name("meta").write_bytes(b"rotten")
         await keep_house(member)
         assert hashlib.sha256((await member.client.get("/v1/snapshot")).content).hexdigest() == newest.digest
 
@@ -101,7 +101,7 @@ async def test_compression_does_not_touch_the_newest_snapshot(tmp_path):
 async def test_snapshot_found_damaged_during_compression_is_quarantined(tmp_path):
     async with running_member(tmp_path) as member:
         older, _ = await two_snapshots(member)
-        snapshots = member.node.driver.snapshots
+        snapshots = member.node.driver.data.snapshots
         rot(snapshots.file_for(older.digest))
         await keep_house(member)
         await until(member.node, lambda: snapshots.inventory.damaged)
@@ -114,12 +114,12 @@ async def test_member_starts_from_a_compressed_snapshot_and_takes_a_new_one(tmp_
     async with running_member(tmp_path) as member:
         older, newest = await two_snapshots(member)
         await keep_house(member)
-        rot(member.node.driver.snapshots.file_for(newest.digest))
+        rot(member.node.driver.data.snapshots.file_for(newest.digest))
     for state in (tmp_path / "state").iterdir():
         state.unlink()
     async with running_member(tmp_path, bootstrap=False) as member:
         assert [(await member.client.get(f"/v1/kv/{key}")).content for key in "ab"] == [VALUE, VALUE]
-        snapshots = member.node.driver.snapshots
+        snapshots = member.node.driver.data.snapshots
         assert snapshots.newest == older
         if then == "a full disk":
             monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: 0 if any(tmp_path.glob("*/damaged-*")) else FREE)
@@ -138,5 +138,5 @@ async def test_copy_of_a_snapshot_is_flushed_to_disk_in_steps(tmp_path, monkeypa
         steps = []
         monkeypatch.setattr(paced_sync, "STEP_BYTES", 1 << 20)
         monkeypatch.setattr(RealFiles, "write_back", lambda _, handle, length, offset: steps.append((offset, length)))
-        await member.node.driver.snapshots.copy_to(newest, tmp_path / "copy")
+        await member.node.driver.data.snapshots.inventory.copy_to(newest, tmp_path / "copy")
         assert steps == [(0, 1 << 20), (1 << 20, 1 << 20)]

@@ -35,14 +35,14 @@ async def member(tmp_path: Path) -> AsyncIterator[RunningMember]:
 async def driver(member: RunningMember) -> Driver:
     """The driver of a member whose state counts as large, and takes three steps to copy."""
     driver = member.node.active_driver()
-    driver.settings = override(driver.settings, paced_copy_bytes=0)
+    driver.context.settings = override(driver.context.settings, paced_copy_bytes=0)
     for key in range(5):
         await member.node.propose(encode_put(b"%d" % key, bytes(1_000_000)))
     return driver
 
 
 def names(driver: Driver) -> list[str]:
-    return sorted(os.listdir(driver.directory.snapshots))
+    return sorted(os.listdir(driver.context.directory.snapshots))
 
 
 async def fetch(driver: Driver, index: int, content: bytes, *, is_complete: bool) -> None:
@@ -53,18 +53,20 @@ async def fetch(driver: Driver, index: int, content: bytes, *, is_complete: bool
             raise ConnectionError("interrupted")
 
     digest = hashlib.sha256(content).hexdigest()
-    driver.snapshots.fetch("peer", SnapshotMeta(index, 1, 0, driver.core.placed, 5, len(content), digest), transfer)
-    await driver.snapshots.fetcher.task
+    driver.data.snapshots.fetcher.start(
+        "peer", SnapshotMeta(index, 1, 0, driver.core.placed, 5, len(content), digest), transfer, lambda *_: None
+    )
+    await driver.data.snapshots.fetcher.task
 
 
 @pytest.mark.slow
 async def test_large_copy_is_synced_in_steps(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     sizes = []
     monkeypatch.setattr(paced_sync, "timed_sync", lambda path, _: sizes.append(path.stat().st_size) or 0)
-    meta = await driver.snapshots.take()
+    meta = await driver.data.snapshots.take()
     assert sizes == [PACED_STEP_BYTES, 2 * PACED_STEP_BYTES, meta.size_bytes]
-    assert await driver.snapshots.inventory.has_intact(meta)
-    await driver.snapshots.copy_to(meta, path := driver.directory.state / "copy")
+    assert await driver.data.snapshots.inventory.has_intact(meta)
+    await driver.data.snapshots.inventory.copy_to(meta, path := driver.context.directory.state / "copy")
     assert (sizes[3:], hashlib.sha256(path.read_bytes()).hexdigest()) == (sizes[:3], meta.digest)
 
 
@@ -75,8 +77,8 @@ async def test_copy_is_abandoned_before_the_disk_is_full(driver: Driver, monkeyp
 
     monkeypatch.setattr(paced_sync, "timed_sync", fill_disk)
     with pytest.raises(RequestError, match="concurrent writes used up the space"):
-        await driver.snapshots.take()
-    assert (names(driver), driver.integrity.damaged) == ([], "")
+        await driver.data.snapshots.take()
+    assert (names(driver), driver.state.integrity.damaged) == ([], "")
 
 
 async def test_copy_pauses_the_sweep_but_not_writes_and_can_be_cancelled(
@@ -90,10 +92,10 @@ async def test_copy_pauses_the_sweep_but_not_writes_and_can_be_cancelled(
         return 0
 
     monkeypatch.setattr(paced_sync, "timed_sync", hang)
-    copy = asyncio.create_task(driver.snapshots.copy_state(path := driver.directory.state / "copy"))
+    copy = asyncio.create_task(driver.data.snapshots.copier.copy(path := driver.context.directory.state / "copy"))
     try:
         await until(member.node, started.is_set)
-        monkeypatch.setattr(driver.checkpoints, "sweep", sweeps.append)
+        monkeypatch.setattr(driver.state.checkpoints, "sweep", sweeps.append)
         await member.node.propose(encode_put(b"a", b"1"))
         member.node.maintain()
         assert not sweeps
@@ -111,16 +113,16 @@ async def test_damaged_copy_is_reported_and_displaces_no_snapshot(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     driver, reported = member.node.active_driver(), []
-    intact = await driver.snapshots.take()
+    intact = await driver.data.snapshots.take()
     await member.node.propose(encode_put(b"a", b"balance=1000"))
     driver.environment.flush()
-    monkeypatch.setattr(driver.integrity, "report", reported.append)  # A repair would replace the state.
+    monkeypatch.setattr(driver.state.integrity, "report", reported.append)  # A repair would replace the state.
     with driver.environment.path.open("r+b") as file:
         content = file.read().replace(b"balance=1000", b"balance=9000")
         file.seek(0)
         file.write(content)
     with pytest.raises(RequestError, match="state is damaged"):
-        await driver.snapshots.take()
+        await driver.data.snapshots.take()
     assert reported
     assert names(driver) == [f"{intact.term}-{intact.index}"]
 
@@ -128,8 +130,8 @@ async def test_damaged_copy_is_reported_and_displaces_no_snapshot(
 async def test_received_snapshot_with_a_damaged_record_is_deleted(member: RunningMember) -> None:
     driver = member.node.active_driver()
     await fetch(driver, 99, damaged_backup(), is_complete=True)
-    assert (names(driver), driver.integrity.damaged) == ([], "")
-    assert "the snapshot is damaged" in driver.snapshots.failure
+    assert (names(driver), driver.state.integrity.damaged) == ([], "")
+    assert "the snapshot is damaged" in driver.data.snapshots.failure
 
 
 @pytest.mark.slow
@@ -138,7 +140,7 @@ async def test_only_the_last_partial_download_is_kept_and_it_expires(member: Run
     for index in (98, 99):
         await fetch(driver, index, b"part", is_complete=False)
     assert [name[:12] for name in names(driver)] == ["partial-1-99"]
-    driver.settings = override(driver.settings, temporary_snapshot_seconds=0)
+    driver.context.settings = override(driver.context.settings, temporary_snapshot_seconds=0)
     await until(member.node, lambda: not names(driver))
 
 

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 from tests.support.counter_machine import CounterMachine
+from tests.support.member_parts import SnapshotParts, set_durable_index
 from tests.support.node_control import snapshot_tasks
-from tests.support.snapshot_owner import FakeDriver
 from tests.support.waiting import async_wait_until
 from tests.unit.runtime.support import apply, entries, rot
 
@@ -22,23 +22,30 @@ from oarlock.machine.environment import Environment
 from oarlock.raft.progress import PeerProgress
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.snapshots import snapshotter
+from oarlock.runtime.snapshots.fetcher import Transfer
 from oarlock.runtime.snapshots.schedule import PIN_CAP_BYTES
-from oarlock.runtime.snapshots.snapshotter import Snapshotter
 from oarlock.runtime.snapshots.transfers import MAX_READERS, PIN_SECONDS
 from oarlock.storage.filesystem import RealFiles
-from oarlock.storage.snapshots import SnapshotStore
 
 PATIENCE = 10.0
 
 
-class Bench:
+class Bench(SnapshotParts):
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.driver = FakeDriver(self.at(3))
-        self.store = SnapshotStore(path / "snapshots", RealFiles())
-        self.snapshots = Snapshotter(self.driver, self.store, None)  # type: ignore[arg-type]
+        super().__init__(path, self.at(3))
+        self.published: list[int] = []
+        self.fetched: list[int] = []
+        self.refused: list[int] = []
+        offer = self.snapshots.offer
+        self.snapshots.offer = lambda meta: (self.published.append(meta.index), offer(meta))
+
+    def fetch(self, meta: SnapshotMeta, transfer: Transfer) -> None:
+        def on_end(ended: SnapshotMeta, failure: str | None) -> None:
+            (self.fetched if failure is None else self.refused).append(ended.index)
+
+        self.snapshots.fetcher.start("leader", meta, transfer, on_end)
 
     def at(self, index: int) -> Environment:
         """The state after so many entries."""
@@ -47,26 +54,22 @@ class Bench:
         return Environment.open(file, CounterMachine())
 
     def move(self, index: int) -> None:
-        if index == self.driver.environment.applied.index:
+        if index == self.state.environment.applied.index:
             return
-        self.driver.environment.close()
-        self.driver.environment = self.at(index)
+        self.state.environment.close()
+        self.state.switch(self.at(index))
 
     async def take(self, index: int) -> SnapshotMeta:
         self.move(index)
         async with asyncio.timeout(PATIENCE):
             return await self.snapshots.take()
 
-    async def end(self) -> None:
-        await self.snapshots.close()
-        self.driver.environment.close()
-
 
 @pytest.fixture
 async def bench(tmp_path: Path) -> Any:
     made = Bench(tmp_path)
     yield made
-    await made.end()
+    await made.close()
 
 
 async def test_download_gets_a_retryable_429_when_file_descriptors_run_out(
@@ -93,7 +96,7 @@ async def test_concurrent_or_repeated_requests_share_one_snapshot(bench: Bench) 
     assert one == two == bench.snapshots.newest
     assert one.index == 3
     assert await bench.snapshots.take() == one
-    assert bench.driver.published == [3]
+    assert bench.published == [3]
     assert bench.store.verify(one)
 
 
@@ -101,12 +104,12 @@ async def test_snapshot_is_published_only_when_the_log_is_durable(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Rule 6: a leader applies on its followers' quorum, perhaps before its own disk has answered."""
-    bench.driver.core.durable_index = 2
+    set_durable_index(bench.replica, 2)
     taking = asyncio.ensure_future(bench.snapshots.take())
     while not any(p.name == "state.mdb" for p in (bench.path / "snapshots").rglob("*")):  # noqa: ASYNC110
         await asyncio.sleep(0)
     assert bench.store.metas() == []
-    bench.driver.core.durable_index = 3
+    set_durable_index(bench.replica, 3)
     async with asyncio.timeout(PATIENCE):
         assert (await taking).index == 3
 
@@ -117,14 +120,14 @@ async def test_snapshot_is_published_only_when_the_log_is_durable(
     assert rejection.value.code == "disk_slow"
     assert bench.snapshots.failure
     assert [m.index for m in bench.store.metas()] == [3]
-    assert bench.driver.metrics.snapshot_failures == 1
+    assert bench.context.metrics.snapshot_failures == 1
 
 
 async def test_snapshot_uses_the_new_state_after_a_concurrent_install(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Rule 18: the old state may close before the snapshots' thread has got to it."""
-    old, copy_to, loop = bench.driver.environment, Environment.copy_to, asyncio.get_running_loop()
+    old, copy_to, loop = bench.state.environment, Environment.copy_to, asyncio.get_running_loop()
 
     def later(environment: Environment, path: Path) -> Any:
         if environment is old:
@@ -153,7 +156,7 @@ async def test_compaction_waits_for_inflight_snapshot(bench: Bench) -> None:
     """S6, rule 19: what is being fetched stays, with the log after it, until it has stood still for a minute or holds
     too much log back."""
     now = 1000.0
-    bench.driver.host = Host(monotonic=lambda: now)
+    bench.set_clock(lambda: now)
     first = await bench.take(3)
     bench.snapshots.record_transfer("peer", first.digest)
     for index in (5, 8, 9):
@@ -225,7 +228,7 @@ async def test_intact_snapshot_is_kept_after_a_peer_rejects_it(bench: Bench) -> 
     meta = await bench.take(3)
     bench.snapshots.reverify(meta)
     await until_checked(bench)
-    assert (bench.snapshots.newest, bench.snapshots.inventory.damaged, bench.driver.published) == (meta, 0, [3])
+    assert (bench.snapshots.newest, bench.snapshots.inventory.damaged, bench.published) == (meta, 0, [3])
 
 
 async def test_corrupt_snapshot_is_replaced_even_without_new_entries(bench: Bench) -> None:
@@ -235,14 +238,14 @@ async def test_corrupt_snapshot_is_replaced_even_without_new_entries(bench: Benc
     bench.snapshots.reverify(meta)
     bench.snapshots.reverify(meta)  # a second peer: one look is enough
     await until_checked(bench)
-    assert bench.driver.published == [3, 4, 4]
+    assert bench.published == [3, 4, 4]
     newest = bench.snapshots.newest
     assert newest is not None
     assert newest.index == 4
     assert bench.store.verify(newest)
     assert bench.store.verify(older)
     assert bench.snapshots.file_for(newest.digest) == bench.store.path(newest)
-    assert bench.driver.metrics.snapshots_taken == 3
+    assert bench.context.metrics.snapshots_taken == 3
 
 
 async def test_older_snapshot_is_kept_if_the_newest_is_corrupt(bench: Bench) -> None:
@@ -300,7 +303,7 @@ async def test_local_snapshot_is_fetched_again_only_if_it_is_corrupt(bench: Benc
         await asyncio.to_thread(path.write_bytes, content)
 
     async def fetched() -> None:
-        bench.snapshots.fetch("leader", meta, transfer)
+        bench.fetch(meta, transfer)
         async with asyncio.timeout(PATIENCE):
             while bench.snapshots.fetcher.task is not None:  # noqa: ASYNC110
                 await asyncio.sleep(0)
@@ -311,7 +314,7 @@ async def test_local_snapshot_is_fetched_again_only_if_it_is_corrupt(bench: Benc
     await fetched()
     assert len(came) == 1
     assert bench.store.verify(meta)
-    assert (bench.driver.fetched, bench.driver.refused) == ([3, 3], [])
+    assert (bench.fetched, bench.refused) == ([3, 3], [])
 
 
 async def test_newer_offer_supersedes_a_fetch_and_a_failed_fetch_is_reported(bench: Bench, tmp_path: Path) -> None:
@@ -334,21 +337,21 @@ async def test_newer_offer_supersedes_a_fetch_and_a_failed_fetch_is_reported(ben
             while bench.snapshots.fetcher.task is not None:  # noqa: ASYNC110
                 await asyncio.sleep(0)
 
-    bench.snapshots.fetch("leader", offer, hanging)
+    bench.fetch(offer, hanging)
     await asyncio.sleep(0)
-    bench.snapshots.fetch("leader", newer, write_file)
+    bench.fetch(newer, write_file)
     await settled()
-    assert (bench.driver.fetched, bench.driver.refused) == ([60], [])
+    assert (bench.fetched, bench.refused) == ([60], [])
     assert bench.snapshots.file_for(newer.digest) is not None
-    bench.snapshots.fetch("leader", offer, failing)
+    bench.fetch(offer, failing)
     await settled()
-    assert bench.driver.refused == [50]
+    assert bench.refused == [50]
     assert bench.snapshots.failure
 
 
 async def test_snapshot_includes_everything_applied_before_it_was_requested(bench: Bench) -> None:
     """Whoever asks while one is under way, whose copy was made before, gets the next."""
-    bench.driver.core.durable_index = 0
+    set_durable_index(bench.replica, 0)
     first = asyncio.ensure_future(bench.snapshots.take())
     while not list((bench.path / "snapshots").glob("partial-*/state.mdb")):  # noqa: ASYNC110
         await asyncio.sleep(0.001)
@@ -356,18 +359,18 @@ async def test_snapshot_includes_everything_applied_before_it_was_requested(benc
     bench.move(5)
     second, third = (asyncio.ensure_future(bench.snapshots.take()) for _ in range(2))
     await asyncio.sleep(0)
-    bench.driver.core.durable_index = 9
+    set_durable_index(bench.replica, 9)
     async with asyncio.timeout(PATIENCE):
         assert [(await one).index for one in (first, second, third)] == [3, 5, 5]
-    assert bench.driver.published == [3, 5]
+    assert bench.published == [3, 5]
 
 
 async def test_stop_fails_a_pending_snapshot_request(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
-    bench.driver.core.durable_index = 0
+    set_durable_index(bench.replica, 0)
     waiting = asyncio.ensure_future(bench.snapshots.take())
     await asyncio.sleep(0)
-    await bench.end()
+    await bench.close()
     with pytest.raises(RequestError) as rejection:
         await waiting
     assert rejection.value.code == "stopping"
@@ -375,7 +378,7 @@ async def test_stop_fails_a_pending_snapshot_request(tmp_path: Path) -> None:
 
 async def test_pin_of_a_large_snapshot_covers_the_verification_and_the_catch_up(bench: Bench) -> None:
     """Rule 19: only the log after the snapshot counts, and a responding peer gets time in proportion to the size."""
-    meta = SnapshotMeta(50, 1, 0, bench.driver.environment.placed, 5, 25 << 30, "d")
+    meta = SnapshotMeta(50, 1, 0, bench.state.environment.placed, 5, 25 << 30, "d")
     pins, peer = bench.snapshots.pins, PeerProgress("peer", 1, 0.0, offer=meta)
 
     def is_pinned_at(now: float) -> bool:

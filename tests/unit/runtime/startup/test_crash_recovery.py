@@ -21,7 +21,9 @@ from oarlock.machine.errors import CannotApply, StateOutOfSpace
 from oarlock.machine.file import meta_page
 from oarlock.raft.types import Entry, HardState, SnapshotMeta
 from oarlock.runtime.startup import crash_recovery
-from oarlock.runtime.startup.crash_recovery import StartupState, copy_state, newest_state, next_state, recover
+from oarlock.runtime.startup.crash_recovery import StartupState, recover
+from oarlock.runtime.state import files as state_files
+from oarlock.runtime.state.files import copy_state, newest_state, next_state
 from oarlock.storage.checkpoint_record import COPIES, RecordFiles, read_checkpoint
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
@@ -131,7 +133,7 @@ def test_untrusted_state_is_deleted_before_the_snapshot_is_copied(home: Home, mo
     home.snapshot(entries(1, 5))
     old = home.state(entries(1, 7))
     there = []
-    monkeypatch.setattr(crash_recovery, "copy_state", lambda *paths: (there.append(old.exists()), copy_state(*paths)))
+    monkeypatch.setattr(state_files, "copy_state", lambda *paths: (there.append(old.exists()), copy_state(*paths)))
     assert figures(home.restart()) == (False, 5, 6, 9)
     assert there == [False]
 
@@ -536,7 +538,7 @@ def interrupt_installation(
     if has_marker:
         home.log(Frame(HardState(1, "", 9), (), meta))
     monkeypatch.setattr(crash_recovery, "OPTIONAL_SNAPSHOTS_SINCE", meta.cluster_version)
-    monkeypatch.setattr(crash_recovery, "copy_state", full)
+    monkeypatch.setattr(state_files, "copy_state", full)
     return meta
 
 

@@ -142,23 +142,22 @@ class Bench:
         self.applier = Applier(
             self.environment,  # type: ignore[arg-type]
             self.loop,  # type: ignore[arg-type]
-            lambda entries, results, seconds: self.applied.extend(e.index for e in entries),
-            self.swap,  # type: ignore[arg-type]
-            self.clear,
-            lambda m: self.swapped.append(m.index),
-            self.failures.append,
             self.scheduler,
+            on_applied=lambda entries, results, seconds: self.applied.extend(e.index for e in entries),
+            swap=self.swap,
+            on_failure=self.failures.append,
+            on_damage=self.failures.append,
+            may_share=lambda: False,
+            is_held=lambda: False,
         )
 
-    async def swap(self, m: SnapshotMeta) -> Fake:
+    async def swap(self, m: SnapshotMeta) -> None:
         if self.swap_refused is not None:
             raise self.swap_refused
-        self.next.index = m.index
-        return self.next
-
-    async def clear(self, previous: Any) -> None:
-        previous.close()
-        assert self.applier.environment is self.next
+        async with self.applier.paused():
+            self.next.index = m.index
+            self.applier.switch(self.next)  # type: ignore[arg-type]
+            self.swapped.append(m.index)
         if self.gate is not None:
             await self.gate.wait()
 
@@ -265,12 +264,10 @@ async def test_state_swap_is_applied_in_log_order() -> None:
     await bench.drain()
     assert (bench.applied, bench.swapped) == ([1, 11], [10])
     assert bench.applier.environment is bench.next  # type: ignore[comparison-overlap]
-    assert bench.environment.closed
     assert not bench.failures
 
 
-async def test_readers_never_find_a_closed_environment() -> None:
-    """Rule 18: while files are cleared away, the loop turns, and clients read."""
+async def test_nothing_is_applied_until_the_swap_has_deleted_the_previous_file() -> None:
     bench = Bench()
     bench.gate = asyncio.Event()
     bench.applier.add_swap(meta(10))
@@ -278,8 +275,6 @@ async def test_readers_never_find_a_closed_environment() -> None:
     bench.applier.marker_durable()
     bench.applier.run()
     await bench.drain()
-    current: Any = bench.applier.environment
-    assert not current.closed
     assert bench.swapped == [10]
     assert bench.applied == []  # nothing else until the files are gone: the next swap needs their names
     bench.gate.set()

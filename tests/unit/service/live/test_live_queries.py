@@ -135,7 +135,7 @@ async def test_large_change_reaches_only_the_queries_of_its_tables(
 
 
 async def test_subscriber_that_arrives_during_a_transaction_receives_its_changes(board: LiveBoard) -> None:
-    applier, arrived = board.node.driver._applier, []
+    applier, arrived = board.node.driver.state.applier, []
     begin = applier.environment.begin
 
     def begin_and_subscribe(entries, share):
