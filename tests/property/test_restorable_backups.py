@@ -6,6 +6,7 @@ locks and compaction.
 
 from __future__ import annotations
 
+import random
 import struct
 import tempfile
 from contextlib import closing
@@ -22,7 +23,7 @@ from tests.support.state_machine_driver import Driver
 from oarlock import Machine, Table, command
 from oarlock.cli.backup_check import check_backup
 from oarlock.kv import KvMachine, encode_delete, encode_put, list_page
-from oarlock.machine.integrity.verify import Verdict
+from oarlock.machine.integrity.verify import CHECK_ERRORS, Verdict, inspect
 from oarlock.machine.restore import restore
 from oarlock.raft.types import Configuration
 from oarlock.typed import TypedMachine
@@ -98,3 +99,22 @@ def test_extent_with_a_wrong_number_of_pages_is_still_damage(tmp_path: Path, cha
     struct.pack_into("=Q", data, at + 16, pages + change)
     (tmp_path / "backup").write_bytes(data)
     assert check_backup(tmp_path / "backup").kind == "damaged"
+
+
+@pytest.mark.parametrize("version", [2, 5])
+def test_backup_counts_as_verified_only_if_a_restore_accepts_it(tmp_path: Path, version: int) -> None:
+    """The check of a new backup reads the values in file order, whereas a restore hashes them in key order."""
+    path, rng, rejected = tmp_path / "backup", random.Random(version), 0
+    with closing(Driver(tmp_path / "state", KvMachine())) as driver:
+        driver.version(version)
+        driver.commands(*(encode_put(b"%d" % (number % 9), b"value") for number in range(14)), encode_delete(b"3"))
+        driver.environment.copy_to(path)
+    intact = path.read_bytes()
+    for offset in rng.sample([offset for offset, byte in enumerate(intact) if byte], 150):
+        path.write_bytes(intact[:offset] + bytes([intact[offset] ^ 1 << rng.randrange(8)]) + intact[offset + 1 :])
+        try:
+            inspect(path, KvMachine())
+        except CHECK_ERRORS:
+            rejected += 1
+            assert check_backup(path).kind != "intact", offset
+    assert rejected > 75

@@ -12,24 +12,24 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from oarlock.machine.integrity.verify import StateReport, Verdict
+    from oarlock.machine.integrity.verify import Depth, StateReport, Verdict
 
 _PRINTED_KINDS = {"intact": "verified", "damaged": "damaged", "foreign": "unchecked", "unchecked": "unchecked"}
 
 
-def inspect_backup(path: Path, prefix: bytes = b"") -> StateReport:
-    """Reads and verifies a backup of any state machine. Raises the errors of `verify.inspect`."""
-    from oarlock.machine.integrity.verify import inspect_any
+def inspect_backup(path: Path, prefix: bytes = b"", depth: Depth | None = None) -> StateReport:
+    """Verifies a backup of any state machine, by default completely. Raises the errors of `verify.inspect`."""
+    from oarlock.machine.integrity.verify import Depth, inspect_any
     from oarlock.verification.inspectors import inspector_for
 
-    return inspect_any(path, inspector_for, prefix)
+    return inspect_any(path, inspector_for, prefix, depth or Depth.CONTENT)
 
 
 def check_backup(path: Path) -> Verdict:
-    from oarlock.machine.integrity.verify import CHECK_ERRORS, Verdict, verdict_of
+    from oarlock.machine.integrity.verify import CHECK_ERRORS, Depth, Verdict, verdict_of
 
     try:
-        inspect_backup(path)
+        inspect_backup(path, depth=Depth.RECORDS)
     except CHECK_ERRORS as e:
         return verdict_of(e, describe_damage=str)
     return Verdict("intact")

@@ -117,9 +117,15 @@ _VERSIONS_CHECK: Final = TreeCheck(
     _find_change,
 )
 _OTHER_CHECKS: Final = (
-    TreeCheck(KV_RECORDS),
+    TreeCheck(KV_RECORDS, is_metadata=True),
     TreeCheck(SAMPLES),
-    TreeCheck(LEASE_RECORDS, _visit_lease, lambda trees: unpack(leases.lease_digest(trees)), _check_lease_count),
+    TreeCheck(
+        LEASE_RECORDS,
+        _visit_lease,
+        lambda trees: unpack(leases.lease_digest(trees)),
+        _check_lease_count,
+        is_metadata=True,
+    ),
     TreeCheck(ORDERED_LEASES),
     TreeCheck(ATTACHED_KEYS, _visit_attached_key),
     TreeCheck(QUEUE_ENTRIES, _visit_queue_entry),

@@ -4,6 +4,8 @@ Invariants:
 * The file is the caller's private copy, and no member uses it until the restore has finished. A crash therefore leaves
   nothing to repair.
 * The entire file is read and verified before the first change.
+* The restored content is compared with the backup's content. It is read again for that, unless a checksum shows that it
+  still consists of the verified bytes.
 * The lost cluster may have issued revisions, ETags, fencing tokens and command numbers after the backup was taken. The
   new cluster never reuses any of them. The caller may set `keep_revision` only if the old cluster issued no such
   numbers after the backup.
@@ -14,18 +16,24 @@ from __future__ import annotations
 from pathlib import Path
 from typing import NamedTuple
 
+import google_crc32c
+
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, EXTRACTED_NEEDS_JUMP, MAX_REVISION, RevisionJump, first_revision
 from oarlock.machine.applied_metadata import StatePosition, read_position, write_configuration, write_position
 from oarlock.machine.apply import OwnTrees
 from oarlock.machine.auth.tokens import delete_tokens
 from oarlock.machine.environment import Environment, StateContent
 from oarlock.machine.errors import CannotRestore
+from oarlock.machine.file.meta_page import first_data_offset
 from oarlock.machine.file.read_ahead import bounded_read_ahead
 from oarlock.machine.idempotency import LIFETIME_MS, delete_records
 from oarlock.machine.integrity.verify import inspect
 from oarlock.machine.interface import StateMachine, Trees
+from oarlock.machine.tree_check import check_trees
 from oarlock.machine.tree_handles import with_own_trees
 from oarlock.raft.types import Configuration, PlacedConfiguration
+
+_CHECKSUM_STEP_BYTES = 256 << 10
 
 
 class RestoredState(NamedTuple):
@@ -70,6 +78,8 @@ def restore(
     Raises WrongState, CannotApply or CannotRestore before anything is changed. Can also raise StateOutOfSpace or
     OSError.
     """
+    data_pages = range(first_data_offset(path), path.stat().st_size)
+    checksum = None if prefix else _checksum(path, data_pages)
     before = inspect(path, machine, prefix)
     if prefix and not before.content.keys:
         raise CannotRestore(f"no key in the backup begins with {prefix.decode(errors='backslashreplace')!r}")
@@ -91,12 +101,17 @@ def restore(
     environment = Environment.open(path, machine, read_ahead=True)
     try:
         with bounded_read_ahead(path), environment.write_offline() as (own, trees):
+            roots = _content_roots(trees, machine)
             position, placed = _reset_metadata(
                 own, trees, configuration, after_term, keep_tokens=keep_tokens, keep_records=not prefix and not is_old
             )
             machine.prepare_restore(trees, later, prefix)
         with bounded_read_ahead(path), environment.reader() as trees:
-            revision, content = machine.head(trees).revision, machine.verify_content(trees, b"")
+            revision, content = machine.head(trees).revision, before.content
+            if not prefix and _content_roots(trees, machine) == roots and _checksum(path, data_pages) == checksum:
+                check_trees(trees, (check for check in machine.tree_checks if check.is_metadata))
+            else:
+                content = machine.verify_content(trees, b"")
         if content != before.content:
             raise AssertionError(f"the restore changed the content from {before.content} to {content}")
         if prefix:  # Without a compact copy, the deleted keys would still take space here and on every member.
@@ -110,6 +125,30 @@ def restore(
     return RestoredState(
         StateContent(position.applied, placed, position.cluster_version), revision, *content, before.access.switched_at
     )
+
+
+def _checksum(path: Path, offsets: range) -> int:
+    """Returns the CRC32C of a part of a file.
+
+    LMDB writes each change to a free page. A backup has none, so a restore only appends pages and rewrites a meta page.
+    """
+    checksum = 0
+    with path.open("rb") as file:
+        file.seek(offsets.start)
+        for offset in offsets[::_CHECKSUM_STEP_BYTES]:
+            checksum = google_crc32c.extend(checksum, file.read(min(_CHECKSUM_STEP_BYTES, offsets.stop - offset)))
+    return checksum
+
+
+def _content_roots(trees: Trees, machine: StateMachine) -> tuple[list[bytes], list[int]]:
+    """Returns LMDB's record and the stored sum of each tree that is not metadata.
+
+    The record names the tree's root page, which moves with any change to the tree.
+    """
+    names = set(machine.trees) - {check.records.name for check in machine.tree_checks if check.is_metadata}
+    main_tree = dict(trees.txn.cursor())
+    roots = [main_tree[name.encode() + b"\0"] for name in sorted(names)]
+    return roots, [check.stored_sum(trees) for check in machine.tree_checks if not check.is_metadata]
 
 
 def _reset_metadata(

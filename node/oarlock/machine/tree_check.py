@@ -38,6 +38,9 @@ class TreeCheck(NamedTuple):
 
     Only the scrub calls `find_counterpart` for each key. The check of a copy counts the records instead, which avoids
     random reads. `reads_in_file_order` is False if reading ahead in a compact copy would be wasteful.
+
+    `is_metadata` marks a tree that has no keys or rows, and that the checks of unmarked trees read only through
+    `stored_sum`. If a restore changes only such trees, it repeats only their checks.
     """
 
     records: RecordTree
@@ -46,6 +49,7 @@ class TreeCheck(NamedTuple):
     finish: Callable[[Trees], None] = lambda trees: None
     find_counterpart: Callable[[Trees, bytes], None] | None = None
     reads_in_file_order: bool = True
+    is_metadata: bool = False
 
 
 class RunningSum:
@@ -110,23 +114,24 @@ class TreeWalk:
             raise RecordDamaged(f"the tree {self._check.records.name!r} has a malformed record: {error}") from error
 
     def _step(self, trees: Trees, budget: int) -> int:
-        records, visit, stored_sum, finish, find_counterpart, _ = self._check
+        records, visit, stored_sum, finish, find_counterpart, *_ = self._check
         cursor, total = records.cursor(trees), stored_sum(trees)
         if self.sum is None or not self.sum.select(total):
             self.sum = RunningSum(records.name, self._start, cursor.key() if cursor.last() else b"", total)
         previous, end = self.sum.position, self.sum.end
         digests = count = 0
+        check, new_cursor, tree = interruption.current.check, trees.txn.cursor, trees.named[records.name]
         key, content = records.seek(trees, cursor, previous)
         if key and key == previous:
             key, content = records.next(trees, cursor, key)
         while key and (budget > 0 or not count):
-            interruption.current.check()
+            check()
             digest = visit(trees, key, content, previous)
             if key > end:  # It has been visited nevertheless, because a damaged key must not end the walk.
                 key = b""
                 break
             # A cursor that moves from record to record never compares the keys in the branch pages.
-            if not records.cursor(trees).set_key(key):
+            if not new_cursor(tree).set_key(key):
                 raise damaged(records.name, key, "cannot be found by its key")
             if find_counterpart is not None:
                 find_counterpart(trees, key)

@@ -16,7 +16,7 @@ from oarlock.typed.metadata import TREES, read_metadata, summary, write_metadata
 from oarlock.typed.rows.digest import digest
 from oarlock.typed.rows.stored import HEAD_RECORDS, ROW_RECORDS
 
-_HEAD_CHECK = TreeCheck(HEAD_RECORDS)
+_HEAD_CHECK = TreeCheck(HEAD_RECORDS, is_metadata=True)
 _ROWS_CHECK = TreeCheck(
     ROW_RECORDS,
     lambda trees, key, value, previous: digest(key, value),

@@ -9,8 +9,11 @@ import httpx
 import pytest
 from tests.integration.cli.support import Shell, running, wait_for_startup
 from tests.support import releases
-from tests.support.backup_files import intact_backup
+from tests.support.backup_files import damaged_backup, intact_backup
 from tests.support.process_cluster import MemberProcess
+from tests.unit.cli.support import run
+
+from oarlock.cli.backup import backup_file
 
 
 def restart_empty(members: list[MemberProcess]) -> None:
@@ -65,6 +68,26 @@ def test_new_cluster_is_restored_from_a_backup(tmp_path: pathlib.Path) -> None:
         restart_empty(members[:1])
         shell("cluster", "bootstrap", "--peer", members[0].peer_url, "--from", backup, "--prefix", "app/00")
         assert shell("list", "--count", "-e", members[0].client_url) == "10"
+
+
+@pytest.mark.slow
+def test_member_verifies_the_records_of_a_large_backup(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backup_file, "LARGE_BYTES", 0)
+    with running(tmp_path, 1) as (member,):
+
+        def restore(data: bytes) -> tuple[int, str]:
+            (tmp_path / "backup").write_bytes(data)
+            options = ("--peer", member.peer_url, "--token-file", str(tmp_path / "token"))
+            done = run("cluster", "bootstrap", "--from", str(tmp_path / "backup"), *options)
+            return done.exit_code, done.stderr
+
+        code, errors = restore(damaged_backup())
+        assert code == 1
+        assert "the backup cannot be restored" in errors, "only the member has read the records"
+        assert "'account' does not match its digest" in errors
+        assert json.loads(errors.splitlines()[-1])["code"] == "bad_backup"
+        assert restore(intact_backup())[0] == 0
+        assert Shell(tmp_path, [member])("get", "account").startswith("balance=1000")
 
 
 @pytest.mark.long

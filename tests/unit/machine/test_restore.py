@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import gzip
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from tests.support.counter_machine import CounterMachine
 from tests.support.encoding import payload_of
 from tests.support.legacy_member import LegacyMember
@@ -18,9 +19,12 @@ from oarlock.cluster.revision_jump import EPOCH_SECONDS, MARGIN, PER_SECOND
 from oarlock.codec.legacy.encoding import pack
 from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.commands import CheckpointLeases, Enter, Fenced, GrantLease, Leave, PutKey, Txn, encode, numbers_of
-from oarlock.kv.leases.leases import keys_of, list_leases, queue_of
+from oarlock.kv.encoding import pack_record, pack_revision
+from oarlock.kv.leases.leases import LEASE_RECORDS, keys_of, list_leases, queue_of
+from oarlock.kv.metadata import read_metadata, write_metadata
 from oarlock.kv.reads.query import Compacted, get, list_page
-from oarlock.machine import CannotRestore, Command, Result, Status, WrongState
+from oarlock.kv.versions import CHANGES
+from oarlock.machine import CannotRestore, Command, ContentSummary, Result, Status, Trees, WrongState
 from oarlock.machine.auth.tokens import AuthChange, IssueToken, SwitchAuth, digest_of, encode_change
 from oarlock.machine.auth.user_commands import AddRole, AddUser, encode_user_command
 from oarlock.machine.command import MEMBER
@@ -280,3 +284,58 @@ def test_damaged_or_foreign_backup_is_rejected_and_left_unchanged(kv: Driver) ->
     with pytest.raises(WrongState, match="empty"):
         restored(saved(empty))
     empty.close()
+
+
+class ObservedStore(KvMachine):
+    """Counts the passes over the content, and calls `fault` while the restore changes the file."""
+
+    def __init__(self, fault: Callable[[Trees], object] = lambda trees: None) -> None:
+        self.fault, self.passes = fault, 0
+
+    def verify_content(self, trees: Trees, prefix: bytes) -> ContentSummary:
+        self.passes += 1
+        return super().verify_content(trees, prefix)
+
+    def prepare_restore(self, trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
+        super().prepare_restore(trees, later, prefix)
+        self.fault(trees)
+
+
+def backup_with_a_lease(kv: Driver) -> Path:
+    kv.version(5)
+    kv.commands(encode_put(b"a", b"balance=1000"), encode_put(b"b", b"x" * 600_000), encode(GrantLease(7, 60_000)))
+    return saved(kv)
+
+
+@pytest.mark.parametrize(("prefix", "passes"), [(b"", 1), (b"a", 2)])
+def test_restore_reads_the_content_again_only_if_it_has_changed(kv: Driver, prefix: bytes, passes: int) -> None:
+    path, machine = backup_with_a_lease(kv), ObservedStore()
+    found = restore(path, machine, NEW, wall_seconds=NOW, prefix=prefix)
+    assert machine.passes == passes
+    assert (found.keys, found.content_hash) == inspect(path, KvMachine()).content
+
+
+@pytest.mark.parametrize("find", [bytes.index, bytes.rindex])
+def test_value_that_is_damaged_after_the_verification_is_not_restored(kv: Driver, find: Callable[..., int]) -> None:
+    path = backup_with_a_lease(kv)
+
+    def damage(_: Trees) -> None:
+        with path.open("r+b") as file:
+            file.seek(find(file.read(), b"x" * 2000))
+            file.write(b"y")
+
+    with pytest.raises(WrongState, match="'b' is damaged"):
+        restore(path, ObservedStore(damage), NEW, wall_seconds=NOW)
+
+
+FAULTY_CHANGES: dict[str, Callable[[Trees], object]] = {
+    "value": lambda trees: CHANGES.put(trees, pack_revision(1), pack_record(0, b"a", b"balance=9000")),
+    "digest": lambda trees: write_metadata(trees, replace(read_metadata(trees), digest=b"1" * 16)),
+    "lease": lambda trees: LEASE_RECORDS.delete(trees, (7).to_bytes(8, "big")),
+}
+
+
+@pytest.mark.parametrize("change", FAULTY_CHANGES)
+def test_restore_that_writes_wrong_records_fails(kv: Driver, change: str) -> None:
+    with pytest.raises((AssertionError, WrongState), match=r"changed the content|do not match their digest"):
+        restore(backup_with_a_lease(kv), ObservedStore(FAULTY_CHANGES[change]), NEW, wall_seconds=NOW)

@@ -13,7 +13,7 @@ from oarlock.archive.reading.replay import Replay
 from oarlock.archive.reading.replayed_state import opened_base
 from oarlock.archive.reading.targets import LATEST, Target, find_segment
 from oarlock.machine.errors import WrongState
-from oarlock.machine.integrity.verify import inspect_any
+from oarlock.machine.integrity.verify import Depth, inspect_any
 
 
 @dataclass(slots=True)
@@ -54,7 +54,7 @@ def _verify_segment(reader: Reader, segment: Segment, bases: list[BaseName], res
                 replay.run(Target(last=end))
                 replayed_hash, path = state.state_hash, state.path
                 state.close()
-                inspect_any(path, machine_named)
+                inspect_any(path, machine_named, depth=Depth.RECORDS)
         except (ArchiveError, WrongState) as error:
             result.problems.append(str(error))
             continue

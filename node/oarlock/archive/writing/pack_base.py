@@ -17,13 +17,13 @@ from oarlock.archive.formats import compress
 from oarlock.archive.machines import machine_named
 from oarlock.archive.names import BaseName
 from oarlock.machine.errors import StateOutOfSpace, WrongState
-from oarlock.machine.integrity.verify import inspect_any
+from oarlock.machine.integrity.verify import Depth, inspect_any
 
 MAX_SKEW_MS = 60_000  # A last write that is dated further ahead does not change the time of its base.
 
 
 def pack_base(path: Path, time_ms: int, recipients: Sequence[str]) -> BaseName:
-    report = inspect_any(path, machine_named)
+    report = inspect_any(path, machine_named, depth=Depth.RECORDS)
     converted = path.with_suffix(".converted")
     with path.open("rb") as source, converted.open("wb") as target:
         digest = compress(source, target)

@@ -11,7 +11,7 @@ import hashlib
 import os
 import stat
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
@@ -41,22 +41,29 @@ class BackupFile(NamedTuple):
     sha256: str
     report: StateReport
     etcd: EtcdSource | None = None
+    has_verified_records: bool = True  # Otherwise, the report does not describe the content.
 
 
 @contextlib.contextmanager
-def open_backup(name: str, prefix: str = "", *, with_users: bool = False) -> Iterator[BackupFile]:
+def open_backup(
+    name: str, prefix: str = "", *, with_users: bool = False, receiver_verifies: Callable[[], bool] = lambda: False
+) -> Iterator[BackupFile]:
     """Verifies the whole backup at `name` (`-` for stdin) and yields it. Raises CommandError.
 
     The yielded path is valid until the block exits. `with_users` also converts the users of an etcd snapshot.
+
+    `receiver_verifies` is called for a large file. It returns True if the file only goes to a member that checks its
+    digest and all its records. The state machine's records are then not read here.
     """
     try:
         with as_file(name) as source, _as_backup(name, source, prefix, with_users=with_users) as (path, etcd):
             # Inspect before hashing, because the first page is enough to reject a file that is not a backup.
-            report = verify_backup(name, path, prefix)
+            only_pages = path.stat().st_size > LARGE_BYTES and receiver_verifies()
+            report = verify_backup(name, path, prefix, only_pages=only_pages)
             with path.open("rb") as file:
                 digest = hashlib.file_digest(file, "sha256").hexdigest()
                 size = file.tell()
-            yield BackupFile(path, size, digest, report, etcd)
+            yield BackupFile(path, size, digest, report, etcd, has_verified_records=not only_pages)
     except OSError as e:
         raise CommandError(f"{name} cannot be read: {e.strerror or e}", reason="file_error") from None
 
@@ -78,13 +85,13 @@ def _as_backup(name: str, path: Path, prefix: str, *, with_users: bool) -> Itera
         yield backup, source
 
 
-def verify_backup(name: str, path: Path, prefix: str) -> StateReport:
+def verify_backup(name: str, path: Path, prefix: str, *, only_pages: bool = False) -> StateReport:
     """Verifies the backup at `path`, which messages call `name`. Raises CommandError or OSError."""
     from oarlock.machine.errors import CannotApply, CannotRestore, StateOutOfSpace, WrongState
-    from oarlock.machine.integrity.verify import FOREIGN
+    from oarlock.machine.integrity.verify import FOREIGN, Depth
 
     try:
-        return inspect_backup(path, prefix.encode())
+        return inspect_backup(path, prefix.encode(), Depth.PAGES if only_pages else Depth.CONTENT)
     except (WrongState, CannotApply, CannotRestore) as e:
         raise CommandError(f"{name}: {e}{ETCD_HINT if str(e) == FOREIGN else ''}", reason="bad_backup") from None
     except StateOutOfSpace as e:

@@ -20,6 +20,15 @@ from oarlock.errors import CallError
 from oarlock.wire.admin_models import BootstrapResponse, RestoreModel, State, StatusResponse
 
 
+def verifies_like_this_command(admin: AdminClient, url: str) -> bool:
+    """Returns True if the member checks every record of a backup, and compares the restored state with the backup.
+
+    Members do that from release 0.4.0 on, which also introduced the revision options.
+    """
+    status = admin.try_status(url)
+    return status is not None and status.revision_options
+
+
 def restore(
     admin: AdminClient,
     url: str,
@@ -36,7 +45,8 @@ def restore(
     Raises CallError if that fails, or if the content of the new cluster differs from the backup.
     """
     report = backup.report
-    print_note(f"verified the backup: {report.content.keys} keys{f' with the prefix {prefix!r}' if prefix else ''}")
+    if backup.has_verified_records:
+        print_note(f"verified the backup: {report.content.keys} keys{f' with the prefix {prefix!r}' if prefix else ''}")
     if report.archived_revision is not None:
         if keep_revision:  # A member of release 0.3.0 does not check this.
             raise CommandError(EXTRACTED_NEEDS_JUMP, reason="bad_backup")
@@ -46,7 +56,7 @@ def restore(
         print_note("warning: --keep-tokens has no effect, because this snapshot contains no users or roles")
     sent = _supported_jump(admin, url, jump, report.head.revision)
     if backup.size > LARGE_BYTES:
-        print_note(f"sending {backup.size} bytes to {url}, which verifies them again")
+        print_note(f"sending {backup.size} bytes to {url}, which verifies them")
     _send(admin, url, backup)
     model = RestoreModel(
         digest=backup.sha256,
@@ -71,7 +81,7 @@ def restore(
         )
         raise CallError(text, reason=e.reason, problem=e.problem) from None
     restored = response.restored
-    if restored is None or (restored.keys, restored.content_hash) != report.content:
+    if restored is None or (backup.has_verified_records and (restored.keys, restored.content_hash) != report.content):
         text = (
             f"{response.node_id} bootstrapped a cluster whose content does not match the backup. Reset the member, and"
             " then repeat the restore"

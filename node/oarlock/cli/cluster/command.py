@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import uuid
+from functools import partial
 from typing import Annotated
 
 import typer
 
 from oarlock.cli.backup.backup_file import open_backup
 from oarlock.cli.backup.revision_options import BumpRevisionOption, MinRevisionOption
-from oarlock.cli.cluster.bootstrap_from_backup import restore
+from oarlock.cli.cluster.bootstrap_from_backup import restore, verifies_like_this_command
 from oarlock.cli.cluster.recover import recover_cluster
 from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.connections import connect_admin, split_endpoints
@@ -118,7 +119,8 @@ def bootstrap(
             url, "/admin/bootstrap", body, BootstrapResponse, what=f"bootstrap (--request-id {request})"
         )
     else:
-        with open_backup(backup, prefix, with_users=keep_tokens) as source:
+        verifies = partial(verifies_like_this_command, admin, url)
+        with open_backup(backup, prefix, with_users=keep_tokens, receiver_verifies=verifies) as source:
             response = restore(
                 admin, url, source, body, prefix=prefix, keep_tokens=keep_tokens, keep_revision=keep_revision, jump=jump
             )

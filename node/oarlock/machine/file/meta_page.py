@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
+from pathlib import Path
 from typing import NamedTuple
 
 import lmdb
@@ -87,6 +88,13 @@ def capture(env: lmdb.Environment, read: Callable[[int, int], bytes]) -> bytes:
         names = [name for name in _Fields._fields if getattr(fields, name) != getattr(expected, name)]
         raise UnexpectedMetaPage(f"LMDB's meta page has unexpected values in the fields {', '.join(names)}")
     return page[: _LAYOUT.size]
+
+
+def first_data_offset(path: Path) -> int:
+    """Returns the size of the two meta pages that the file states, or 0 if its layout is unknown. Raises OSError."""
+    with path.open("rb") as file:
+        fields = _Fields._make(_LAYOUT.unpack(file.read(_LAYOUT.size).ljust(_LAYOUT.size, b"\0")))
+    return 2 * fields.page_bytes if (fields.magic, fields.data_version) == (_MAGIC, _DATA_VERSION) else 0
 
 
 def restored_pages(captured: bytes) -> bytes:

@@ -14,6 +14,7 @@ import struct
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from enum import Enum, auto
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -48,6 +49,17 @@ CHECK_ERRORS = (WrongState, CannotApply, StateOutOfSpace, OSError, MemoryError)
 FOREIGN = "the file is not an Oarlock snapshot, or it is truncated; create a backup with `oarlock snapshot save`"
 
 
+class Depth(Enum):
+    """How much of a file is read. Each level includes the previous ones."""
+
+    PAGES = auto()  # the pages, and the records that do not belong to the state machine
+    RECORDS = auto()  # all records, which shows that the file can be restored
+    CONTENT = auto()  # Counting and hashing the content checks nothing more, but reads the values in key order.
+
+
+NOT_SUMMARIZED = ContentSummary(0, "")
+
+
 class StateReport(NamedTuple):
     machine: str
     written_ms: int  # See `applied_metadata.read_last_write_ms`.
@@ -55,7 +67,7 @@ class StateReport(NamedTuple):
     placed: PlacedConfiguration
     head: StateSummary
     access: AuthState
-    content: ContentSummary
+    content: ContentSummary  # It may be NOT_SUMMARIZED below `Depth.CONTENT`.
     archived_revision: int | None = None  # See `applied_metadata.read_archived_revision`.
 
 
@@ -104,7 +116,7 @@ def run_check(check: Check, machine: Inspector) -> Verdict:
         with _open_lock, _open_read_only(path, readahead=readahead) as env:
             own, named = _open_trees(env, (STATE, RECORDS, EXPIRY)), _open_trees(env, machine.trees)
             with env.begin() as txn:
-                report = _verify_records(Trees(txn, named), own, machine, None)
+                report = _verify_records(Trees(txn, named), own, machine, b"", Depth.RECORDS)
     except CHECK_ERRORS as e:
         return verdict_of(e)
     placed = applied_metadata.configuration_digest(report.placed)
@@ -121,7 +133,9 @@ def inspect(path: Path, machine: Inspector, prefix: bytes = b"") -> StateReport:
     return inspect_any(path, lambda _: machine, prefix)
 
 
-def inspect_any(path: Path, machine_of: Callable[[str], Inspector], prefix: bytes = b"") -> StateReport:
+def inspect_any(
+    path: Path, machine_of: Callable[[str], Inspector], prefix: bytes = b"", depth: Depth = Depth.CONTENT
+) -> StateReport:
     """Works like `inspect`, but calls `machine_of` to select the state machine by the name recorded in the file."""
     with _open_verified(path) as env:
         own = _open_trees(env, (STATE, RECORDS, EXPIRY))
@@ -131,7 +145,7 @@ def inspect_any(path: Path, machine_of: Callable[[str], Inspector], prefix: byte
             machine = machine_of(applied_metadata.machine_of(txn, own[STATE]))
         named = _open_trees(env, machine.trees)
         with env.begin() as txn:
-            return _inspect(Trees(txn, named), own, machine, prefix)
+            return _inspect(Trees(txn, named), own, machine, prefix, depth)
 
 
 def machine_name(path: Path) -> str:
@@ -166,16 +180,17 @@ def opened_state(path: Path, machine: Inspector) -> Iterator[tuple[Trees, AuthSt
             yield Trees(txn, named), read_auth_state(txn, state)
 
 
-def _inspect(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: bytes) -> StateReport:
-    report = _verify_records(trees, own, machine, prefix)
+def _inspect(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: bytes, depth: Depth) -> StateReport:
+    report = _verify_records(trees, own, machine, prefix, depth)
     if not report.position.index:
         raise WrongState("the state is empty because no log entry was ever applied to it")
     machine.check(trees)
     return report
 
 
-def _verify_records(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: bytes | None) -> StateReport:
-    """If `prefix` is None, the report need not summarize the content, which saves reading it in key order."""
+def _verify_records(
+    trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: bytes, depth: Depth
+) -> StateReport:
     txn, tree = trees.txn, own[STATE]
     if not applied_metadata.check(txn, tree, machine.name):
         raise StateDamaged("the record of the state's format is missing")
@@ -186,11 +201,11 @@ def _verify_records(trees: Trees, own: Mapping[str, Tree], machine: Inspector, p
             f" {machine.version}; upgrade oarlock first"
         )
     check_trees(Trees(txn, {**trees.named, **own}), (applied_metadata.CHECK, *idempotency.CHECKS))
-    if prefix is None and machine.tree_checks:
+    content = NOT_SUMMARIZED
+    if depth is Depth.RECORDS and machine.tree_checks:
         check_trees(trees, machine.tree_checks)
-        content = ContentSummary(0, "")
-    else:
-        content = machine.verify_content(trees, prefix or b"")
+    elif depth is not Depth.PAGES:
+        content = machine.verify_content(trees, prefix)
     written_ms, placed = applied_metadata.read_last_write_ms(txn, tree), applied_metadata.read_configuration(txn, tree)
     access, archived_revision = read_auth_state(txn, tree), applied_metadata.read_archived_revision(txn, tree)
     return StateReport(

@@ -8,10 +8,12 @@ from pathlib import Path
 
 import httpx
 import pytest
+from tests.support.backup_files import damaged_backup
 from tests.unit.cli.support import run
 from tests.unit.machine.support import OLD
 
 from oarlock.admin import client
+from oarlock.cli.backup import backup_file
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE
 
 BACKUP = gzip.decompress(OLD.read_bytes())
@@ -80,6 +82,23 @@ def test_bootstrap_verifies_the_restored_data_against_the_backup(
     assert done.exit_code == code, done.stderr
     assert message in done.stderr
     assert run("cluster", "bootstrap", "--prefix", "a", "--token-file", "token").exit_code == USAGE
+
+
+@pytest.mark.parametrize("status", [200, 503], ids=["release 0.3.0", "no status"])
+def test_large_backup_is_verified_by_the_command_unless_the_member_is_known_to_do_it(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, status: int
+) -> None:
+    def respond(request: httpx.Request) -> httpx.Response:
+        assert request.url.path == "/admin/status"
+        return httpx.Response(status, json=IDLE)
+
+    (tmp_path / "token").write_text("secret")
+    (tmp_path / "backup").write_bytes(damaged_backup())
+    monkeypatch.setattr(backup_file, "LARGE_BYTES", 0)
+    monkeypatch.setattr(client, "http_client", lambda *_: httpx.Client(transport=httpx.MockTransport(respond)))
+    done = run("cluster", "bootstrap", "--from", str(tmp_path / "backup"), "--token-file", str(tmp_path / "token"))
+    assert done.exit_code == FAILED
+    assert "'account' does not match its digest" in done.stderr
 
 
 IDLE = {
