@@ -141,7 +141,7 @@ async def test_stream_reports_its_own_revision_if_the_store_changes_before_its_f
 @pytest.mark.usefixtures("short_pages")
 async def test_count_continues_at_its_revision_in_the_new_state(member: RunningMember, newer: Any) -> None:
     revision = member.node.revision
-    asked = Asked(member, "/v1/kv?count_only=true", newer)
+    asked = Asked(member, "/v1/kv?prefix=k&count_only=true", newer)
     assert json.loads(await asked.response()) == {"count": len(KEYS), "revision": revision}
 
 
@@ -157,7 +157,7 @@ async def test_removed_member_ends_a_stream_with_an_error(member: RunningMember)
 
 
 @pytest.mark.usefixtures("short_pages")
-@pytest.mark.parametrize(("path", "accept"), [("/v1/kv", NDJSON), ("/v1/kv?count_only=true", b"")])
+@pytest.mark.parametrize(("path", "accept"), [("/v1/kv", NDJSON), ("/v1/kv?prefix=k&count_only=true", b"")])
 async def test_scan_stops_when_the_client_disconnects(member: RunningMember, path: str, accept: bytes) -> None:
     """Rule 33: else who asks and leaves would keep a processor busy."""
     asked = Asked(member, path, lambda: True, accept=accept)

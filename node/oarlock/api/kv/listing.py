@@ -82,13 +82,12 @@ class ListRoutes:
             if head_only and (streamed or query.count_only):  # No header depends on the keys.
                 kind = _STREAMED if streamed else (JSON, NO_STORE)
                 return await _respond_head(send, [*common, *kind])
-            page = await selection.page(after, limit, PARTS if streamed or query.count_only else 1)
+            if query.count_only:
+                body = CountResponse(await selection.count_after(after), selection.revision)
+                return await _respond_json(send, common, body, reader.usage)
+            page = await selection.page(after, limit, PARTS if streamed else 1)
             if streamed:
                 return await _stream_items(send, common, selection, page, limit, query.keys_only, reader.usage)
-            if query.count_only:
-                count = page.count + (await selection.count_after(page.after) if page.more else 0)
-                body = CountResponse(count, page.revision)
-                return await _respond_json(send, common, body, reader.usage)
         link: OptionalText = UNSET
         if page.more:
             link = _next_link(parameters, page.after, page.revision)

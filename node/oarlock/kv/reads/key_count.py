@@ -17,10 +17,14 @@ from oarlock.machine import Trees
 from oarlock.machine.records import has_checksums
 
 
-def stored_key_count(trees: Trees) -> int | None:
-    """Returns the number of existing keys in constant time, or None if they have not been counted yet."""
+def stored_key_count(trees: Trees, revision: int | None = None) -> int | None:
+    """Returns the number of existing keys in constant time, or None if they have not been counted yet.
+
+    The number is stored only for the current revision, so the result is also None for any other `revision`.
+    """
     metadata = read_metadata(trees)
-    return metadata.key_count if metadata.counted_to == ALL_COUNTED else None
+    is_known = metadata.counted_to == ALL_COUNTED and revision in (None, metadata.revision)
+    return metadata.key_count if is_known else None
 
 
 def is_due(trees: Trees) -> bool:

@@ -39,6 +39,11 @@ class RangeCounts:
         if state is not self._state:
             self._cached_counts, self._state = {}, state
 
+    def use_stored_count(self, view: View, key: bytes, end: bytes) -> None:
+        """Caches the range's count if the store records it. See `View.stored_count`."""
+        if (total := view.stored_count(key, end)) is not None:
+            _cache_entry(self._starts(view, end), key, total, MAX_STARTS)
+
     async def count(self, view: View, key: bytes, end: bytes, after: bytes, counted: int) -> int:
         """Returns the number of keys in the range from `key` to `end`.
 
@@ -46,8 +51,7 @@ class RangeCounts:
         """
         if view.changes is not None or max(len(key), len(end)) > MAX_KEY_BYTES + 1:
             return counted + await view.count_keys(key, end, after)
-        starts = self._cached_counts.pop((view.revision, end), {})
-        _cache_entry(self._cached_counts, (view.revision, end), starts, MAX_RANGES)
+        starts = self._starts(view, end)
         total = await _count_from_earlier_start(view, key, starts, MAX_GAP_PAGES + counted // KEYS_PER_GAP_PAGE)
         if total is None:
             total = counted + await view.count_keys(key, end, after)
@@ -55,6 +59,11 @@ class RangeCounts:
         if after:
             _cache_entry(starts, after + b"\0", total - counted, MAX_STARTS)
         return total
+
+    def _starts(self, view: View, end: bytes) -> dict[bytes, int]:
+        starts = self._cached_counts.get((view.revision, end), {})
+        _cache_entry(self._cached_counts, (view.revision, end), starts, MAX_RANGES)
+        return starts
 
 
 async def _count_from_earlier_start(view: View, key: bytes, starts: dict[bytes, int], max_pages: int) -> int | None:

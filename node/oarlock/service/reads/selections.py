@@ -63,12 +63,14 @@ class Selection:
     def __init__(self, view: View, query: RangeQuery, counts: RangeCounts) -> None:
         self._view, self._query, self._counts = view, query, counts
         self._sorted: SortedItems | None = None
+        self.revision = view.revision
         self.count = 0
         self.more = False
 
     def pages(self) -> AsyncIterator[Sequence[KeyValue]]:
         """Yields the selected items. No page is empty. Raises ResultTooLarge and the errors of `PinnedReader`."""
         query = self._query
+        self._counts.use_stored_count(self._view, query.key, query.end)
         if query.order is not None and query.end != ONE_KEY and not query.count_only:
             return self._sorted_pages(query.order)
         if query.filter is not None and not query.count_only:
@@ -88,7 +90,9 @@ class Selection:
 
     async def count_after(self, after: bytes) -> int:
         """Returns the number of keys that are in the range and sort after `after`."""
-        return await self._view.count_keys(self._query.key, self._query.end, after)
+        view, query = self._view, self._query
+        stored = None if after else view.stored_count(query.key, query.end)
+        return await view.count_keys(query.key, query.end, after) if stored is None else stored
 
     async def _plain_pages(self) -> AsyncIterator[Sequence[KeyValue]]:
         view, query = self._view, self._query

@@ -17,7 +17,8 @@ from typing import Final, NamedTuple
 
 from oarlock import kv
 from oarlock.kv import KeyValue, Page
-from oarlock.kv.key_ranges import ONE_KEY
+from oarlock.kv.key_ranges import NO_END, ONE_KEY
+from oarlock.kv.reads.key_count import stored_key_count
 from oarlock.kv.reads.query import MAX_PAGE_KEYS, PAGE_BYTES
 from oarlock.machine import Trees
 from oarlock.machine.interruption import current
@@ -134,6 +135,17 @@ class View(NamedTuple):
             after, more = page.after, page.more
             if page.items:
                 yield page.items
+
+    def stored_count(self, key: bytes, end: bytes) -> int | None:
+        """Returns the number of keys in a range without reading them, or None if the store does not record it.
+
+        The store records the number of all keys at its current revision. Call this method before the request waits for
+        anything, because the next write ends that revision.
+        """
+        if key > b"\0" or end != NO_END or self.changes is not None:  # No key is empty.
+            return None
+        with self.reader.trees() as trees:
+            return stored_key_count(trees, self.revision)
 
     async def count_keys(self, key: bytes, end: bytes, after: bytes) -> int:
         """Returns the number of keys that are in a range and sort after `after`."""
