@@ -23,6 +23,7 @@ from tests.support.state_machine_driver import Driver
 from oarlock import Machine, Table, command
 from oarlock.cli.backup_check import check_backup
 from oarlock.kv import KvMachine, encode_delete, encode_put, list_page
+from oarlock.machine.integrity import page_check
 from oarlock.machine.integrity.verify import CHECK_ERRORS, Verdict, inspect
 from oarlock.machine.restore import restore
 from oarlock.raft.types import Configuration
@@ -118,3 +119,30 @@ def test_backup_counts_as_verified_only_if_a_restore_accepts_it(tmp_path: Path, 
             rejected += 1
             assert check_backup(path).kind != "intact", offset
     assert rejected > 75
+
+
+def test_fast_check_of_an_overflow_page_finds_what_the_verifier_finds(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Flips bits in a node that refers to an overflow page, and in that page's header."""
+    path = tmp_path / "backup"
+    with closing(Driver(tmp_path / "state", KvMachine())) as driver:
+        driver.version(5)
+        driver.commands(*(encode_put(key, key * 3500) for key in (b"a", b"b", b"c")))
+        driver.environment.copy_to(path)
+    intact = path.read_bytes()
+    (page_bytes,) = struct.unpack_from("=I", intact, 48)
+    if page_bytes > 4096:
+        pytest.skip("values of this size have no overflow page on this host")
+    page = intact.index(b"b" * 3500) // page_bytes
+    (extent,) = [at for at in range(0, len(intact) - 22, 2) if struct.unpack_from("=Q8xQ", intact, at) == (page, 1)]
+    found = 0
+    for offset in (*range(extent - 20, extent + 24), *range(page * page_bytes, page * page_bytes + 24)):
+        for mask in (1, 2, 16):
+            path.write_bytes(intact[:offset] + bytes([intact[offset] ^ mask]) + intact[offset + 1 :])
+            problems = page_check.page_problems(path)
+            with monkeypatch.context() as patch:
+                patch.setattr(page_check._PageVerifier, "_accept_extent", lambda *_: False)
+                assert problems == page_check.page_problems(path), (offset, mask)
+            found += bool(problems)
+    assert found > 100

@@ -20,12 +20,13 @@ from operator import lt
 from pathlib import Path
 from typing import Any
 
-from lmdb.verify import F_BIGDATA, _Verifier
+from lmdb.verify import F_BIGDATA, P_OVERFLOW, _Verifier
 
 _NODE = struct.Struct("=IHH")  # the size of the data, the flags and the size of the key
 _NODE_BYTES = _NODE.size
 _HEADER = struct.Struct("=20xHH")  # the size of the node pointers, and the start of the nodes after the header
 _EXTENT = struct.Struct("=QQQ")  # the first page, the transaction ID and the number of pages
+_OVERFLOW_HEADER = struct.Struct("=QQxxHI")  # the page's number, transaction ID and flags, and the number of pages
 
 
 def _packed_nodes(page: bytes, *, is_leaf: bool) -> tuple[list[bytes], list[int]] | None:
@@ -80,10 +81,33 @@ class _PageVerifier(_Verifier):
             return
         ctx["entries"] += len(keys) - len(flagged)
         ctx["last_key"] = keys[-1]
+        starts = memoryview(buf)[_HEADER.size :].cast("H")
         for index in flagged:
-            start = self._node_off(buf, 0, index)  # type: ignore[no-untyped-call]
+            start = _HEADER.size + starts[index]
             size, flags, key_size = _NODE.unpack_from(buf, start)
+            data_start = start + _NODE_BYTES + key_size + key_size % 2
+            if flags == F_BIGDATA and self._accept_extent(ctx, buf, data_start, size):
+                continue
             self._leaf_value(ctx, pgno, index, buf, start, flags, key_size, size, keys[index])  # type: ignore[no-untyped-call]
+
+    def _accept_extent(self, ctx: Any, buf: bytes, offset: int, size: int) -> bool:
+        """Counts a value that has exactly one overflow page, if that page is intact. Otherwise returns False.
+
+        Unlike the verifier, this method reads only the page's header.
+        """
+        page, _, count = _EXTENT.unpack_from(buf, offset)
+        page_bytes, start = self.psize, page * self.psize
+        is_inside = 2 <= page < self.next_pgno and start + page_bytes <= self.filesize
+        if count != 1 or size > page_bytes - _HEADER.size or not is_inside or self.live[page]:
+            return False
+        header = os.pread(self.f.fileno(), _HEADER.size, start).ljust(_HEADER.size, b"\0")
+        number, transaction, flags, count = _OVERFLOW_HEADER.unpack(header)
+        if number != page or flags != P_OVERFLOW or count != 1 or transaction > self.meta.txnid:
+            return False
+        self.live[page] = 1
+        ctx["overflow"] += 1
+        ctx["entries"] += 1
+        return True
 
     def _bigdata(self, ctx: Any, pgno: int, i: int, buf: bytes, doff: int, dsize: int, want_bytes: bool) -> Any:
         """Checks a value of `dsize` bytes as if it filled its extent. An extent that is too small is still an error."""
@@ -100,6 +124,9 @@ class _WorkingFileVerifier(_PageVerifier):
 
     meta_pages = b""
     free_list_only = False
+
+    def _accept_extent(self, ctx: Any, buf: bytes, offset: int, size: int) -> bool:
+        return not self.meta_pages and super()._accept_extent(ctx, buf, offset, size)  # See `_bigdata`.
 
     def _bigdata(self, ctx: Any, pgno: int, i: int, buf: bytes, doff: int, dsize: int, want_bytes: bool) -> Any:
         """In an open file, counts the pages of a value without reading them, so that the transaction stays short."""
