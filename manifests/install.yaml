@@ -404,6 +404,12 @@ spec:
                     maxItems: 256
                     type: array
                 type: object
+              autoDefragment:
+                description: Whether a member defragments its state file automatically
+                  when most of the file is free. If unset, it does. A requested defragmentation
+                  is not affected. Images with Oarlock up to 0.4.0 ignore this field.
+                  Disabling or re-enabling it starts a rolling update.
+                type: boolean
               bootstrap:
                 description: Initial data of the cluster. If unset, the cluster starts
                   empty. This field is ignored after the cluster has been bootstrapped.

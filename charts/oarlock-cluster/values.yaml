@@ -86,6 +86,11 @@ maxTxnOps: null
 # up to 0.3.0 always keep them. A change starts a rolling update.
 retainSnapshots: null
 
+# Whether a member defragments its state file automatically when most of the file is free. If unset, it does. A
+# requested defragmentation is not affected. Images with Oarlock up to 0.4.0 ignore this field. Disabling or re-enabling
+# it starts a rolling update.
+autoDefragment: null
+
 # If true, the cluster keeps its active cluster version after an upgrade, so that the members can return to the previous
 # image. Set this field before or together with the new image, and remove it to make the upgrade final. Images up to
 # 0.3.0 ignore this field. A change starts a rolling update.

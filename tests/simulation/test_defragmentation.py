@@ -172,6 +172,28 @@ def test_members_defragment_automatically_one_at_a_time_and_the_leader_last(firs
         assert leader.state.path.stat().st_size < 400_000
 
 
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_member_without_automatic_defragmentation_delays_no_peer_and_defragments_on_request(role: str) -> None:
+    with running_cluster(0, defragment_min_bytes=700_000, defragment_after_seconds=4.0) as cluster:
+        member = cluster.followers[0]
+        member.kill()
+        member.settings["auto_defragment"] = False
+        member.start()
+        cluster.until(lambda: member.node is not None and member.node.ready)
+        if role == "leader":
+            cluster.transfer(member)
+        for value in (bytes(800_000), b"small"):
+            put(cluster, "key", value)
+        compact(cluster)
+        others = [other for other in cluster.members if other is not member]
+        cluster.until(lambda: all(other.node.metrics.defragmentations for other in others), 60)
+        cluster.sleep(10)
+        assert (cluster.leader is member) == (role == "leader")
+        assert member.node.metrics.defragmentations == 0
+        before, after = cluster.on(member, lambda node: node.defragment())
+        assert before > 800_000 > 400_000 > after
+
+
 def test_retained_snapshots_of_an_idle_member_shrink_too() -> None:
     with running_cluster(0, 2, keep_revisions=None) as cluster:
         member = cluster.followers[0]

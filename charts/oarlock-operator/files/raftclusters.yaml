@@ -255,6 +255,11 @@ spec:
                 description: Whether each member keeps two snapshots, from which it can repair its state without a peer. They
                   need a larger volume. If unset or `auto`, a member keeps them if it is the only voter or its state is small
                   (up to 256 to 384 MiB). Images up to 0.3.0 always keep them. A change starts a rolling update.
+              autoDefragment:
+                type: boolean
+                description: Whether a member defragments its state file automatically when most of the file is free. If unset,
+                  it does. A requested defragmentation is not affected. Images with Oarlock up to 0.4.0 ignore this field.
+                  Disabling or re-enabling it starts a rolling update.
               holdClusterVersion:
                 type: boolean
                 description: If true, the cluster keeps its active cluster version after an upgrade, so that the members can

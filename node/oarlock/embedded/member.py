@@ -96,6 +96,7 @@ class Member(Generic[M]):
     * `hold_cluster_version`: if True, the cluster keeps its version, so that you can undo an upgrade of Oarlock.
     * `hold_class_version`: if True, a new version of your class is not activated, so that you can roll it back.
     * `retain_snapshots`: whether the member keeps snapshots beside its state, like `oarlock serve --retain-snapshots`.
+    * `auto_defragment`: if False, the member defragments its state file only on request.
 
     The constructor raises `ValueError` for an invalid scope, index, time limit or `retain_snapshots`, or for a
     missing or invalid token. It raises `OSError` if `token_file` cannot be read.
@@ -122,6 +123,7 @@ class Member(Generic[M]):
         hold_cluster_version: bool = False,
         hold_class_version: bool = False,
         retain_snapshots: Literal["auto", "always", "never"] = "auto",
+        auto_defragment: bool = True,
     ) -> None:
         """Configures the member. The data directory is not opened before `start`."""
         check_scope(scope)
@@ -147,6 +149,7 @@ class Member(Generic[M]):
             hold_cluster_version=hold_cluster_version,
             hold_class_version=hold_class_version,
             retain_snapshots=RetainSnapshots(retain_snapshots),
+            auto_defragment=auto_defragment,
         )
         typed = TypedMachine(machine, _parse_skip(skip))
         self._lifecycle = Lifecycle(typed, settings, join, bootstrap=bootstrap, timeout=timeout, metrics=metrics)

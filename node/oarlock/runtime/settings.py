@@ -141,6 +141,13 @@ class NodeSettings:
         " snapshot only when a peer or a client needs one. Below cluster version 5, it always keeps them.",
         default=RetainSnapshots.AUTO,
     )
+    auto_defragment: bool = option(
+        "--auto-defragment",
+        Section.RAFT,
+        "Defragment the state file automatically when most of it is free. This option does not affect"
+        " `oarlock member defragment`.",
+        default=True,
+    )
     keep_history_seconds: int = option(
         "--keep-history-seconds",
         Section.HISTORY,

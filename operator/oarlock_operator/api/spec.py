@@ -539,6 +539,15 @@ class Spec(Model):
             "is small (up to 256 to 384 MiB). Images up to 0.3.0 always keep them. A change starts a rolling update."
         ),
     ] = None
+    auto_defragment: Annotated[
+        bool | None,
+        Usage(variable="OARLOCK_AUTO_DEFRAGMENT", omit=True),
+        Field(
+            description="Whether a member defragments its state file automatically when most of the file is free. If "
+            "unset, it does. A requested defragmentation is not affected. Images with Oarlock up to 0.4.0 ignore "
+            "this field. Disabling or re-enabling it starts a rolling update."
+        ),
+    ] = None
     hold_cluster_version: Annotated[
         bool | None,
         Usage(variable="OARLOCK_HOLD_CLUSTER_VERSION", omit=False),

@@ -105,6 +105,11 @@ def test_invalid_snapshot_policy_is_rejected(tmp_path):
         configured(tmp_path, local_urls(1), retain_snapshots=True)
 
 
+def test_automatic_defragmentation_can_be_turned_off(tmp_path):
+    assert configured(tmp_path, local_urls(1))._lifecycle.settings.auto_defragment
+    assert not configured(tmp_path, local_urls(1), auto_defragment=False)._lifecycle.settings.auto_defragment
+
+
 def test_local_member_accepts_the_command_as_a_keyword_and_validates_the_wait():
     with LocalMember(Jobs) as member:
         member.do(command=Jobs.add, count=1)

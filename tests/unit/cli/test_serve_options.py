@@ -28,6 +28,11 @@ def test_defaults_of_the_options_are_the_defaults_of_the_fields(tmp_path: Path) 
     assert (configuration.settings, configuration.limits) == (DEFAULTS, Limits())
 
 
+def test_automatic_defragmentation_can_be_turned_off(tmp_path: Path) -> None:
+    assert configured(tmp_path, "--request-memory-mib=512").settings.auto_defragment
+    assert not configured(tmp_path, "--no-auto-defragment").settings.auto_defragment
+
+
 def test_values_are_converted_to_seconds_and_bytes(tmp_path: Path) -> None:
     options = "--heartbeat-ms=100 --election-timeout-ms=300 --log-tail-mib=3 --request-timeout-ms=2500 --no-console"
     configuration = configured(tmp_path, f"{options} --request-memory-mib=64")

@@ -89,7 +89,7 @@ class Defragmenter:
         if self._task is not None:
             return
         turns.stage = Stage.IDLE
-        if self._obstacle(environment):
+        if not self._context.settings.auto_defragment or self._obstacle(environment):
             return
         pages = environment.page_usage()
         fragmented = schedule.is_fragmented(pages.copy, pages.spare, tuning.defragment_min_bytes)
