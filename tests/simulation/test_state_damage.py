@@ -276,7 +276,7 @@ def test_zeroed_main_or_meta_page_is_repaired_without_an_exit(tree: str, finder:
         elif finder == "write":
             assert cluster.call(member, "PUT", "/v1/kv/other", b"value").status in (201, 503)
         else:
-            member.loop.call_soon(driver(member).checkpoints._start, None)
+            member.loop.call_soon(driver(member).state.checkpoints._start, None)
         assert_repaired(cluster, member, damaged)
         assert member.node is node
 

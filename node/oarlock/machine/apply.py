@@ -158,6 +158,28 @@ class ApplyJob:
         """What `commit` would return. No client may see these results before the commit."""
         return self._results
 
+    def finish(self) -> AppliedState:
+        """Writes the job's metadata, as the first part of `commit`. After any other call, the job must be aborted."""
+        with convert_space_errors:
+            self._session.finish()
+            applied_metadata.write_position(self._txn, self._own.state, self._position)
+            if self._written_ms > 0 and self._position.cluster_version >= WRITE_TIME_SINCE:
+                applied_metadata.write_last_write_ms(self._txn, self._own.state, self._written_ms)
+            if self._keeps_large_results:
+                applied_metadata.write_result_bytes(self._txn, self._own.state, self._records.kept_bytes)
+            if self._placed is not self._before.placed:
+                applied_metadata.write_configuration(self._txn, self._own.state, self._placed)
+            head, origin = self._machine.head(self._trees), self._before.origin
+            if head.class_version != self._before.head.class_version:
+                before = applied_metadata.state_hash(self._before.position, b"", self._before.head)
+                origin = applied_metadata.ClassOrigin(head.class_version, before)
+                applied_metadata.write_origin(self._txn, self._own.state, origin)
+            legacy_calls_end = self._before.legacy_calls_end
+            if self._activation_index and head.class_version:
+                legacy_calls_end = self._activation_index
+                applied_metadata.write_legacy_calls_end(self._txn, self._own.state, legacy_calls_end)
+        return AppliedState(self._position, self._placed, head, origin, self._access.state, legacy_calls_end)
+
     def commit(self) -> list[list[Result]]:
         """Commits the job atomically, and returns one list of results for each applied entry, in order.
 
@@ -169,24 +191,8 @@ class ApplyJob:
         if self._state != "done":
             raise RuntimeError(f"cannot commit an apply job that is {self._state}")
         try:
+            applied_state = self.finish()
             with convert_space_errors:
-                self._session.finish()
-                applied_metadata.write_position(self._txn, self._own.state, self._position)
-                if self._written_ms > 0 and self._position.cluster_version >= WRITE_TIME_SINCE:
-                    applied_metadata.write_last_write_ms(self._txn, self._own.state, self._written_ms)
-                if self._keeps_large_results:
-                    applied_metadata.write_result_bytes(self._txn, self._own.state, self._records.kept_bytes)
-                if self._placed is not self._before.placed:
-                    applied_metadata.write_configuration(self._txn, self._own.state, self._placed)
-                head, origin = self._machine.head(self._trees), self._before.origin
-                if head.class_version != self._before.head.class_version:
-                    before = applied_metadata.state_hash(self._before.position, b"", self._before.head)
-                    origin = applied_metadata.ClassOrigin(head.class_version, before)
-                    applied_metadata.write_origin(self._txn, self._own.state, origin)
-                legacy_calls_end = self._before.legacy_calls_end
-                if self._activation_index and head.class_version:
-                    legacy_calls_end = self._activation_index
-                    applied_metadata.write_legacy_calls_end(self._txn, self._own.state, legacy_calls_end)
                 if self._shared is None:
                     self._txn.commit()
                 else:
@@ -196,7 +202,7 @@ class ApplyJob:
             self.abort()
             raise
         self._state = "committed"
-        self._on_end(AppliedState(self._position, self._placed, head, origin, self._access.state, legacy_calls_end))
+        self._on_end(applied_state)
         return self._results
 
     def abort(self) -> None:

@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from msgspec import Struct
 
 from oarlock.machine.command import Result
-from oarlock.machine.errors import CannotApply
+from oarlock.machine.errors import CannotApply, StateDamaged
 from oarlock.machine.interruption import never
 from oarlock.machine.trees import Tree as Tree
 from oarlock.machine.trees import Trees as Trees
@@ -127,6 +127,9 @@ class Session(Protocol):
         """Writes the data that the session kept in memory. It is called once, immediately before the commit."""
 
 
+OnDamage = Callable[[StateDamaged], object]
+
+
 class LeaderState(Protocol):
     """State that only the leader keeps, outside the log, such as lease deadlines (safety rule 29, lease timing).
 
@@ -137,10 +140,11 @@ class LeaderState(Protocol):
     def start_term(self, term: int, now: float) -> None:
         """Resets this object for a new term. It is called when the leader has committed the first entry of `term`."""
 
-    def due_commands(self, trees: Trees, now: float) -> list[bytes]:
+    def due_commands(self, trees: Trees, now: float, on_damage: OnDamage) -> list[bytes]:
         """Returns the commands that the leader should propose now, such as the revocations of expired leases.
 
         This method is called about ten times per second, but only after an entry of the leader's term has been applied.
+        It passes a damaged record to `on_damage`, and continues with the other records.
         """
 
     def handle_request(

@@ -304,6 +304,7 @@ class Driver:
         self.state.applier.halt()
         if self.execution is not None:
             self.execution.stop()
+        self.data.trial.stop()
         self.replica.stop()
         self.admission.reject(stopping(), self.now())
         self._deliver(self.replica.outputs.take())
@@ -333,6 +334,8 @@ class Driver:
             self.admission.admit(self.now())
         if self.execution is not None:
             self.execution.step()
+        if replica.writes.needs_trial:
+            data.trial.step()
         now = self.now()
         work = replica.iterate(now, self.context.host.wall_ms)
         ready = work.ready
@@ -413,7 +416,7 @@ class Driver:
         except Exception as e:
             self._halt_on_error(e)
             return
-        if self.replica.has_work() or self.admission.waiting:
+        if self.replica.has_work() or self.admission.waiting or self.replica.writes.needs_trial:
             self.wake()
         else:
             self._changes.check_for_changes(self.core)
@@ -479,7 +482,7 @@ class Driver:
             self._callbacks.changed()
         if self.execution is not None:
             self.execution.applied()
-        if not self._iteration_scheduled and replica.has_work():
+        if not self._iteration_scheduled and (replica.has_work() or replica.writes.needs_trial):
             self.wake()
 
     def _on_state_replaced(self) -> None:

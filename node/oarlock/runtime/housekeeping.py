@@ -135,17 +135,24 @@ async def _save_auth_switch(node: Node) -> None:
 
 async def _measure_disk(node: Node) -> None:
     node.identity_writer.save_divergence(node.participation.disabled)
-    node.disk.free_bytes = await _free_bytes(node)
+    await _measure_free_bytes(node)
 
 
-async def _free_bytes(node: Node) -> int:
-    """Returns the free disk space, minus the space saved by snapshot compression.
+async def _measure_free_bytes(node: Node) -> None:
+    """Measures the free disk space, minus the space saved by snapshot compression, and looks for the state file.
 
     The saved space is reserved for the next snapshot, under safety rule 19 (snapshot retention). The result is negative
-    if other files have used part of the reserved space.
+    if other files have used part of the reserved space. Both checks share one call of a thread, which is most of their
+    cost on an idle member.
     """
-    free = await asyncio.to_thread(node.directory.free_bytes)
-    return free if node.driver is None else free - node.driver.data.snapshots.compressor.saved_bytes
+    if (driver := node.driver) is None:
+        node.disk.free_bytes = await asyncio.to_thread(node.directory.free_bytes)
+        return
+    state, environment = driver.state, driver.environment
+    free, is_lost = await asyncio.to_thread(lambda: (node.directory.free_bytes(), state.checkpoints.is_file_lost()))
+    node.disk.free_bytes = free - driver.data.snapshots.compressor.saved_bytes
+    if not driver.halted:
+        state.note_lost(environment, is_lost=is_lost)
 
 
 def _wanted_bytes(node: Node) -> int:
@@ -184,7 +191,7 @@ async def discard_quarantines(node: Node, wanted_bytes: int) -> None:
             why="the disk is low on space, and the quarantined data is not needed",
         )
         node.disk.quarantines = tuple(kept for kept in node.disk.quarantines if kept is not quarantine)
-        node.disk.free_bytes = await _free_bytes(node)
+        await _measure_free_bytes(node)
 
 
 async def _manage_disk_space(node: Node, driver: Driver, *, checks_files: bool) -> None:

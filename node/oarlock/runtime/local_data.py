@@ -7,7 +7,7 @@ the callback.
     log_tail        the log, with its writer thread
     snapshots       the snapshots, and their transfer
     Replacer        the procedure that replaces the state file
-    repair, divergence, defragmenter, scrubber
+    repair, divergence, defragmenter, trial, scrubber
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ from oarlock.runtime.snapshots.snapshotter import Snapshotter
 from oarlock.runtime.startup.crash_recovery import StartupState
 from oarlock.runtime.state.scrubber import Scrubber
 from oarlock.runtime.state.state_file import StateCallbacks, StateFile
+from oarlock.runtime.state.write_trial import TrialProposer
 from oarlock.storage.segment import RAISED_FORMAT_VERSION
 
 
@@ -102,6 +103,7 @@ class LocalData:
         )
         self.divergence = DivergenceRepair(context, replica, state, log_tail, snapshots, self.fetch)
         self.defragmenter = Defragmenter(context, replica, state, log_tail, snapshots, replacer)
+        self.trial = TrialProposer(context, replica, state)
         self.scrubber = Scrubber(
             context,
             replica,
@@ -197,6 +199,7 @@ class LocalData:
     def _on_integrity_changed(self) -> None:
         integrity, loop = self.state.integrity, self._context.loop
         self._replica.writes.is_stalled = integrity.is_stalled
+        self._replica.writes.needs_trial |= bool(integrity.damaged)  # The next step of `trial` clears it.
         self.note_can_serve()
         if integrity.damaged:
             self.repair.start()

@@ -34,6 +34,7 @@ State = Literal[
     "Draining",
 ]
 
+DISK_FULL = "the disk is full"
 LAG_ENTRIES = 10_000  # A voter is Lagging if it is more than this many entries behind the known commit index.
 
 
@@ -217,7 +218,9 @@ def _storage_failure(participation: Participation, driver: Driver | None) -> str
         return participation.log_summary.failure
     if participation.disabled is not None and participation.disabled.state != "Frozen":
         return participation.disabled.why
-    return "the disk is full" if driver is not None and driver.data.log_tail.disk_full else None
+    if driver is not None and driver.state.is_lost:
+        return "the state file was deleted or replaced, and the member has not written a new one yet; do not kill it"
+    return DISK_FULL if driver is not None and driver.data.log_tail.disk_full else None
 
 
 def _peers(driver: Driver, now: float) -> dict[NodeId, PeerReplicationStatus]:

@@ -102,6 +102,10 @@ class FileSystem(Protocol):
         """Returns a number that stays the same for a file, and that most likely differs for a copy of it."""
         ...
 
+    def has_name(self, handle: int, path: Path) -> bool:
+        """Returns False if the open file has been deleted, moved away from `path`, or replaced by another file."""
+        ...
+
     def exists(self, path: Path) -> bool: ...
 
     def is_directory(self, path: Path) -> bool: ...
@@ -193,6 +197,12 @@ class RealFiles:
 
     def inode(self, handle: int) -> int:
         return os.fstat(handle).st_ino
+
+    def has_name(self, handle: int, path: Path) -> bool:
+        try:
+            return os.path.samestat(os.fstat(handle), path.stat())
+        except (FileNotFoundError, NotADirectoryError):
+            return False
 
     def exists(self, path: Path) -> bool:
         return os.path.lexists(path)

@@ -271,6 +271,9 @@ class SimulatedFiles:
     def inode(self, handle: int) -> int:
         return 0  # A simulated disk is only ever copied as a whole, like a volume snapshot.
 
+    def has_name(self, handle: int, path: Path) -> bool:
+        return self.exists(path)
+
     def free_bytes(self, path: Path) -> int:
         return 2**40 if self.capacity_bytes is None else max(0, self.capacity_bytes - self.used_bytes())
 

@@ -158,8 +158,9 @@ class ClusterService:
 
 
 def listed_alarms(status: NodeStatus) -> list[int]:
-    """Adds the repair alarm, which fails no probe, because the repaired member serves correct data."""
-    return sorted({*active_alarms(status), *([pb.CORRUPT] if status.storage.repair_alarm else [])})
+    """Adds the alarms that fail no probe, because the member still serves correct data or repairs itself."""
+    is_corrupt = status.storage.repair_alarm or status.storage.integrity != "intact"
+    return sorted({*active_alarms(status), *([pb.CORRUPT] if is_corrupt else [])})
 
 
 def active_alarms(status: NodeStatus) -> list[int]:

@@ -10,6 +10,7 @@ from typing import Final
 
 from oarlock.api.overview.observation import MemberReport, Observation, apply_lag, certificate_expiry_ms, name_of
 from oarlock.api.overview.wording import format_duration, sentence
+from oarlock.runtime.status import DISK_FULL
 from oarlock.wire.admin_models import State, StatusResponse
 from oarlock.wire.machine_summary import describe_failed_timers, describe_restriction
 from oarlock.wire.overview_models import OverviewEvent, OverviewProblem, OverviewSample, Severity
@@ -184,7 +185,11 @@ def _state_problems(observation: Observation, status: StatusResponse) -> Iterato
 def _resource_problems(now_ms: int, status: StatusResponse) -> Iterator[OverviewProblem]:
     member, name, storage = status.node_id, status.name, status.storage
     # A disabled member also reports unhealthy storage, with the reason for its state.
-    is_full = not storage.healthy and status.state not in (*_DISABLED, State.COPIED)
+    has_failed = not storage.healthy and status.state not in (*_DISABLED, State.COPIED)
+    is_full = has_failed and storage.failure in (None, DISK_FULL)
+    if has_failed and not is_full:
+        detail = sentence(storage.failure or "")
+        yield _problem("state_damaged", "critical", member, f"{name} has a storage failure", detail)
     if storage.low_on_space or is_full:
         summary = f"{name} has a full disk" if is_full else f"{name} is low on disk space"
         yield _problem("disk_low", "critical", member, summary, f"It has {storage.free_bytes >> 20:,} MiB free.")

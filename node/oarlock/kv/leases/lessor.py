@@ -30,6 +30,8 @@ from oarlock.kv.commands import CheckpointLeases, RevokeLease, decode_operation,
 from oarlock.kv.leases.leases import get_lease, leases_granted_after, may_use_lease, queue_of, read_lease_metadata
 from oarlock.kv.leases.pending_lease_changes import LeaseBacklog
 from oarlock.machine import Result, Status, Trees
+from oarlock.machine.errors import StateDamaged
+from oarlock.machine.interface import OnDamage
 from oarlock.machine.permissions import Permissions
 
 MAX_LOADED: Final = 5_000  # the maximum number of new leases that one call to `due_commands` loads
@@ -78,6 +80,19 @@ class Expiry(NamedTuple):
     ttl_ms: int
 
 
+def _raise(error: StateDamaged) -> None:
+    raise error
+
+
+def _has_ended(trees: Trees, lease: int, on_damage: OnDamage) -> bool:
+    """A damaged lease counts as alive, and must not keep the other leases from expiring."""
+    try:
+        return get_lease(trees, lease) is None
+    except StateDamaged as error:
+        on_damage(error)
+        return False
+
+
 class Lessor:
     def __init__(self) -> None:
         self.start_term(0, 0.0)
@@ -87,6 +102,7 @@ class Lessor:
         self._last_call_at = self._checkpointed_at = now
         self._paused_seconds = 0.0  # total seconds of process pauses, which do not count against any lease
         self._loaded_order = 0  # the `order` (see leases.py) of the last lease that has been loaded
+        self._unloaded: list[tuple[int, int]] = []  # the order and ID of each lease whose record was damaged
         self._expiries: dict[int, Expiry] = {}
         # A heap of (deadline, lease ID). A deadline in the heap may be too early, so `_expiries` is authoritative.
         self._deadlines: list[tuple[float, int]] = []
@@ -98,16 +114,19 @@ class Lessor:
         ] = {}  # the order of each renewed lease whose checkpoint must be cleared
         self._unvisited: list[int] = []  # the leases that the current checkpoint round has not visited yet
 
-    def due_commands(self, trees: Trees, now: float) -> list[bytes]:
+    def due_commands(self, trees: Trees, now: float, on_damage: OnDamage = _raise) -> list[bytes]:
         time = self._lease_time(now)
-        self._load_new_leases(trees, time)
+        try:
+            self._load_new_leases(trees, time, on_damage)
+        except StateDamaged as error:
+            on_damage(error)
         if not self._expiries:
             return []
-        commands = self._revoke_expired(trees, time)
+        commands = self._revoke_expired(trees, time, on_damage)
         renewed = (item for item in self._checkpoints_to_clear.items() if item[0] not in self._in_flight)
         remaining = [(lease, order, 0) for lease, order in islice(renewed, MAX_CLEARED)]
         self._checkpoints_to_clear.clear()  # The other leases are added again when their keepalives are retried.
-        remaining += self._collect_checkpoints(trees, time, now)
+        remaining += self._collect_checkpoints(trees, time, now, on_damage)
         if remaining:
             commands.append(
                 self._propose(CheckpointLeases(self._term, tuple(remaining)), [lease for lease, *_ in remaining])
@@ -205,26 +224,34 @@ class Lessor:
             heapq.heappush(self._deadlines, (expiry.deadline, lease))
         self._expiries[lease] = expiry
 
-    def _load_new_leases(self, trees: Trees, time: float) -> None:
+    def _load_new_leases(self, trees: Trees, time: float, on_damage: OnDamage) -> None:
         """Loads the leases that were granted since the last call, and sets their deadlines.
 
         A deadline is `time` plus the remaining TTL from the lease's checkpoint. Without a checkpoint, the full TTL is
         used.
         """
         metadata = read_lease_metadata(trees)
-        if metadata is None or metadata.order == self._loaded_order:
+        if metadata is None or (metadata.order == self._loaded_order and not self._unloaded):
             return
-        granted = leases_granted_after(trees, self._loaded_order, MAX_LOADED)
-        for order, lease in granted:
-            record = get_lease(trees, lease)
+        granted, unloaded = leases_granted_after(trees, self._loaded_order, MAX_LOADED), []
+        for order, lease in (*self._unloaded, *granted):
+            try:
+                record = get_lease(trees, lease)
+            except StateDamaged as error:
+                on_damage(error)
+                unloaded.append((order, lease))
+                continue
+            if (order, lease) in self._unloaded and (record is None or record.order != order):
+                continue  # The lease has ended since the repair.
             assert record is not None, "the lease order index refers to a missing lease"
             deadline, previous = time + (record.remaining_ms or record.ttl_ms) / 1000, self._expiries.get(lease)
             if previous is not None and previous.order == order:
                 deadline = max(deadline, previous.deadline)
             self._set_expiry(lease, Expiry(deadline, order, record.ttl_ms))
+        self._unloaded = unloaded
         self._loaded_order = granted[-1][0] if len(granted) == MAX_LOADED else metadata.order
 
-    def _revoke_expired(self, trees: Trees, time: float) -> list[bytes]:
+    def _revoke_expired(self, trees: Trees, time: float, on_damage: OnDamage) -> list[bytes]:
         commands: list[bytes] = []
         for _ in range(MAX_EXAMINED):
             if not self._deadlines or self._deadlines[0][0] > time or len(self._revoking) >= MAX_REVOKED:
@@ -236,7 +263,7 @@ class Lessor:
             if expiry.deadline > time:
                 heapq.heappush(self._deadlines, (expiry.deadline, lease))
                 continue
-            if get_lease(trees, lease) is None:
+            if _has_ended(trees, lease, on_damage):
                 del self._expiries[lease]
                 continue
             heapq.heappush(self._deadlines, (time + RECHECK_SECONDS, lease))
@@ -245,7 +272,9 @@ class Lessor:
                 commands.append(self._propose(RevokeLease(lease, self._term, expiry.order), [lease]))
         return commands
 
-    def _collect_checkpoints(self, trees: Trees, time: float, now: float) -> list[tuple[int, int, int]]:
+    def _collect_checkpoints(
+        self, trees: Trees, time: float, now: float, on_damage: OnDamage
+    ) -> list[tuple[int, int, int]]:
         """Examines the next few leases. Repeated calls examine every lease about once a minute.
 
         The method forgets the deadline of each revoked lease. It returns the leases whose TTL is above
@@ -267,7 +296,7 @@ class Lessor:
             expiry = self._expiries.get(lease)
             if expiry is None or lease in self._in_flight:
                 continue
-            if get_lease(trees, lease) is None:
+            if _has_ended(trees, lease, on_damage):
                 del self._expiries[lease]
             elif expiry.ttl_ms > CHECKPOINT_ABOVE_MS and expiry.deadline > time:
                 remaining.append((lease, expiry.order, max(1, int((expiry.deadline - time) * 1000))))

@@ -99,7 +99,7 @@ class LeaderRequests:
             return
         payloads: list[bytes] = []
         with suppress(DamagedState), self._environment().reader() as trees:
-            payloads = leader_state.due_commands(trees, self._context.now())
+            payloads = leader_state.due_commands(trees, self._context.now(), self._environment().on_damage)
         access = self._environment().access
         for payload in payloads:
             try:

@@ -22,6 +22,7 @@ from oarlock.runtime.execution.cluster_clock import ANNOUNCE_SECONDS, ClusterClo
 from oarlock.runtime.execution.pipeline import Pipeline
 from oarlock.runtime.execution.tickets import MAX_WAITING, Tickets
 from oarlock.runtime.host.command_thread import CommandThread, Job
+from oarlock.runtime.replica.forwarding import PendingWrite
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.state.state_file import StateFile
@@ -32,6 +33,7 @@ members restart at the same time, cluster time resumes from the last entry, so t
 downtime itself, the delay is at most this interval."""
 
 DAMAGE_SECONDS = 0.1  # the pause after a damaged row, which a timer would otherwise read in a busy loop
+DAMAGED_OWN_WORK_SECONDS = 1.0  # the interval between the rounds for timers while the state is damaged
 NO_THREAD_SECONDS = 1.0
 MAX_CANCELED = 16 * MAX_WAITING
 
@@ -58,7 +60,7 @@ class ExecutionCoordinator:
         self._term_and_leader = (0, NOBODY)  # the term and the leader in the last step
         self._stopped_waiting: list[Ticket] = []  # the ended waits that have not been reported to the executor yet
         self._limit = TimeLimit(context.settings, self._thread, self._now())
-        self._announced_at = self._not_before = self._now()
+        self._announced_at = self._not_before = self._own_work_at = self._now()
         self._alarm: asyncio.TimerHandle | None = None
         self._alarm_ms = NEVER_MS
 
@@ -133,12 +135,32 @@ class ExecutionCoordinator:
 
     def _execute(self, pipeline: Pipeline) -> None:
         replica = self._replica
+        if self._state.integrity.damaged:
+            self._execute_alone(pipeline)
+            return
         batch = replica.writes.take(self._now())
         if not batch and pipeline.executor.due_ms(replica.pending_class_version, own_work=True) == NEVER_MS:
             return  # This is the case in most iterations, so it is checked before the more expensive conditions.
         time_ms, own_work = self.now_ms(), replica.writes.accepts_growth
         if not batch and pipeline.executor.due_ms(replica.pending_class_version, own_work=own_work) > time_ms:
             return
+        self._start_round(pipeline, batch, time_ms, own_work=own_work)
+
+    def _execute_alone(self, pipeline: Pipeline) -> None:
+        """Runs either one command or the leader's own work, so that a round that meets damage fails nothing else."""
+        replica, time_ms, now = self._replica, self.now_ms(), self._now()
+        own_work = replica.writes.accepts_growth
+        if (
+            now >= self._own_work_at
+            and pipeline.executor.due_ms(replica.pending_class_version, own_work=own_work) <= time_ms
+        ):
+            self._own_work_at = now + DAMAGED_OWN_WORK_SECONDS
+            self._start_round(pipeline, [], time_ms, own_work=own_work)
+        elif batch := replica.writes.take(now, alone=True):
+            self._start_round(pipeline, batch, time_ms, own_work=False)
+
+    def _start_round(self, pipeline: Pipeline, batch: list[PendingWrite], time_ms: int, *, own_work: bool) -> None:
+        replica = self._replica
         if pipeline.executor.due_ms(replica.pending_class_version, own_work=False) <= time_ms:
             self._limit.unguard()  # This round runs a migration, which has no time limit.
         else:
@@ -158,9 +180,8 @@ class ExecutionCoordinator:
         """
         replica, executor = self._replica, pipeline.executor
         due_ms = executor.wake_ms()
-        if executor.due_ms(replica.pending_class_version, own_work=True) < self._alarm_ms and self._may_execute(
-            pipeline
-        ):
+        is_sooner = executor.due_ms(replica.pending_class_version, own_work=True) < self._alarm_ms
+        if is_sooner and self._may_execute(pipeline) and self._now() >= self._own_work_at:
             due_ms = min(due_ms, executor.due_ms(replica.pending_class_version, own_work=replica.writes.accepts_growth))
         if due_ms >= self._alarm_ms:
             return

@@ -16,6 +16,7 @@ Invariants (safety rule 40, execution on the leader):
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -23,7 +24,7 @@ from functools import partial
 from typing import NamedTuple
 
 from oarlock.machine.command import Batch, Result, encode_batch
-from oarlock.machine.errors import is_damage
+from oarlock.machine.errors import StateDamaged, is_damage
 from oarlock.machine.execution import OWN, Assignment, Executor, PlannedEntry, Round
 from oarlock.machine.thread_reader import ThreadReader
 from oarlock.raft.errors import Busy
@@ -34,6 +35,7 @@ from oarlock.runtime.host.command_thread import CommandThread, Job
 from oarlock.runtime.replica.forwarding import PendingWrite
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.state.state_file import StateFile
+from oarlock.runtime.state.write_trial import passes_trial
 
 
 class Running(NamedTuple):
@@ -79,6 +81,7 @@ class Pipeline:
         self._context, self._replica, self._state = context, replica, state
         self._thread, self._writes = thread, replica.writes
         self._outbox: deque[tuple[PlannedEntry, list[PendingWrite]]] = deque()
+        self._trial: asyncio.Task[bool] | None = None  # tries the entries of the finished round on a damaged state
         self._activation = b""
         self._appending = False
         self._newest: Unconfirmed | None = None  # the unlogged results of the round that is being appended
@@ -108,7 +111,7 @@ class Pipeline:
         that were waiting for a quorum to confirm the leadership.
         """
         if self.running is not None and self.running.job.outcome is not None:
-            self._collect(self.running, self.running.job.outcome)
+            self._try_and_collect(self.running, self.running.job.outcome)
         if self._appending:
             self._append()
         if self.idle:
@@ -147,6 +150,9 @@ class Pipeline:
     def discard_round(self) -> None:
         """Abandons the batch that is being executed, and requeues its commands."""
         running, self.running = self.running, None
+        if self._trial is not None:
+            self._trial.cancel()
+            self._trial = None
         if running is not None:
             running.reader.close()
             self._writes.requeue(running.batch)
@@ -159,6 +165,20 @@ class Pipeline:
         for unconfirmed in (*self._unconfirmed, self._newest):
             if unconfirmed is not None:
                 self._writes.requeue([pending for pending, _ in unconfirmed.results])
+
+    def _try_and_collect(self, running: Running, outcome: Round | BaseException) -> None:
+        """On a damaged state, a round fails if its changes cannot be applied. See `state/write_trial.py`."""
+        context, trial = self._context, self._trial
+        if trial is not None:
+            if trial.done():
+                self._trial = None
+                self._collect(running, outcome if trial.result() else StateDamaged("a change needs a damaged record"))
+        elif self._state.integrity.damaged and isinstance(outcome, Round) and outcome.entries:
+            contents = [encode_batch(Batch(context.host.wall_ms(), tuple(e.commands))) for e in outcome.entries]
+            self._trial = context.loop.create_task(passes_trial(context, self._replica, self._state, contents))
+            self._trial.add_done_callback(lambda _: context.wake())
+        else:
+            self._collect(running, outcome)
 
     def _collect(self, running: Running, outcome: Round | BaseException) -> None:
         if running.reader.closed:  # A repair has replaced the state during the round.

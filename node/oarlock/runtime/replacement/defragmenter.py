@@ -38,6 +38,7 @@ from oarlock.storage.errors import StorageError, is_full_disk
 
 POLL_SECONDS = 0.01
 OBSTACLE_POLL_SECONDS = 0.1
+RESCUE_RETRY_SECONDS = 10.0  # the interval between attempts to replace a file that somebody has deleted
 SWEEP_SECONDS = 300.0  # New compactions could otherwise postpone the copy forever.
 # The copy catches up in rounds. Applying then pauses for the entries that arrived during the last round.
 SHORT_ROUND_SECONDS = 0.05
@@ -66,6 +67,7 @@ class Defragmenter:
         self._log_tail, self._snapshots, self._replacer = log_tail, snapshots, replacer
         self._now = context.host.monotonic
         self._schedule = schedule.Schedule(context.settings.tuning.defragment_after_seconds, False, self._now())
+        self._rescue_at = 0.0
         self._task: asyncio.Task[Defragmented | RequestError] | None = None
 
     async def run(self, pins: Pins) -> Defragmented:
@@ -90,6 +92,11 @@ class Defragmenter:
             return
         turns.stage = Stage.IDLE
         if not self._context.settings.auto_defragment or self._obstacle(environment):
+            return
+        if self._state.is_lost:  # The copy is the only way to keep the data, so it does not wait for a turn.
+            if now >= self._rescue_at:
+                self._rescue_at = now + RESCUE_RETRY_SECONDS
+                self._start(pins, is_automatic=True)
             return
         pages = environment.page_usage()
         fragmented = schedule.is_fragmented(pages.copy, pages.spare, tuning.defragment_min_bytes)
@@ -197,7 +204,7 @@ class Defragmenter:
         ):
             with source.reader() as trees:
                 is_due = self._context.machine.maintenance_due(trees, MaintenanceLimits(pins.lowest))
-            if not is_due and source.applied.index >= committed:
+            if self._state.is_lost or (not is_due and source.applied.index >= committed):
                 return
             await (
                 self._context.scheduler.turn(SWEEPING)

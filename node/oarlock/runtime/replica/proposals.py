@@ -62,6 +62,7 @@ class Proposals:
         """On the leader, `queue_leader_request` is called for each leader-only request, such as a keepalive."""
         self.draining = False  # New commands are rejected while this is set.
         self.is_stalled = False  # This member cannot apply entries, because its state is damaged.
+        self.needs_trial = False  # The state is damaged, so the leader's queue is emptied by `take`.
         self.in_flight_bytes = 0
         self._core, self._limits, self._outputs, self._reports = core, limits, outputs, reports
         self._queue_leader_request = queue_leader_request
@@ -143,7 +144,7 @@ class Proposals:
             pending = self.leader_requests.popleft()
             self.in_flight_bytes -= pending.size
             self._queue_leader_request(pending, now)
-        if self.queue and not self._delays_batch and not self.executes:
+        if self.queue and not self._delays_batch and not self.executes and not self.needs_trial:
             self._propose(now, wall_ms())
 
     @property
@@ -161,7 +162,7 @@ class Proposals:
     @property
     def has_work(self) -> bool:
         """Whether `flush` would do anything now."""
-        is_blocked = self.executor_busy and self._core.role is Role.LEADER
+        is_blocked = (self.executor_busy if self.executes else self.needs_trial) and self._core.role is Role.LEADER
         ready = (self.leader_requests and self._leader_requests_due) or (
             self.queue and not is_blocked and not self._delays_batch
         )
@@ -303,13 +304,16 @@ class Proposals:
             or self._reports.cluster_low_on_space()
         )
 
-    def take(self, now: float) -> list[PendingWrite]:
-        """Removes the next batch of writes from the queue, and returns it for the leader to execute.
+    def take(self, now: float, *, alone: bool = False) -> list[PendingWrite]:
+        """Removes the next batch of writes from the queue, and returns it for the leader to execute or to try.
 
-        The caller must pass each write to `append`, `complete`, `reject` or `requeue`.
+        With `alone`, the batch has only one write. The caller must pass each write to `append`, `complete`, `reject` or
+        `requeue`.
         """
         self.update_due_flags(now)
-        return self._admit(self._next_batch(self.queue)) if self.queue and not self._delays_batch else []
+        if not self.queue or self._delays_batch:
+            return []
+        return self._admit([self.queue.popleft()] if alone else self._next_batch(self.queue))
 
     def append(self, batch: list[PendingWrite], data: bytes, now: float) -> None:
         """Proposes a batch of writes that the leader has executed. Raises Busy.

@@ -79,6 +79,10 @@ class Checkpointer:
     def backlog_bytes(self) -> int:
         return schedule.backlog_bytes(self._durable_progress, self._progress())
 
+    def is_file_lost(self) -> bool:
+        """Blocks. See `DurableState.is_file_lost`."""
+        return self._state.is_file_lost()
+
     def is_behind(self) -> bool:
         """Returns whether writes to the state must wait for the checkpoint in progress, to limit the file's growth."""
         return bool(self._tasks) and schedule.is_behind(self.backlog_bytes, self._interval)
@@ -262,6 +266,13 @@ class Checkpointer:
         state = self._state
         await asyncio.gather(*self._tasks)
         try:
+            if state.environment is environment:
+                await self._in_thread(_save_if_lost, state)
+        except Exception as error:
+            log.critical(
+                "state_file_not_saved", why=str(error), effect="the next start must rebuild or repair the state"
+            )
+        try:
             if state.environment is environment and environment.applied.index:
                 await self._take_final(environment)
         except Exception as error:
@@ -295,3 +306,9 @@ class Checkpointer:
             log.warning(
                 "old_states_not_deleted", why=str(error), effect="the old state files use disk space until a restart"
             )
+
+
+def _save_if_lost(state: DurableState) -> None:
+    if state.is_file_lost():
+        log.error("state_file_lost", file=state.name, effect="the member saves the open file before it stops")
+        state.save_lost_file()

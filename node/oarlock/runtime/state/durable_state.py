@@ -15,6 +15,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import struct
+import threading
 from pathlib import Path
 
 import lmdb
@@ -26,6 +27,7 @@ from oarlock.machine.file import meta_page
 from oarlock.machine.integrity.verify import inspect
 from oarlock.machine.interface import StateMachine
 from oarlock.runtime.state.crash_check import check_before_opening
+from oarlock.runtime.state.files import COPY_CHUNK_BYTES, open_copy
 from oarlock.storage.checkpoint_record import Checkpoint, RecordFiles, read_checkpoint
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import WalFailed
@@ -42,6 +44,7 @@ class DurableState:
         self.environment: Environment | None = None  # None if the member takes no checkpoints
         self.name = ""  # the file that a record may name, even if `record` does not name it yet
         self._handle = -1
+        self._handle_lock = threading.Lock()  # `is_file_lost` runs in any thread.
         self._has_failed = False
 
     def resume(self, record: Checkpoint | None) -> None:
@@ -59,10 +62,27 @@ class DurableState:
     def follow(self, environment: Environment) -> None:
         """Selects the state file for the next checkpoints."""
         handle = self._files.open(environment.path)
-        previous, self._handle = self._handle, handle
-        self.environment, self.name = environment, environment.path.name
+        with self._handle_lock:
+            previous, self._handle = self._handle, handle
+            self.environment, self.name = environment, environment.path.name
         if previous >= 0:
             self._files.close(previous)
+
+    def is_file_lost(self) -> bool:
+        """Returns whether somebody has deleted or replaced the open file, so that a restart would not find it."""
+        with self._handle_lock:
+            return self._handle >= 0 and not self._files.has_name(self._handle, self._directory.state / self.name)
+
+    def save_lost_file(self) -> None:
+        """Copies the open file back to its name. Nothing may write to the environment afterward."""
+        assert self.environment is not None
+        path, size = self._directory.state / self.name, self._files.size(self._handle)
+        self._files.mkdir(self._directory.state)
+        with open_copy(path, path) as file:
+            file.writelines(self._read(COPY_CHUNK_BYTES, offset) for offset in range(0, size, COPY_CHUNK_BYTES))
+        self.follow(self.environment)
+        self._files.sync(self._handle)
+        self._records.preallocate()
 
     def check_layout(self) -> None:
         """Stops taking checkpoints and raises UnknownLayout if the file's meta page has an unexpected layout."""
@@ -107,7 +127,11 @@ class DurableState:
 
     def store(self, record: Checkpoint | None) -> None:
         """Stores or clears the record. The log must be durable up to its index. Can be repeated after an OSError."""
-        self._records.store(record)
+        try:
+            self._records.store(record)
+        except FileNotFoundError:  # Somebody has deleted the record. Exiting could lose a deleted state file too.
+            self._records.preallocate()
+            self._records.store(record)
 
     def finish(self, record: Checkpoint) -> None:
         """Lets LMDB reuse the pages that only earlier checkpoints needed."""
@@ -125,7 +149,8 @@ class DurableState:
 
     def close(self) -> None:
         """Stops taking checkpoints. The environment stays open, and keeps its pins."""
-        handle, self._handle, self.environment = self._handle, -1, None
+        with self._handle_lock:
+            handle, self._handle, self.environment = self._handle, -1, None
         if handle >= 0:
             self._files.close(handle)
 

@@ -80,7 +80,7 @@ def _number(path: Path) -> int:
 def copy_snapshot(store: SnapshotStore, meta: SnapshotMeta, destination: Path) -> None:
     """Creates a state file from a verified snapshot. Raises the same errors as `copy_state`."""
     if store.is_compressed(meta):
-        with _open_copy(store.path(meta), destination) as file:
+        with open_copy(store.path(meta), destination) as file:
             file.writelines(store.decompress(meta))
     else:
         copy_state(store.path(meta), destination)
@@ -92,7 +92,7 @@ def copy_state(source: Path, destination: Path) -> None:
     The kernel does the copy, as a reflink if the file system supports it. The fallback is an ordinary read and write
     loop. Both methods release the GIL. Raises StateOutOfSpace or OSError, and leaves no partial copy behind.
     """
-    with _open_copy(source, destination) as dst, source.open("rb") as src:
+    with open_copy(source, destination) as dst, source.open("rb") as src:
         size = os.fstat(src.fileno()).st_size
         if not system.copy_in_kernel(src.fileno(), dst.fileno(), size):
             src.seek(0)
@@ -103,7 +103,7 @@ def copy_state(source: Path, destination: Path) -> None:
 
 
 @contextlib.contextmanager
-def _open_copy(source: Path, destination: Path) -> Iterator[BinaryIO]:
+def open_copy(source: Path, destination: Path) -> Iterator[BinaryIO]:
     """Opens a temporary file, and renames it to `destination` once it is complete."""
     partial = destination.with_suffix(".partial")
     try:

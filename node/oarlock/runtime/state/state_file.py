@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 from weakref import WeakSet, ref
 
+from oarlock.base.event_logging import log
 from oarlock.machine.command import Result
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateDamaged
@@ -55,6 +56,7 @@ class StateFile:
         self._context, self._replica, self._callbacks = context, replica, callbacks
         self.environment = environment
         self.is_being_copied = False  # whether a copy has a read transaction open
+        self.is_lost = False  # whether the open file no longer has its name, so that a restart would not find it
         self._verified: WeakSet[Environment] = WeakSet()
         self.integrity = Integrity(context.metrics, self._on_integrity_changed)
         self.checkpoints = Checkpointer(
@@ -107,6 +109,18 @@ class StateFile:
         self._callbacks.checkpoint_ended()
         self.applier.resume()
 
+    def note_lost(self, environment: Environment, *, is_lost: bool) -> None:
+        """Records the result of `checkpoints.is_file_lost`, which was called while `environment` was current."""
+        if environment is self.environment and is_lost != self.is_lost:
+            self.is_lost = is_lost
+            if is_lost:
+                log.error(
+                    "state_file_lost",
+                    file=environment.path.name,
+                    effect="the member writes a new file from the one that it still has open",
+                    remedy="do not kill the member, and find out what deletes files in its data directory",
+                )
+
     # -- integrity --------------------------------------------------------------------------------------------------
 
     @property
@@ -158,6 +172,7 @@ class StateFile:
     def switch(self, environment: Environment) -> Environment:
         """Makes a verified file the current one, and returns the previous file, which the caller must retire."""
         previous, self.environment = self.environment, environment
+        self.is_lost = False
         self.mark_verified(environment)
         self.applier.switch(environment)
         self._observe_reads()

@@ -88,6 +88,10 @@ def test_verdict(seen: Observation, level: str, text: str) -> None:
         (LOW, "disk_low", "critical", "c is low on disk space"),
         ({"storage": STORAGE | {"healthy": False}}, "disk_low", "critical", "c has a full disk"),
         (
+            {"storage": STORAGE | {"healthy": False, "failure": "the state file was deleted"}},
+            *("state_damaged", "critical", "c has a storage failure"),
+        ),
+        (
             {"snapshot": {"index": 0, "term": 0, "size_bytes": 0, "digest": "", "failure": "no space"}},
             *("snapshot_failing", "warning", "c cannot take or fetch a snapshot"),
         ),
