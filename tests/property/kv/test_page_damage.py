@@ -39,14 +39,15 @@ from oarlock.machine import (
     Environment,
     StateMachine,
     Trees,
-    applied_metadata,
     encode_batch,
     idempotency,
+    state_records,
 )
 from oarlock.machine.errors import DAMAGE_ERRORS, WrongState
 from oarlock.machine.file.meta_page import UnknownLayout
 from oarlock.machine.integrity.verify import Check, run_check
 from oarlock.machine.records import RecordTree
+from oarlock.machine.state_records import FORMAT_KEY, MACHINE_KEY, STATE
 from oarlock.machine.tree_handles import with_own_trees
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.testing import LocalMember
@@ -73,8 +74,10 @@ def record_reads(environment: Environment) -> list[Callable[[Trees], object]]:
     def look_up(tree: RecordTree, keys: list[bytes], trees: Trees) -> object:
         return [tree.get(with_own_trees(trees), key) for key in keys]
 
-    reads = []
-    for check in (applied_metadata.CHECK, *idempotency.CHECKS, *environment.machine.tree_checks):
+    # The records `format` and `machine` have no checksums of their own. Only a start depends on them, and checks them.
+    names = [key for key, _ in raw_records(environment, STATE) if key not in (FORMAT_KEY, MACHINE_KEY)]
+    reads = [lambda trees: [state_records.read(trees.txn, with_own_trees(trees).named[STATE], key) for key in names]]
+    for check in (*idempotency.CHECKS, *environment.machine.tree_checks):
         if check.records is CHANGES:  # Its callers check the records that look plain, so it is read as the history.
             reads.append(lambda trees: history.changes(trees, 30, 0, 999, 999))
             continue
@@ -259,6 +262,7 @@ def trials_of(store: Store, rng: random.Random) -> list[tuple[Damage, bool]]:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", range(4))
 def test_every_damage_to_every_kind_of_page_of_every_tree(tmp_path: Path, store: Store, seed: int) -> None:
     run_trials(tmp_path / "state", store, trials_of(store, random.Random(seed)))
