@@ -49,10 +49,10 @@ async def test_repair_alert_fires_for_a_real_member_until_the_alarm_is_cleared(t
         member, http = running.members["db-0"], running.http
         for key in ("account", "zebra"):
             (await http.put(f"{member.client_url}/v1/kv/{key}")).raise_for_status()
-        member.stop()
-        hide_key(next((member.directory / "state").glob("*.mdb")), b"zebra")
+        member.stop()  # This commits the keys to the file. A start would find the damage, so the damage comes later.
         member.start()
         await running.participating("db-0")
+        hide_key(next((member.directory / "state").glob("*.mdb")), b"zebra")
         (await http.put(f"{member.client_url}/v1/kv/zebra", headers={"If-None-Match": "*"})).raise_for_status()
         await http.post(f"{member.peer_url}/admin/defragment")
         targets = {"db-0": member.ops_url.removeprefix("http://")}

@@ -52,6 +52,7 @@ class Tuning:
     ballast_bytes: int = 8 << 20  # reserved space that is released on a full disk, so that deletes can still be written
     idle_file_check_seconds: float = 5.0  # how often an idle member checks its ballast and looks for quarantines
     scrub_seconds: float = 86_400.0  # the interval between scrubs of the state; see rule 51 (damage never spreads)
+    page_check_seconds: float = 300.0  # the shortest pause between two checks of the state's pages
     # A member defragments automatically if most of its state file, and at least this much, has been free for this long.
     defragment_min_bytes: int = 256 << 20
     defragment_after_seconds: float = 600.0

@@ -41,9 +41,9 @@ def test_archive_and_the_previous_release_follow_the_jump_and_a_command_clears_t
         shell("member", "add", learner.peer_url, "--learner")
         for key in ("account", "zebra"):
             shell("put", key, "original")
-        member.stop()
-        hide_key(next((member.directory / "state").glob("*.mdb")), b"zebra")
+        member.stop()  # This commits the keys to the file. A start would find the damage, so the damage comes later.
         restart(member)
+        hide_key(next((member.directory / "state").glob("*.mdb")), b"zebra")
 
         with archiving(
             archive, tmp_path, shell.environment, "--interval", "50ms", "--peer", learner.peer_url

@@ -173,10 +173,11 @@ def damages_of(file: bytes, earlier: list[bytes], rng: random.Random) -> Iterato
 
 def hide_key(path: Path, key: bytes) -> None:
     """Lowers the record count of each leaf page whose last record has `key`. Reads cannot detect that."""
-    data = bytearray(path.read_bytes())
+    data = path.read_bytes()
     for page in range(2 * PAGESIZE, len(data), PAGESIZE):
         if _number(data, page + FLAGS, "H") == LEAF and (size := _number(data, page + RECORD_COUNT, "H")) > 2:
             last = page + POINTERS + _number(data, page + POINTERS + size - 2, "H")
             if data.startswith(key, last + NODE_HEADER):
-                struct.pack_into("=H", data, page + RECORD_COUNT, size - 2)
-    path.write_bytes(data)
+                with path.open("r+b") as file:
+                    file.seek(page + RECORD_COUNT)
+                    file.write(struct.pack("=H", size - 2))

@@ -38,6 +38,7 @@ from oarlock.runtime.state.durable_state import (
     open_checkpoint,
 )
 from oarlock.runtime.state.files import copy_snapshot, drop_states, newest_state, next_state, state_after
+from oarlock.runtime.state.scrubber import check_at_startup
 from oarlock.runtime.state.space_reserve import reserve_space
 from oarlock.storage import integrity_record
 from oarlock.storage.checkpoint_record import Checkpoint, read_checkpoint
@@ -147,6 +148,8 @@ def recover(
                 reserve_space(directory.ballast, environment.path, ballast_bytes)
         free_bytes = directory.free_bytes()
         integrity, _ = integrity_record.read_record(environment.path)
+        if reused:  # Any other file is new, or is a copy of a snapshot whose digest was compared.
+            integrity = check_at_startup(environment, integrity)
         cleanup.pop_all()
     return StartupState(
         wal=wal,

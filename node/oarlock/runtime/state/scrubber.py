@@ -1,7 +1,10 @@
-"""Schedules the background scrub, and keeps the integrity record. See safety rule 51 (damage never spreads).
+"""Schedules the scrub and the page check, and keeps the integrity record. See safety rule 51 (damage never spreads).
 
 A pass first checks the pages and the free list in a child process, because a damaged page could kill the member. It
 then reads the records in short steps on the event loop. The position is stored, so a restart continues the pass.
+
+Reads cannot detect all damage to a page (safety rule 50, record checks). The page check therefore also runs on its own,
+at each start and then often, even during a pass. Only one page check runs at a time.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from oarlock.base.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import DAMAGE_ERRORS, StateDamaged
 from oarlock.machine.integrity.scrub import Scrub
-from oarlock.machine.integrity.verify import Check
+from oarlock.machine.integrity.verify import Check, run_check
 from oarlock.runtime.clients.cold_reads import FaultBudget
 from oarlock.runtime.context import Context
 from oarlock.runtime.errors import DamagedState, thread_failure_as_os_error
@@ -33,7 +36,11 @@ STEP_BYTES = 32 << 10  # In a cold state, each page of a step is a read from dis
 MIN_BYTES_PER_SECOND = 1 << 20
 MAX_LOOP_SHARE = 0.1
 SOON_SHARE = 1 / 144  # A state that is not verified waits for this share of the period, which is ten minutes of a day.
-PIN_INTERVALS = 4  # The page check is abandoned when it has made the file grow by this many checkpoint intervals.
+STARTUP_CHECK_BYTES = 16 << 20  # The pages of a larger file are checked in the background, to keep a restart short.
+MAX_PAGE_CHECK_SHARE = 0.01  # of the elapsed time, which limits both the CPU time and the load on the disk
+# A page check may enlarge the file until this many checkpoint intervals and this share of the state are free.
+PIN_INTERVALS = 4
+PIN_SHARE = 1 / 16
 POLL_SECONDS = 0.1
 SAVE_SECONDS = 5.0  # the interval at which the position is stored
 
@@ -48,6 +55,30 @@ def due_ms(stored_ms: int | None, now_ms: int, period_seconds: float, *, is_veri
     """Returns when the next pass is due. The limit also covers a wall clock that has jumped back."""
     latest = now_ms + int(1000 * period_seconds * (1 if is_verified else SOON_SHARE))
     return latest if stored_ms is None else min(stored_ms, latest)
+
+
+def page_check_pause(min_seconds: float, previous_seconds: float, check_seconds: float, *, is_complete: bool) -> float:
+    """Returns the pause after a page check. It doubles after an incomplete check, which may have enlarged the file."""
+    return max(min_seconds if is_complete else 2 * previous_seconds, check_seconds * (1 / MAX_PAGE_CHECK_SHARE - 1))
+
+
+def max_file_bytes(file_bytes: int, state_bytes: int, checkpoint_bytes: int) -> int:
+    """Returns the file size above which a page check is abandoned. Repeated checks do not add up their growth."""
+    return max(file_bytes, int(state_bytes * (1 + PIN_SHARE)) + PIN_INTERVALS * checkpoint_bytes)
+
+
+def _is_checked_at_startup(environment: Environment) -> bool:
+    return environment.write_position[1] <= STARTUP_CHECK_BYTES
+
+
+def check_at_startup(environment: Environment, record: IntegrityRecord) -> IntegrityRecord:
+    """Checks the pages of a small state before it is used, and adds any damage to its record. Blocks."""
+    if record.damage or not _is_checked_at_startup(environment):
+        return record
+    verdict = run_check(Check(os.fsencode(environment.path), meta_pages=b"", records=False), environment.machine)
+    if verdict.kind == "unchecked":
+        log.warning("scrub_failed", why=verdict.why)
+    return replace(record, damage=verdict.why) if verdict.kind == "damaged" else record
 
 
 class Scrubber:
@@ -67,6 +98,10 @@ class Scrubber:
         self._pass: asyncio.Task[None] | None = None
         self._saving: asyncio.Task[None] | None = None
         self._saved_at = self._not_before = context.now()
+        self._page_check: asyncio.Task[None] | None = None
+        self._page_lock = asyncio.Lock()
+        self._page_pause = context.settings.tuning.page_check_seconds
+        self._pages_due_at = context.now() + (self._page_pause if _is_checked_at_startup(state.environment) else 0)
         self._cleanup = ExitStack()
         self.is_replaying = bool(record.replays_from)
 
@@ -90,22 +125,30 @@ class Scrubber:
             self.save()
 
     def tick(self) -> None:
-        """Starts a pass if one is due. Called once a second."""
+        """Starts a pass or a page check if one is due. Called once a second."""
         context, integrity = self._context, self._state.integrity
         self.save()
-        if self._pass is not None or self.is_replaying or integrity.is_out_of_service:
+        if self.is_replaying or integrity.is_out_of_service:
             return
-        if (due := self._record.scrub_due_ms) is None or context.now() < self._not_before:
-            return
-        if due <= context.host.wall_ms() or self._is_urgent:
+        if self._is_pass_due:
             self._pass = context.loop.create_task(self._run_pass(self._state.environment))
+        elif context.now() >= self._pages_due_at and not integrity.damaged and not self._page_lock.locked():
+            self._page_check = context.loop.create_task(self._run_page_check(self._state.environment))
 
     async def close(self) -> None:
-        if self._pass is not None:
-            self._pass.cancel()
-        await asyncio.gather(*filter(None, (self._pass, self._saving)), return_exceptions=True)
+        checks = [task for task in (self._pass, self._page_check) if task is not None]
+        for task in checks:
+            task.cancel()
+        await asyncio.gather(*filter(None, (*checks, self._saving)), return_exceptions=True)
         await self._store()
         self._cleanup.close()
+
+    @property
+    def _is_pass_due(self) -> bool:
+        due = self._record.scrub_due_ms
+        if self._pass is not None or due is None or self._context.now() < self._not_before:
+            return False
+        return due <= self._context.host.wall_ms() or self._is_urgent
 
     @property
     def _is_urgent(self) -> bool:
@@ -157,10 +200,10 @@ class Scrubber:
         start = b"" if self._is_urgent or integrity.damaged else self._record.scrub_position
         started_ms, was_damaged = context.host.wall_ms(), integrity.damaged
         try:
-            has_all_pages = not start and await self._check_pages(environment, free_list_only=False)
+            has_all_pages = not start and await self._check_all_pages(environment)
             if not start and not has_all_pages and self._may_continue(environment):
-                log.info("page_check_abandoned", effect="this pass checks only the free list and the records")
-                await self._check_pages(environment, free_list_only=True)
+                async with self._page_lock:
+                    await self._check_pages(environment, free_list_only=True)
             if await self._check_records(environment, start):
                 if was_damaged and has_all_pages:  # The damage was only in the page cache, or in a copy.
                     integrity.clear(environment.applied.index)
@@ -183,6 +226,35 @@ class Scrubber:
         next_ms = started_ms + int(1000 * self._context.settings.tuning.scrub_seconds)
         self._record = replace(self._record, scrub_due_ms=next_ms, scrub_position=b"")
 
+    async def _run_page_check(self, environment: Environment) -> None:
+        try:
+            await self._check_all_pages(environment)
+        except DAMAGE_ERRORS as error:
+            if environment is self._state.environment:
+                self._state.integrity.report(error)
+        except Exception as error:
+            log.warning("scrub_failed", why=repr(error))
+
+    async def _check_all_pages(self, environment: Environment) -> bool:
+        """Works like `_check_pages`, and schedules the next page check."""
+        context = self._context
+        async with self._page_lock:
+            started_at, is_complete = context.now(), False
+            try:
+                is_complete = await self._check_pages(environment, free_list_only=False)
+            except DAMAGE_ERRORS:
+                is_complete = True
+                raise
+            finally:
+                shortest, now = context.settings.tuning.page_check_seconds, context.now()
+                self._page_pause = page_check_pause(
+                    shortest, self._page_pause, now - started_at, is_complete=is_complete
+                )
+                self._pages_due_at = now + self._page_pause
+        if not is_complete and self._may_continue(environment):
+            log.info("page_check_abandoned", effect=f"the next check starts within {self._page_pause:.0f} seconds")
+        return is_complete
+
     async def _check_pages(self, environment: Environment, *, free_list_only: bool) -> bool:
         """Checks the pages of the last transaction. Returns False if there is no result, and raises StateDamaged."""
         context = self._context
@@ -190,7 +262,8 @@ class Scrubber:
             return False
         with environment.thread_reader() as pin:  # LMDB must not reuse the pages that the child is reading.
             check = Check(os.fsencode(environment.path), environment.first_pages(), False, free_list_only)
-            limit = environment.write_position[1] + PIN_INTERVALS * context.settings.tuning.checkpoint_bytes
+            interval = context.settings.tuning.checkpoint_bytes
+            limit = max_file_bytes(environment.write_position[1], environment.page_usage().copy, interval)
             task = asyncio.ensure_future(context.host.verify(check, context.machine, False))
             try:
                 while not (await asyncio.wait([task], timeout=POLL_SECONDS))[0]:

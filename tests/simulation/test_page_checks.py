@@ -1,0 +1,128 @@
+"""The page check limits how long a damaged page gives wrong results. See safety rule 51 (damage never spreads)."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from tests.simulation.damage_support import (
+    assert_repaired,
+    condition,
+    driver,
+    get,
+    is_rejected,
+    logged,
+    put,
+    restart,
+    started,
+)
+from tests.simulation.infrastructure.process import Process
+from tests.simulation.scripted import ScriptedCluster
+from tests.support.disk.page_damage import hide_key
+
+from oarlock.machine.integrity.verify import Check, Verdict
+from oarlock.runtime.state import scrubber
+
+LAST_KEY = "zebra"
+
+
+def write_last_key(cluster: ScriptedCluster, member: Process) -> None:
+    put(cluster, LAST_KEY)
+    cluster.sleep(1)
+    cluster.on(member, lambda node: node.driver.state.checkpoints.take())
+
+
+def restart_with_hidden_key(cluster: ScriptedCluster, member: Process) -> None:
+    write_last_key(cluster, member)
+    path = driver(member).environment.path
+    member.kill()
+    hide_key(path, LAST_KEY.encode())
+    restart(cluster, member)
+
+
+def record_page_checks(cluster: ScriptedCluster, member: Process, seconds: float) -> list[float]:
+    """Makes each page check take `seconds`. The returned list receives the times at which the checks start."""
+    starts, host = [], driver(member).context.host
+
+    async def slow_verify(check: Check, *arguments: Any) -> Verdict:
+        if check.meta_pages:
+            starts.append(cluster.now)
+            await asyncio.sleep(seconds)
+        return await host.verify(check, *arguments)
+
+    driver(member).context.host = replace(host, verify=slow_verify)
+    return starts
+
+
+def test_small_file_is_checked_before_the_first_read() -> None:
+    with started() as cluster:
+        member = cluster.followers[0]
+        damaged = driver(member).environment.path
+        restart_with_hidden_key(cluster, member)
+        assert is_rejected(get(cluster, member, f"{LAST_KEY}?consistency=stale"))
+        assert_repaired(cluster, member, damaged)
+        assert get(cluster, member, LAST_KEY).status == 200
+
+
+def test_damage_found_at_the_start_leaves_the_only_copy_readable() -> None:
+    with started(1) as cluster:
+        restart_with_hidden_key(cluster, member := cluster.leader)
+        cluster.until(lambda: condition(member) == "damaged" and member.node.ready)
+        assert get(cluster, member).status == 200
+
+
+def test_large_file_is_checked_right_after_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scrubber, "STARTUP_CHECK_BYTES", 0)
+    with started() as cluster:
+        member = cluster.followers[0]
+        damaged = driver(member).environment.path
+        restart_with_hidden_key(cluster, member)
+        assert condition(member) == "intact"
+        cluster.until(lambda: logged(cluster, "state_damaged"), 3)
+        assert_repaired(cluster, member, damaged)
+
+
+def test_running_member_finds_a_hidden_key_within_five_minutes() -> None:
+    with started(1, snapshots=True) as cluster:
+        write_last_key(cluster, member := cluster.leader)
+        hide_key(damaged := driver(member).environment.path, LAST_KEY.encode())
+        assert get(cluster, member, LAST_KEY).status == 404
+        cluster.until(lambda: logged(cluster, "state_damaged"), 302)
+        assert driver(member).context.metrics.scrub_passes == 0
+        assert_repaired(cluster, member, damaged)
+        assert get(cluster, member, LAST_KEY).status == 200
+
+
+def test_checks_continue_during_a_long_scrub_and_keep_to_their_share(monkeypatch: pytest.MonkeyPatch) -> None:
+    with started(1, page_check_seconds=2.0) as cluster:
+        monkeypatch.setattr(scrubber, "pause_seconds", lambda *_, is_urgent: 1000.0)
+        member = cluster.leader
+        starts, passes = record_page_checks(cluster, member, 0.2), driver(member).context.metrics.scrub_passes
+        member.wall_offset_ms = 86_400_000
+        cluster.until(lambda: len(starts) == 3, 60)
+        assert 20 <= starts[2] - starts[1] <= 22
+        assert driver(member).context.metrics.scrub_passes == passes
+
+
+def test_check_that_enlarges_the_file_is_abandoned_and_the_pause_doubles(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scrubber, "MAX_PAGE_CHECK_SHARE", 1)
+    with started(1, page_check_seconds=4.0, checkpoint_bytes=32 << 10) as cluster:
+        starts = record_page_checks(cluster, cluster.leader, 1000)
+        cluster.until(lambda: starts)
+        for _ in range(100):
+            put(cluster, "account", bytes(20_000))
+            cluster.sleep(0.05)
+            if logged(cluster, "page_check_abandoned"):
+                break
+        abandoned_at = cluster.now
+        assert not driver(cluster.leader).environment.has_thread_readers
+        cluster.until(lambda: len(starts) == 2)
+        assert 7.5 <= starts[1] - abandoned_at <= 9.5
+
+
+def test_repeated_checks_do_not_add_up_their_growth() -> None:
+    limit = scrubber.max_file_bytes(1600, 1600, 10)
+    assert limit == scrubber.max_file_bytes(limit, 1600, 10) == 1740
+    assert scrubber.max_file_bytes(3000, 1600, 10) == 3000
