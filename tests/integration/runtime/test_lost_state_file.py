@@ -71,6 +71,17 @@ async def test_running_member_reports_the_loss_and_writes_a_new_file(tmp_path: P
     await assert_restarts_with_all_keys(tmp_path)
 
 
+async def test_page_check_does_not_mistake_a_replacement_for_damage(tmp_path: Path) -> None:
+    """The check reads the file by its name. A damaged state would not be saved."""
+    node = await start_and_lose(tmp_path, replace_file)
+    try:
+        node.environment.path.write_bytes(bytes(1 << 17))
+        await node.driver.data.scrubber._run_page_check(node.environment)
+        assert node.status().storage.integrity == "intact"
+    finally:
+        await node.stop()
+
+
 @pytest.mark.parametrize("loss", LOSSES)
 async def test_stopping_member_saves_a_loss_that_it_has_not_noticed(tmp_path: Path, loss: str) -> None:
     await (await start_and_lose(tmp_path, LOSSES[loss])).stop()

@@ -194,6 +194,13 @@ class Scrubber:
         state = self._state
         return environment is state.environment and not self._context.halted and not state.integrity.is_out_of_service
 
+    async def _is_current_file(self, environment: Environment) -> bool:
+        """The page check opens the file by its name, so its finding means nothing if somebody has replaced the file."""
+        is_lost = False
+        with suppress(OSError), thread_failure_as_os_error():
+            is_lost = await asyncio.to_thread(self._state.checkpoints.is_file_lost)
+        return not is_lost and environment is self._state.environment
+
     async def _run_pass(self, environment: Environment) -> None:
         context, integrity = self._context, self._state.integrity
         # Only a pass from the beginning checks everything, so only that can verify the state or clear its damage.
@@ -213,7 +220,7 @@ class Scrubber:
                 log.info("scrub_finished", seconds=(context.host.wall_ms() - started_ms) // 1000)
                 self._end_pass(started_ms)
         except (DamagedState, *DAMAGE_ERRORS) as error:
-            if environment is self._state.environment:
+            if await self._is_current_file(environment):
                 integrity.report(error)
                 self._end_pass(started_ms)
         except Exception as error:
@@ -230,7 +237,7 @@ class Scrubber:
         try:
             await self._check_all_pages(environment)
         except DAMAGE_ERRORS as error:
-            if environment is self._state.environment:
+            if await self._is_current_file(environment):
                 self._state.integrity.report(error)
         except Exception as error:
             log.warning("scrub_failed", why=repr(error))
