@@ -87,10 +87,13 @@ def test_large_file_is_checked_right_after_the_start(monkeypatch: pytest.MonkeyP
 def test_running_member_finds_a_hidden_key_within_five_minutes() -> None:
     with started(1, snapshots=True) as cluster:
         write_last_key(cluster, member := cluster.leader)
+        cluster.sleep(60)  # Soon after a write, other background work would find the damage first.
         hide_key(damaged := driver(member).environment.path, LAST_KEY.encode())
         assert get(cluster, member, LAST_KEY).status == 404
         cluster.until(lambda: logged(cluster, "state_damaged"), 302)
+        assert "do not match its header" in driver(member).state.integrity.damaged
         assert driver(member).context.metrics.scrub_passes == 0
+        assert cluster.now > 300
         assert_repaired(cluster, member, damaged)
         assert get(cluster, member, LAST_KEY).status == 200
 
