@@ -25,8 +25,8 @@ LEGACY_PER_SECOND: Final = 1 << 20
 LEGACY_MARGIN: Final = 1 << 40
 
 EXTRACTED_NEEDS_JUMP: Final = (
-    "this file was extracted from an archive, so clients may have seen later revisions; restore it without"
-    " --keep-revision"
+    "this file was extracted from an archive or salvaged, so clients may have seen later revisions; restore it"
+    " without --keep-revision"
 )
 
 

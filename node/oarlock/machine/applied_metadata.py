@@ -205,7 +205,8 @@ def write_legacy_calls_end(txn: lmdb.Transaction[bytes], tree: Tree, index: int)
 def read_archived_revision(txn: lmdb.Transaction[bytes], tree: Tree) -> int | None:
     """Returns the highest revision of the archive from which this file was extracted, or None for any other file.
 
-    The record is not part of the state hash. It names the applied index, so a restore by any release invalidates it.
+    A salvaged file that may lack revisions also has this record, with an estimate. The record is not part of the state
+    hash. It names the applied index, so a restore by any release invalidates it.
     """
     data = state_records.read(txn, tree, _EXTRACTED)
     index, revision = (None, None) if data is None else decoded(_extracted_decoder, data)

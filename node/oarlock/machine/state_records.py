@@ -70,6 +70,15 @@ def check_identity(txn: lmdb.Transaction[bytes], tree: Tree) -> None:
         raise RecordDamaged("the state's format or the name of its state machine does not match its checksum")
 
 
+def salvaged_name(txn: lmdb.Transaction[bytes], tree: Tree) -> str:
+    """Returns the name of the state machine in a damaged tree, preferably from the record with a checksum, or ""."""
+    try:
+        name = checked_content(STATE, _IDENTITY, txn.get(_IDENTITY, b"", tree)).partition(b" ")[2]
+    except RecordDamaged:
+        name = txn.get(MACHINE_KEY, b"", tree)
+    return name.decode(errors="replace")
+
+
 def _check_neighbors(txn: lmdb.Transaction[bytes], tree: Tree, absent_key: bytes) -> None:
     """Raises RecordDamaged if a damaged key may have hidden the record, or misled the search for it."""
     with txn.cursor(tree) as cursor:

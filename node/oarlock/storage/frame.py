@@ -155,3 +155,16 @@ def headers_after(data: bytes, offset: int, segment: int, nonce: bytes, base: in
             headers.append(header)
         start = at + 1
     return headers
+
+
+def last_nonce(data: bytes, segment: int) -> bytes:
+    """Returns the nonce in the last valid frame header of a segment whose own header is lost, or b"" if there is none.
+
+    The last header is the safest choice, because a log normally ends with a frame that holds no client data.
+    """
+    at = len(data)
+    while (at := data.rfind(_MAGIC, 0, at)) >= 0:
+        nonce = data[at + _PREFIX.size - NONCE_BYTES : at + _PREFIX.size]
+        if at % ALIGNMENT_BYTES == 0 and decode_header(data, at, segment, nonce) is not None:
+            return nonce
+    return b""

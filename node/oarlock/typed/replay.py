@@ -1,4 +1,4 @@
-"""Applies the log of a custom state machine without the user's class, to restore a point from an archive.
+"""Applies the log of a custom state machine without the user's class, for archives and for a salvage.
 
 That is possible from cluster version 3 on, because each entry then holds its rows (safety rule 40, execution on the
 leader). The member that restores the result checks its class against the stored schema.

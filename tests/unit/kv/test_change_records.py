@@ -176,11 +176,10 @@ def test_a_damaged_name_is_detected_and_salvage_keeps_the_other_records(driver: 
     with pytest.raises(RecordDamaged):
         scrub(driver.environment)
     driver.environment.copy_to(tmp_path / "copy")
-    lost: list[bytes] = []
-    salvage_backup(tmp_path / "copy", tmp_path / "salvaged", lambda _, name: lost.append(name))
-    assert lost == [b"damaged"]
+    assert not list(salvage_backup(tmp_path / "copy", tmp_path / "salvaged").losses)  # The digest confirms the key.
     with closing(Environment.open(tmp_path / "salvaged", KvMachine())) as salvaged:
         assert (records(salvaged, b"a"), records(salvaged, b"b")) == ([BY_WEB], [BY_LONG])
+        assert records(salvaged, b"damaged") == [None]
 
 
 @pytest.mark.parametrize(("wall_ms", "stored_ms"), [(-1, 0), (2**48 - 1, 2**48 - 1), (2**48, 0)])

@@ -189,10 +189,10 @@ def salvage(
     file: Annotated[Path, typer.Argument(help="Backup file to create.", show_default=False)],
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Write a backup of everything that is readable in a damaged state, and list what is lost.
+    """Write a backup of everything that is readable in damaged data, and list what is lost or uncertain.
 
     Use this command only if no member and no backup is intact. It does not change the source. The backup has the
-    current keys or rows, but no history. Its directory needs free space for twice the size of the data.
+    current keys or rows, but no history. Its directory needs free space for three times the size of the data.
 
     Examples:
 
@@ -206,8 +206,8 @@ def salvage(
         raise CommandError(f"{file} cannot be used: name a file that does not exist yet", USAGE)
     if not (file.parent.is_dir() and os.access(file.parent, os.W_OK)):
         raise CommandError(f"{file} cannot be created: {file.parent} is not a writable directory", USAGE)
-    lost: list[tuple[str, bytes]] = []
-    report = salvage_backup(source, file, lambda kind, name: lost.append((kind, name)))
+    report, salvaged_losses, origin = salvage_backup(source, file)
+    lost = list(salvaged_losses)
     if output is Output.JSON:
         losses = [{"kind": kind, **json_field("name", name)} for kind, name in lost]
         print_result(
@@ -215,7 +215,9 @@ def salvage(
         )
     elif lost:
         print_result("\n".join(f"{kind}\t{text_field(name)}" for kind, name in lost))
-    print_note(f"saved {report.content.keys} keys to {file}, and verified the backup; losses: {len(lost)}")
+    print_note(
+        f"saved {report.content.keys} keys from {origin} to {file}, and verified the backup; losses: {len(lost)}"
+    )
 
 
 def _is_on_command_line(context: typer.Context, parameter: str) -> bool:

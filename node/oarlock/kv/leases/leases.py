@@ -186,6 +186,20 @@ class LeaseTable:
         ORDERED_LEASES.put(self._trees, pack(self._order), pack(lease))
         self._write(lease, LeaseRecord(self._order, ttl_ms, 0, single_key))
 
+    def insert(self, packed_lease: bytes, data: bytes) -> None:
+        """Adds a salvaged record, which keeps its `order`. Raises ValueError or struct.error if it is malformed."""
+        record = LeaseRecord._make(_LEASE.unpack(data))
+        if len(packed_lease) != _NUMBER_BYTES or ORDERED_LEASES.get(self._trees, pack(record.order)) is not None:
+            raise ValueError("the lease has a malformed ID, or the sequence number of another lease")
+        self.count += 1
+        self.skip_orders(record.order)
+        ORDERED_LEASES.put(self._trees, pack(record.order), packed_lease)
+        self._write(unpack(packed_lease), record)
+
+    def skip_orders(self, last: int) -> None:
+        """Makes the next granted lease get an `order` above `last`."""
+        self._order, self._changed = max(self._order, last), True
+
     def checkpoint(self, lease: int, order: int, remaining_ms: int) -> None:
         record = self.get(lease)
         if record is not None and record.order == order:

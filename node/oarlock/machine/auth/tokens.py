@@ -349,13 +349,10 @@ class AuthSession:
         )
 
 
-def enable_if_unknown(txn: lmdb.Transaction[bytes], tree: Tree, index: int) -> bool:
-    """Enables authentication in a salvaged state that may have lost the setting. Returns False if it has not."""
-    if state_records.read(txn, tree, _METADATA) is not None:
-        return False
+def reset_access(txn: lmdb.Transaction[bytes], tree: Tree, index: int, *, on: bool) -> None:
+    """Replaces the authentication state of a salvaged file by one without tokens, users and roles."""
     delete_tokens(txn, tree)
-    state_records.write(txn, tree, _METADATA, msgspec.msgpack.encode((True, index, 0)))
-    return True
+    state_records.write(txn, tree, _METADATA, msgspec.msgpack.encode((on, index, 0)))
 
 
 def delete_tokens(txn: lmdb.Transaction[bytes], tree: Tree) -> None:

@@ -22,6 +22,7 @@ from oarlock.machine.errors import StateDamaged
 from oarlock.machine.shared_transaction import begin_reading
 
 ENGINE = (1, 0)
+_PAGE_SIZES = tuple(1 << bits for bits in range(12, 17))
 _MAGIC, _DATA_VERSION = 0xBEEFC0DE, 3
 _LAYOUT = struct.Struct("=Q16sII16sI48sH26sQQQQ")
 
@@ -32,6 +33,14 @@ class UnknownLayout(Exception):
 
 class UnexpectedMetaPage(UnknownLayout, StateDamaged):
     """A meta page contradicts LMDB. A start blames the layout. After that check, the cause can only be damage."""
+
+
+class Root(NamedTuple):
+    """A transaction, and its main page, which lists the named trees."""
+
+    transaction: int
+    page: int
+    page_bytes: int
 
 
 class _Fields(NamedTuple):
@@ -102,3 +111,11 @@ def restored_pages(captured: bytes) -> bytes:
     fields = _Fields._make(_LAYOUT.unpack(captured))
     older = fields._replace(page_number=1 - fields.page_number, transaction=fields.transaction - 1)
     return b"".join(_LAYOUT.pack(*page).ljust(fields.page_bytes, b"\0") for page in sorted((fields, older)))
+
+
+def root_of(page: bytes) -> Root | None:
+    """Returns the transaction that a meta page or a captured one selects, or None if the page is unreadable."""
+    fields = _Fields._make(_LAYOUT.unpack_from(page.ljust(_LAYOUT.size, b"\0")))
+    if (fields.magic, fields.data_version) != (_MAGIC, _DATA_VERSION) or fields.page_bytes not in _PAGE_SIZES:
+        return None
+    return Root(fields.transaction, fields.main_root, fields.page_bytes)

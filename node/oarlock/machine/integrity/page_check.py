@@ -15,7 +15,6 @@ from __future__ import annotations
 import os
 import struct
 import sys
-from collections.abc import Callable
 from operator import lt
 from pathlib import Path
 from typing import Any
@@ -54,8 +53,6 @@ def _packed_nodes(page: bytes, *, is_leaf: bool) -> tuple[list[bytes], list[int]
 
 
 class _PageVerifier(_Verifier):
-    reads_values = False  # whether `_leaf_value` must receive every record
-
     def _verify_tree(self, name: str, db: Any, key_cmp: Any, dup_cmp: Any, is_free: bool) -> Any:
         if db.flags and not is_free:
             self.err(f"{name} DB has the flags {db.flags:#x}")  # type: ignore[no-untyped-call]
@@ -76,7 +73,7 @@ class _PageVerifier(_Verifier):
         """Accepts the ordinary nodes of an intact page together, which is several times faster than the verifier."""
         keys, flagged = self._nodes(ctx, pgno, buf, is_leaf=True) or ([], [])
         is_ordered = bool(keys) and all(map(lt, (ctx["last_key"] or b"", *keys), keys))
-        if not is_ordered or ctx["is_free"] or self.reads_values:
+        if not is_ordered or ctx["is_free"]:
             super()._walk_leaf(ctx, pgno, buf)  # type: ignore[no-untyped-call]
             return
         ctx["entries"] += len(keys) - len(flagged)
@@ -159,47 +156,6 @@ class _WorkingFileVerifier(_PageVerifier):
         """Checks a record of the free list. LMDB may reserve more space for a record than it then fills."""
         used = 8 * (1 + int.from_bytes(data[:8], sys.byteorder))
         super()._decode_idl(txnid, data[:used])  # type: ignore[no-untyped-call]
-
-
-class _RecordReader(_WorkingFileVerifier):
-    """Passes on the records of all reachable pages, however many problems the file has."""
-
-    reads_values = True
-    on_record: Callable[[str, bytes, bytes], None]
-
-    @property
-    def full(self) -> bool:
-        return False
-
-    def _leaf_value(
-        self, ctx: Any, pgno: int, i: int, buf: bytes, o: int, nflags: int, ksize: int, dsize: int, key: bytes
-    ) -> None:
-        if not ctx["name"].startswith("main/"):
-            super()._leaf_value(ctx, pgno, i, buf, o, nflags, ksize, dsize, key)  # type: ignore[no-untyped-call]
-            return
-        ctx["entries"] += 1
-        start = o + _NODE_BYTES + ksize + ksize % 2
-        data = (
-            self._bigdata(ctx, pgno, i, buf, start, dsize, True) if nflags & F_BIGDATA else buf[start : start + dsize]
-        )
-        self.on_record(ctx["name"].removeprefix("main/"), key, data or b"")
-
-    def _verify_tree(self, name: str, db: Any, key_cmp: Any, dup_cmp: Any, is_free: bool) -> Any:
-        if name.endswith("00"):  # The verifier prints a name in hexadecimal, because LMDB ends it with a zero byte.
-            name = "main/" + bytes.fromhex(name.removeprefix("main/"))[:-1].decode(errors="replace")
-        return (0, 0) if is_free else super()._verify_tree(name, db, key_cmp, dup_cmp, is_free)
-
-    def _check_cover(self) -> None:
-        """Ignores the free list, which holds no records."""
-
-
-def read_records(path: Path, meta_pages: bytes, on_record: Callable[[str, bytes, bytes], None]) -> list[str]:
-    """Calls `on_record` with the tree, the key and the data of each record. Otherwise works like `page_problems`."""
-    with path.open("rb") as file:
-        reader = _RecordReader(file, path.stat().st_size)  # type: ignore[no-untyped-call]
-        reader.meta_pages, reader.on_record = meta_pages, on_record
-        problems: list[str] = reader.verify()  # type: ignore[no-untyped-call]
-    return problems
 
 
 def page_problems(path: Path, meta_pages: bytes | None = None, *, free_list_only: bool = False) -> list[str]:

@@ -39,24 +39,40 @@ async def crashed_directory(tmp_path, *, held=False):
         await until(node, lambda: node.driver is not None)
         await node.bootstrap("request", "cluster", 1)
         await until(node, lambda: node.environment.cluster_version >= 4)
-        for key, value in (*FILLERS.items(), (b"account", b"outdated"), (b"account", b"balance=1000")):
-            result = await node.propose(kv.encode_put(key, value))
+        for value in (b"outdated", b"balance=1000"):
+            result = await node.propose(kv.encode_put(b"account", value))
+        for key, value in FILLERS.items():
+            await node.propose(kv.encode_put(key, value))
         await node.driver.state.checkpoints.take()
         await node.propose(kv.encode_put(b"late", b"value"))
         with pytest.raises(CommandError, match="stop the member first"):
-            salvage_backup(settings.data_dir, tmp_path / "backup", print)
+            salvage_backup(settings.data_dir, tmp_path / "backup")
         for part in ("state", "wal"):
             await node.driver.data.log_tail.writer.call(
                 lambda _, part=part: shutil.copytree(tmp_path / "m" / part, tmp_path / "copy" / part)
             )
     finally:
         await node.stop()
+    flip(min((tmp_path / "copy" / "wal").glob("*.wal")), b"balance=1000")  # The log could otherwise replace the state.
     return tmp_path / "copy", result.revision
 
 
 def flip(path, content) -> None:
     assert content in path.read_bytes()
     path.write_bytes(path.read_bytes().replace(content, content[:2] + bytes([content[2] ^ 8]) + content[3:]))
+
+
+def export(member, directory) -> None:
+    """Writes the files of a simulated member to a real directory."""
+    shutil.copytree(member.disk.root, directory)
+    pending = [member.disk.root]
+    for path in pending:
+        target = directory / path.relative_to(member.disk.root)
+        if member.disk.is_directory(path):
+            target.mkdir(exist_ok=True)
+            pending += [path / name for name in member.disk.listdir(path)]
+        elif not target.exists():
+            target.write_bytes(member.disk.contents(path))
 
 
 def run(source, backup):
@@ -91,7 +107,7 @@ async def test_every_key_is_restored_or_listed_as_lost(tmp_path, held) -> None:
             flip(state, content)
         damaged = state.read_bytes()
         lost = {key.encode() for kind, key in losses(directory, tmp_path / name) if kind == "key"}
-        assert (b"account" in lost) == (name != "history")
+        assert (b"account" in lost) == (name == "value" or (held and name != "history"))
         assert name == "page" or not lost & FILLERS.keys()
         assert restored(tmp_path / name, written) == {key: written[key] for key in written.keys() - lost}
         assert state.read_bytes() == damaged
@@ -120,6 +136,43 @@ def test_rows_of_a_custom_state_machine_are_salvaged_from_a_backup(tmp_path) -> 
     assert restore(tmp_path / "backup", TypedMachine(Notes), Configuration(), wall_seconds=1.8e9).keys == rows - 1
 
 
+@pytest.mark.parametrize("lost", ["nothing", "a row", "the state file"])
+def test_log_of_a_custom_state_machine_is_applied_without_its_class(tmp_path, lost) -> None:
+    with running_cluster(1, 1, lambda _: TypedMachine(Notes), checkpoint_seconds=1e9) as cluster:
+        member = cluster.leader
+        for text in ("first", "second", "third"):
+            if text == "third":
+                cluster.on(member, lambda node: node.take_snapshot())
+                cluster.on(member, lambda node: node.driver.state.checkpoints.take())
+            assert cluster.call(member, "POST", "/v1/commands/write", {"text": text}).status == 200
+        member.state.flush()
+        member.state.copy_to(expected := tmp_path / "expected")
+        export(member, directory := tmp_path / "data")
+    (state,) = (directory / "state").glob("*.mdb")
+    if lost == "a row":
+        flip(state, b"FIRST")
+    if lost == "the state file":
+        state.unlink()
+    assert losses(directory, tmp_path / "backup") == []
+    assert inspect_backup(tmp_path / "backup").content == inspect_backup(expected).content
+
+
+def test_member_of_a_cluster_reports_entries_that_may_be_uncommitted(tmp_path) -> None:
+    with running_cluster(1, 3) as cluster:
+        member = cluster.leader
+        assert cluster.call(member, "PUT", "/v1/kv/committed", b"1").status == 201
+        cluster.sleep(1)
+        cluster.isolate(member)
+        cluster.send(member, "PUT", "/v1/kv/uncommitted", b"2")
+        cluster.sleep(0.2)
+        export(member, directory := tmp_path / "data")
+    lines = losses(directory, tmp_path / "backup")
+    report = inspect_backup(tmp_path / "backup")
+    assert ([kind for kind, _ in lines], report.content.keys) == (["cluster", "cluster"], 2)
+    assert "may have discarded the entries" in lines[1][1]
+    assert report.archived_revision is not None  # This forbids a restore without a jump.
+
+
 def test_leases_and_locks_are_salvaged(tmp_path) -> None:
     with running_cluster(1, 1) as cluster:
         cluster.lease_key("leased", 60)
@@ -136,7 +189,7 @@ def test_leases_and_locks_are_salvaged(tmp_path) -> None:
 def test_unusable_arguments_create_no_file(tmp_path) -> None:
     (text := tmp_path / "text").write_text("not a state")
     for source, name, message in (
-        (tmp_path, "new", "no checkpoint"),
+        (tmp_path, "new", "no state file"),
         (text, "new", "not an LMDB"),
         (text, "text", "does not exist yet"),
     ):
