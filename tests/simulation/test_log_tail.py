@@ -11,6 +11,7 @@ from tests.simulation.scripted import ScriptedCluster, running_cluster
 
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.log_tail import SILENT_PEER_SECONDS
+from oarlock.storage.checkpoint_record import RecordFiles
 
 KIB = 1024
 SETTINGS = {
@@ -90,7 +91,8 @@ def test_returning_member_gets_a_snapshot_only_if_the_log_cannot_be_read(log: st
         assert driver(leader).core.snapshot is not None
 
 
-def test_member_starts_despite_damage_before_its_checkpoint_and_sends_a_snapshot() -> None:
+@pytest.mark.parametrize("base", ["checkpoint", "snapshot"])
+def test_member_starts_despite_damage_before_its_base_and_sends_a_snapshot(base: str) -> None:
     with cluster_of(3, segment_bytes=512 * KIB) as cluster:
         leader, (away, other) = cluster.leader, cluster.followers
         away.kill()
@@ -100,6 +102,8 @@ def test_member_starts_despite_damage_before_its_checkpoint_and_sends_a_snapshot
         other.kill()
         leader.kill(power=True)
         damage(leader, 20)
+        if base == "snapshot":  # A busy member suspends its checkpoints.
+            RecordFiles(leader.disk.root / "state", leader.disk).store(None)
         leader.start()
         away.start()
         wait_for_index(cluster, away, index)

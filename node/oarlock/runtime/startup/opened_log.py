@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from oarlock.base.event_logging import log
@@ -79,15 +80,17 @@ def open_log(
     store = SnapshotStore(directory.snapshots, files)
     store.discard_partial()
     is_restoring = restore_staging.finish_or_discard(directory, store)
+    open_wal = partial(
+        Wal.open, directory.wal, files, segment_bytes=segment_bytes, new_nonce=new_nonce, memory_bytes=memory_bytes
+    )
     try:
-        wal, log = Wal.open(
-            directory.wal,
-            files,
-            segment_bytes=segment_bytes,
-            new_nonce=new_nonce,
-            needed_from=record.index if record is not None else 0,
-            memory_bytes=memory_bytes,
-        )
+        try:
+            wal, log = open_wal(needed_from=record.index if record is not None else 0)
+        except Corrupt:  # Without a checkpoint, the newest intact snapshot determines which entries are needed.
+            metas = reversed(store.metas()) if record is None else ()
+            if (newest := next((meta for meta in metas if _is_intact(store, meta)), None)) is None:
+                raise
+            wal, log = open_wal(needed_from=newest.index)
     except storage_errors.OutOfSpace:
         if not directory.stopped_cleanly and not directory.ballast.reserved_bytes():
             _free_space_for_log(directory, store, record)
