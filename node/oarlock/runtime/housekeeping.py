@@ -21,6 +21,7 @@ from oarlock.runtime.admin import cluster_operations, restore
 from oarlock.runtime.clients.cold_reads import FaultBudget
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState, RequestError
+from oarlock.runtime.load_history import read_counters
 from oarlock.runtime.local_data import LocalData
 from oarlock.runtime.replica.state_hash_comparison import DivergenceFinding
 from oarlock.runtime.settings import MIN_HISTORY_SECONDS
@@ -28,7 +29,7 @@ from oarlock.runtime.sharing.scheduler import REBUILDING, STEP_SECONDS, SWEEPING
 from oarlock.runtime.snapshots.schedule import LogBytes
 from oarlock.runtime.state.disk_space import ballast_fits, is_low, state_budget
 from oarlock.runtime.state.space_reserve import reserve_space
-from oarlock.runtime.status import why_version_waits
+from oarlock.runtime.status import state_of, why_version_waits
 from oarlock.storage.quarantine import Quarantine
 from oarlock.storage.wal import Wal
 
@@ -87,6 +88,7 @@ async def run_housekeeping(node: Node) -> None:
                 trace = None if isinstance(e, OSError) else e  # An OSError is not a bug, so it needs no traceback.
                 log.warning("housekeeping_failed", what=task_name, why=repr(e), exc_info=trace)
 
+    await attempt("record the load", _record_load(node))
     await attempt("measure free disk space", _measure_disk(node))
     if checks_files := _start_file_check(node):
         await attempt("delete expendable quarantines", discard_quarantines(node, _wanted_bytes(node)))
@@ -103,6 +105,13 @@ async def run_housekeeping(node: Node) -> None:
         if not node.participation.removed:
             node.identity_writer.save_states_alike(driver.replica.reports.states_alike)
     node.reported.failures = failures
+
+
+async def _record_load(node: Node) -> None:
+    history, driver, now = node.load_history, node.driver, node.host.monotonic()
+    history.set_cluster(node.cluster_id)
+    if driver is not None and not driver.halted and history.is_due(now):
+        history.add(read_counters(driver, state_of(node)[0], now))
 
 
 def _start_file_check(node: Node) -> bool:

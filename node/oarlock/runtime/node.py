@@ -56,6 +56,7 @@ from oarlock.runtime.housekeeping import (
     run_housekeeping,
 )
 from oarlock.runtime.identity_writer import IdentityWriter
+from oarlock.runtime.load_history import LoadHistory
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.queries.runner import QueryRunner
 from oarlock.runtime.replacement.defragmenter import Defragmented
@@ -155,6 +156,7 @@ class Node:
         self.participation = Participation(identity.node_id, copied_from=foreign_origin(identity, settings))
         self.disk = DiskUsage(directory.free_bytes())
         self.reported = ReportedProblems()
+        self.load_history = LoadHistory()
         self.housekeeping_result: asyncio.Future[Result] | None = None  # of the state machine's last own command
         self.admin = AdminOperations()
 

@@ -363,6 +363,22 @@ class EventsResponse(_Response):
     events: list[EventModel]  # Oldest first.
 
 
+class SampleModel(_Response):
+    """A member's rates since its previous sample, and its lag. A value is None if the member could not measure it."""
+
+    age_seconds: Annotated[float, Field(allow_inf_nan=False)]
+    is_leader: bool
+    leaderless: bool  # Whether the member was a voter without a leader.
+    writes_per_second: float | None
+    commit_latency_ms: float | None  # Only a leader measures this value and `commit_lag`.
+    commit_lag: int | None
+    apply_lag: int
+
+
+class SamplesResponse(_Response):
+    samples: list[SampleModel]  # Oldest first.
+
+
 class StatusResponse(_Response):
     state: State
     reason: str = ""  # An explanation if the state is not Participating.

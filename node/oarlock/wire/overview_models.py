@@ -88,6 +88,7 @@ class OverviewSample(_Response):
     commit_latency_ms: float | None
     commit_lag: int | None
     apply_lag: int | None
+    leaderless: bool = False  # Whether the cluster had no leader, as far as the reporting members knew.
 
 
 class OverviewResponse(_Response):
@@ -105,3 +106,4 @@ class OverviewResponse(_Response):
     events: list[OverviewEvent]  # The newest event is first.
     samples: list[OverviewSample]  # The oldest sample is first.
     machine: OverviewMachine | None = None  # None for the key-value store.
+    history: list[OverviewSample] = []  # The samples that the members recorded in the last 15 minutes, oldest first.

@@ -127,6 +127,20 @@ async def test_overview_includes_members_of_the_first_release(tmp_path: pathlib.
 
 
 @pytest.mark.long
+async def test_history_has_the_write_rate_under_a_leader_that_records_no_samples(tmp_path: pathlib.Path) -> None:
+    async with cluster(tmp_path, "a", python=releases.python(releases.V0_4_0, tmp_path / "old")) as running:
+        running.python = (OARLOCK[0],)
+        current = running.add("b")
+        await running.reconfigure("a", "b")
+        await overview_when(current, lambda overview: any(one["writes_per_second"] == 0 for one in overview["history"]))
+        (await running.http.put(f"{current.client_url}/v1/kv/k", content="1")).raise_for_status()
+        overview = await overview_when(current, lambda seen: any(one["writes_per_second"] for one in seen["history"]))
+        assert overview["verdict"]["level"] == "healthy"
+        assert any(one["commit_latency_ms"] for one in overview["samples"])
+        assert running.complaints() == []
+
+
+@pytest.mark.long
 async def test_top_in_a_terminal_marks_old_data_recovers_and_restores_the_terminal(tmp_path: pathlib.Path) -> None:
     async with cluster(tmp_path, "a") as running:
         member = running.members["a"]

@@ -6,6 +6,7 @@ the fields that have a different source or form.
 
 from __future__ import annotations
 
+import math
 from typing import TypeVar
 
 from pydantic import BaseModel
@@ -31,6 +32,8 @@ from oarlock.wire.admin_models import (
     QuarantineModel,
     ReplayModel,
     Role,
+    SampleModel,
+    SamplesResponse,
     SnapshotModel,
     StatusResponse,
     StorageModel,
@@ -107,6 +110,14 @@ def events_response(node: Node) -> EventsResponse:
             )
             for event in (node.driver.context.history.events() if node.driver is not None else ())
         ]
+    )
+
+
+def samples_response(node: Node, after: float = -math.inf) -> SamplesResponse:
+    """Returns the response of `GET /admin/samples`. `after` is a time on the member's monotonic clock."""
+    now, samples = node.host.monotonic(), node.load_history.samples
+    return SamplesResponse(
+        samples=[_convert(SampleModel, sample, age_seconds=now - sample.at) for sample in samples if sample.at > after]
     )
 
 

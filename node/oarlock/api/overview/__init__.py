@@ -2,7 +2,7 @@
 
 The web console and `oarlock top` display the overview. `OverviewCollector` polls the peers' admin APIs and builds an
 `Observation`, from which pure functions such as `find_problems` and `overview_response` derive the response. Each
-member keeps its own timeline and chart samples in memory.
+member records its own events and load at all times, and a collection merges those records.
 
 Invariants:
 * Only a request starts a collection, and all viewers share its result.

@@ -10,18 +10,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from dataclasses import dataclass
 from typing import Final
 
-from oarlock.api.admin.status import events_response, member_status
+from oarlock.api.admin.status import events_response, member_status, samples_response
 from oarlock.api.overview.observation import MemberReport, Observation
 from oarlock.api.overview.peer_poller import TIMEOUT_SECONDS, PeerPoller, peers_of
 from oarlock.api.overview.response import overview_response
-from oarlock.api.overview.samples import Samples
+from oarlock.api.overview.samples import History, Samples
 from oarlock.api.overview.timeline import Timeline
 from oarlock.raft.types import Member
 from oarlock.runtime.node import Node
-from oarlock.wire.admin_models import EventModel, StatusResponse
+from oarlock.wire.admin_models import EventModel, SampleModel, StatusResponse
 
 INTERVAL_SECONDS: Final = 1.0
 MIN_INTERVAL_SECONDS: Final = 0.1
@@ -41,9 +42,13 @@ class OverviewCollector:
         self._node = node
         self._latest: _Collection | None = None
         self._next: asyncio.Task[_Collection] | None = None
-        self._cluster_id = node.cluster_id
+        self._start_over()
+
+    def _start_over(self) -> None:
+        self._cluster_id = self._node.cluster_id
         self._pollers: dict[Member, PeerPoller] = {}
-        self._timeline, self._samples, self._last_event = Timeline(), Samples(), ""
+        self._timeline, self._samples, self._history = Timeline(), Samples(), History()
+        self._last_event, self._last_sample_at = "", -math.inf  # the member's own newest event and sample
 
     async def overview(self, after: int | None) -> bytes:
         """Returns the overview as JSON.
@@ -74,8 +79,9 @@ class OverviewCollector:
         started_at, changed = node.host.monotonic(), node.changed
         await self._poll_peers()
         observation = self._observe()
-        samples = self._samples.add(observation, node.host.monotonic())
-        body = overview_response(observation, self._timeline.events, samples).model_dump_json().encode()
+        now = node.host.monotonic()
+        samples, history = self._samples.add(observation, now), self._history.recent(now)
+        body = overview_response(observation, self._timeline.events, samples, history).model_dump_json().encode()
         self._latest = _Collection(started_at, changed, observation.time_ms, body)
         return self._latest
 
@@ -91,10 +97,9 @@ class OverviewCollector:
     def _update_pollers(self) -> list[PeerPoller]:
         node = self._node
         if node.cluster_id != self._cluster_id:  # Terms and revisions of different clusters cannot be compared.
-            self._cluster_id, self._pollers = node.cluster_id, {}
-            self._timeline, self._samples, self._last_event = Timeline(), Samples(), ""
+            self._start_over()
         self._pollers = {
-            member: self._pollers.get(member) or PeerPoller(node, member, self._merge_events)
+            member: self._pollers.get(member) or PeerPoller(node, member, self._merge_events, self._merge_samples)
             for member in peers_of(node)
         }
         return list(self._pollers.values())
@@ -105,6 +110,8 @@ class OverviewCollector:
         if own.activity is not None and own.activity.last_event != self._last_event:
             self._last_event = own.activity.last_event
             self._merge_events(own.node_id, events_response(node).events)
+        self._merge_samples(samples_response(node, self._last_sample_at).samples)
+        self._last_sample_at = node.host.monotonic()
         reports = (_own_report(own), *(poller.report() for poller in self._pollers.values()))
         if own.copied_from is not None:
             own = own.model_copy(update={"configuration": None})
@@ -112,6 +119,9 @@ class OverviewCollector:
 
     def _merge_events(self, reporter: str, events: list[EventModel]) -> None:
         self._timeline.merge(reporter, events, self._node.host.wall_ms())
+
+    def _merge_samples(self, samples: list[SampleModel]) -> None:
+        self._history.merge(samples, self._node.host.monotonic(), self._node.host.wall_ms())
 
 
 def _own_report(own: StatusResponse) -> MemberReport:

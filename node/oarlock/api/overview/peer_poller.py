@@ -1,4 +1,4 @@
-"""Fetches one peer's status and events from its admin API, which is available in every release.
+"""Fetches one peer's status, events and samples from its admin API. Every release serves at least the status.
 
 At most one poll of a peer is in progress, and every request has a time limit and a size limit.
 """
@@ -16,26 +16,37 @@ from oarlock.cluster.scope import scopes_differ
 from oarlock.peers.client import DialAddress, PeerUnreachable
 from oarlock.raft.types import Member
 from oarlock.runtime.node import Node
-from oarlock.wire.admin_models import EventModel, EventsResponse, State, StatusResponse
+from oarlock.wire.admin_models import EventModel, EventsResponse, SampleModel, SamplesResponse, State, StatusResponse
 
 TIMEOUT_SECONDS: Final = 1.5
 RECENT_SECONDS: Final = 5.0  # The result of an older poll says nothing about the present.
+SAMPLES_SECONDS: Final = 20.0  # the interval between two requests for a peer's samples
 MAX_RESPONSE_BYTES: Final = 1 << 20
 
 _TIMED_OUT: Final = f"no response within {TIMEOUT_SECONDS} s"
 
 
 class PeerPoller:
-    """Polls one peer. If the peer has new events, the poller calls `on_events` with the peer's node ID and events."""
+    """Polls one peer. If the peer has new events, the poller calls `on_events` with the peer's node ID and events.
 
-    def __init__(self, node: Node, member: Member, on_events: Callable[[str, list[EventModel]], None]) -> None:
+    At most once per `SAMPLES_SECONDS`, a successful poll also passes the peer's samples to `on_samples`.
+    """
+
+    def __init__(
+        self,
+        node: Node,
+        member: Member,
+        on_events: Callable[[str, list[EventModel]], None],
+        on_samples: Callable[[list[SampleModel]], None],
+    ) -> None:
         self.member = member
-        self._node, self._on_events = node, on_events
+        self._node, self._on_events, self._on_samples = node, on_events, on_samples
         self._task: asyncio.Task[None] | None = None
         self._status: tuple[float, StatusResponse] | None = None  # the last status, and when it arrived
         self._failure: str | None = None
         self._finished_at: float | None = None
         self._last_event = ""
+        self._samples_due_at = node.host.monotonic()
 
     @property
     def has_recent_result(self) -> bool:
@@ -66,6 +77,7 @@ class PeerPoller:
             self._finished_at, self._failure = self._node.host.monotonic(), None
             self._status = self._finished_at, status
             await self._fetch_events(address, status)
+            await self._fetch_samples(address)
 
     async def _fetch_events(self, address: DialAddress, status: StatusResponse) -> None:
         if status.activity is None or status.activity.last_event == self._last_event:
@@ -76,6 +88,16 @@ class PeerPoller:
             return  # The next poll tries again.
         self._last_event = status.activity.last_event
         self._on_events(self.member.id, events)
+
+    async def _fetch_samples(self, address: DialAddress) -> None:
+        if (now := self._node.host.monotonic()) < self._samples_due_at:
+            return
+        self._samples_due_at = now + SAMPLES_SECONDS
+        try:
+            samples = SamplesResponse.model_validate_json(await _get(self._node, address, "/admin/samples")).samples
+        except (PeerUnreachable, ValidationError):
+            return  # Releases up to 0.4.0 do not have this route.
+        self._on_samples(samples)
 
 
 def peers_of(node: Node) -> list[Member]:

@@ -26,7 +26,10 @@ ELECTION_SECONDS: Final = 10.0  # An election that takes longer than this is rep
 
 
 def overview_response(
-    observation: Observation, events: list[OverviewEvent], samples: list[OverviewSample]
+    observation: Observation,
+    events: list[OverviewEvent],
+    samples: list[OverviewSample],
+    history: Sequence[OverviewSample] = (),
 ) -> OverviewResponse:
     problems = find_problems(observation, events, samples)
     leaderless, machine = observation.leaderless_seconds, observation.machine
@@ -45,6 +48,7 @@ def overview_response(
         ],
         events=events,
         samples=samples,
+        history=list(history),
         machine=OverviewMachine(**machine.model_dump(), text=describe_machine(machine)) if machine else None,
     )
 

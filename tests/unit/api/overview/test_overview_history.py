@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from itertools import count
+from itertools import count, permutations
 from typing import Any
 
 from tests.support.overview_observations import DOWN, activity, node_id, observe, peer
 
 from oarlock.api.overview import samples, timeline
-from oarlock.api.overview.samples import Samples
+from oarlock.api.overview.samples import History, Samples
 from oarlock.api.overview.timeline import Timeline
 from oarlock.raft.types import NOBODY, Configuration, Member, PlacedConfiguration
-from oarlock.runtime import event_history
+from oarlock.runtime import event_history, load_history
 from oarlock.runtime.event_history import EventHistory, MembershipChange
-from oarlock.wire.admin_models import EventModel
+from oarlock.runtime.load_history import LoadHistory, Reading
+from oarlock.wire.admin_models import EventModel, SampleModel
 
 
 def new_history() -> EventHistory:
@@ -27,6 +28,16 @@ def placed(index: int, voters: str, learners: str = "", outgoing: str = "") -> P
 
 def event(kind: str, age_seconds: float, **fields: Any) -> EventModel:
     return EventModel(id=f"{kind}{age_seconds}", kind=kind, age_seconds=age_seconds, **fields)
+
+
+def reading(at: float, **fields: Any) -> Reading:
+    return Reading(at, False, False, True, 0, 0, 0.0, None, 0, 0.0)._replace(**fields)
+
+
+def reported(age_seconds: float, **fields: Any) -> SampleModel:
+    unmeasured = dict.fromkeys(("writes_per_second", "commit_latency_ms", "commit_lag"))
+    defaults = {"is_leader": False, "leaderless": False, "apply_lag": 0, **unmeasured}
+    return SampleModel(age_seconds=age_seconds, **defaults | fields)
 
 
 def test_history_records_only_the_elections_and_losses_that_the_member_witnessed() -> None:
@@ -114,3 +125,45 @@ def test_samples_are_bounded_and_have_no_rate_across_a_pause() -> None:
     assert max(lengths) == samples.WINDOW_SECONDS + 1
     (after_pause,) = recorded.add(seen, 1000)
     assert after_pause.writes_per_second is None
+
+
+def test_member_does_not_record_catching_up_as_writes() -> None:
+    recorded, lost = LoadHistory(), {"leaderless": True, "is_current": False}
+    recorded.add(reading(0, revision=100))
+    recorded.add(reading(5, revision=150, commands_committed=50, commit_seconds=0.1))
+    recorded.add(reading(10, revision=160, commands_committed=50, **lost))
+    recorded.add(reading(15, revision=160, commands_committed=50, **lost))
+    recorded.add(reading(20, revision=9000, commands_committed=50, is_current=False))
+    recorded.add(reading(25, revision=90_000, commands_committed=50))
+    recorded.add(reading(30, revision=10**9, commands_committed=50, started_at=27))  # A repair raised the revision.
+    assert [one.writes_per_second for one in recorded.samples] == [None, 10, 2, 0, None, None, None]
+    assert [one.commit_latency_ms for one in recorded.samples] == [None, 2, None, None, None, None, None]
+
+
+def test_recorded_and_merged_samples_are_limited_to_fifteen_minutes() -> None:
+    """Tests safety rule 33 (bounded resources)."""
+    recorded, merged = LoadHistory(), History()
+    for at in range(0, 2000, load_history.INTERVAL_SECONDS):
+        recorded.add(reading(at))
+    assert [recorded.samples[0].at, recorded.samples[-1].at] == [1100, 1995]
+    merged.merge([reported(age) for age in range(-2000, 2000)], 5000, 5_000_000)
+    assert [len(merged.recent(now)) for now in (5000, 5600, 5900)] == [180, 60, 0]
+
+
+def test_merged_history_prefers_the_leader_to_a_member_that_was_cut_off() -> None:
+    alone = {"leaderless": True, "writes_per_second": 0}
+    leading = {"is_leader": True, "writes_per_second": 7, "commit_latency_ms": 2, "commit_lag": 3}
+    members = [
+        [reported(14, **alone, apply_lag=9), reported(9, **alone), reported(4, **alone)],
+        [reported(13, **leading)],
+        [reported(12, writes_per_second=6), reported(7, writes_per_second=6), reported(2)],
+    ]
+    for order in permutations(members):
+        merged = History()
+        for member in (*order, *order):
+            merged.merge(member, 100, 1_000_000)
+        assert [tuple(one.model_dump().values()) for one in merged.recent(100)] == [
+            (987_000, 7, 2, 3, 9, False),
+            (993_000, 6, None, None, 0, False),
+            (996_000, 0, None, None, 0, True),
+        ]

@@ -14,6 +14,8 @@ from oarlock.api.overview import collector
 from oarlock.api.overview.collector import OverviewCollector
 from oarlock.peers.client import PeerClient, PeerUnreachable, addresses
 from oarlock.peers.tokens import ClusterTokens
+from oarlock.runtime import load_history
+from oarlock.runtime.housekeeping import run_housekeeping
 
 
 def overview_tasks() -> list[asyncio.Task[object]]:
@@ -28,6 +30,27 @@ async def test_overview_shows_events_from_before_the_first_request(tmp_path: Pat
     assert overview["verdict"]["text"] == "Healthy: tolerates no failures with 1 voter"
     assert overview["events"][0]["kind"] == "snapshot_taken"
     assert {"started", "elected"} <= {event["kind"] for event in overview["events"]}
+
+
+async def test_housekeeping_records_the_load_while_nobody_views_the_overview(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("oarlock.runtime.node.HOUSEKEEPING_SECONDS", 3600)
+    async with running_member(tmp_path) as member:
+        await member.client.put("/v1/kv/a", content=b"1")
+        await run_housekeeping(member.node)
+        await run_housekeeping(member.node)
+        assert len(member.node.load_history.samples) == 1
+        monkeypatch.setattr(load_history, "INTERVAL_SECONDS", 0.001)
+        await member.client.put("/v1/kv/a", content=b"2")
+        await asyncio.sleep(0.005)
+        await run_housekeeping(member.node)
+        assert overview_tasks() == []
+        _, own = (await member.peer.get("/admin/samples")).json()["samples"]
+        _, merged = (await member.client.get("/v1/overview")).json()["history"]
+    assert (own["is_leader"], merged["leaderless"], merged["commit_lag"]) == (True, False, 0)
+    assert merged["writes_per_second"] == own["writes_per_second"] > 0
+    assert merged["commit_latency_ms"] == own["commit_latency_ms"] > 0
 
 
 async def test_idle_member_has_an_overview(tmp_path: Path) -> None:
