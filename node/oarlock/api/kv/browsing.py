@@ -95,11 +95,15 @@ class LockHolder(Struct):
 
 
 class LockListEntry(Struct, kw_only=True):
-    """A lock or an election. `more_waiting` is true if the queue is longer than the count in `waiting`."""
+    """A lock or an election. `more_waiting` is true if the queue is longer than the count in `waiting`.
+
+    `requested_at_ms` is the time at which the holder joined the queue. It is omitted if it is unknown.
+    """
 
     lock: OptionalText = UNSET
     lock_b64: OptionalText = UNSET
     holder: LockHolder
+    requested_at_ms: int | UnsetType = UNSET
     waiting: int
     more_waiting: bool
 
@@ -183,6 +187,7 @@ def _lock_json(lock: LockSummary) -> LockListEntry:
         lock=name,
         lock_b64=name_b64,
         holder=LockHolder(lock.holder.token, f"{lock.holder.lease:x}", *preview_fields(lock.preview)),
+        requested_at_ms=lock.request.wall_ms if lock.request else UNSET,
         waiting=min(lock.waiting, MAX_COUNTED_WAITERS),
         more_waiting=lock.waiting > MAX_COUNTED_WAITERS,
     )

@@ -86,6 +86,7 @@ class LockSummary(NamedTuple):
     holder: QueueEntry
     preview: Preview | None
     waiting: int
+    request: ChangeRecord | None  # The change with which the holder joined the queue, if it is known.
 
 
 class Level(NamedTuple):
@@ -209,6 +210,10 @@ def list_locks(trees: Trees, ranges: Iterable[NameRange], start: bytes, limit: i
                 key = queue_key(name, holder.lease)
                 # Every queue entry has a key, whose newest version sorts first.
                 preview = previews.summary(trees, key, *VERSIONS.find(trees, keys, escape(key))).preview
-                locks.append(LockSummary(name, holder, preview, len(waiters)))
+                # The token is the revision of the key's first version, which a compaction can have deleted.
+                tree_key, meta = VERSIONS.find(trees, keys, escape(key) + end_of(holder.token))
+                is_first = tree_key.startswith(escape(key)) and revision_of(tree_key) == holder.token
+                request = decode_change_record(change_record_of(meta)) if is_first else None
+                locks.append(LockSummary(name, holder, preview, len(waiters), request))
                 start = name + b"\0"
     return locks

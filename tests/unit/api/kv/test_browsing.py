@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import random
 from collections.abc import AsyncIterator
@@ -15,6 +16,7 @@ from tests.support.in_process_member import RunningMember, running_member
 
 from oarlock.kv.reads.browsing import MAX_COUNTED_WAITERS, MAX_DELETED_IN_GROUP, PREVIEW_BYTES, READ_BYTES
 from oarlock.kv.reads.query import PAGE_STEPS
+from oarlock.runtime.housekeeping import run_housekeeping
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -165,6 +167,19 @@ async def test_locks_are_listed_with_their_holder_and_queue_length(member: Runni
     await enqueue(member, "l/busy")
     busy = (await read(member, "locks", prefix="l/"))["locks"][0]
     assert (busy["waiting"], busy["more_waiting"]) == (MAX_COUNTED_WAITERS, True)
+
+
+async def test_lock_has_the_time_of_its_request_until_that_version_is_compacted(member: RunningMember) -> None:
+    lease = await enqueue(member, "age/lock", "first")
+    (requested,) = (await read(member, "history", key=f"age/lock/{lease}"))["changes"]
+    await asyncio.sleep(0.01)
+    changed = await member.client.put(f"/v1/kv/age/lock/{lease}?lease={lease}", content="second")
+    (lock,) = (await read(member, "locks", prefix="age/"))["locks"]
+    assert (lock["holder"]["preview"], lock["requested_at_ms"]) == ("second", requested["time_ms"])
+    (await member.client.post("/v1/compact", json={"revision": changed.json()["revision"]})).raise_for_status()
+    await run_housekeeping(member.node)
+    (lock,) = (await read(member, "locks", prefix="age/"))["locks"]
+    assert "requested_at_ms" not in lock
 
 
 async def test_list_of_locks_has_exactly_the_locks_that_the_token_may_read(tmp_path: Path) -> None:
