@@ -23,6 +23,9 @@ _TEST_NAMES_FLAG = "--host-resolver-rules=MAP *.test 127.0.0.1"  # Names below .
 _RUN_AXE = """async () => (await axe.run({preload: false, resultTypes: ["violations"]})).violations
     .filter((violation) => ["serious", "critical"].includes(violation.impact))
     .flatMap((violation) => violation.nodes.map((node) => `${violation.id}: ${node.html} ${node.failureSummary}`))"""
+_SCROLLING_TABLES = """[...document.querySelectorAll(".table-scroll")]
+    .filter((table) => table.scrollWidth > table.clientWidth)
+    .map((table) => `${table.ariaLabel} (${table.scrollWidth} of ${table.clientWidth} pixels)`)"""
 
 expect.set_options(timeout=TIMEOUT_MS)
 
@@ -87,7 +90,10 @@ class Console:
         await self.page.evaluate(script, hidden)
 
     async def check_accessibility(self) -> None:
-        """Fails if axe-core finds a serious problem in light or dark mode, or if the page is too wide for a phone."""
+        """Fails if axe-core finds a serious problem in light or dark mode, or if the page is too wide for a phone.
+
+        On a phone, a table must also fit without scrolling sideways.
+        """
         if not await self.page.evaluate("'axe' in window"):
             await self.page.evaluate(f"() => {{ {_axe_source()} }}")
         for scheme in ("dark", "light"):
@@ -97,7 +103,9 @@ class Console:
         size = self.page.viewport_size
         await self.page.set_viewport_size(PHONE)
         width = await self.page.evaluate("document.documentElement.scrollWidth")
+        scrolling = await self.page.evaluate(_SCROLLING_TABLES)
         await self.page.set_viewport_size(size)
+        assert not scrolling, f"these tables scroll sideways on a phone: {scrolling}"
         assert width <= PHONE["width"], f"the page is {width} pixels wide on a phone"
 
 

@@ -33,8 +33,13 @@ class Served:
 
 @contextlib.asynccontextmanager
 async def serve(
-    root: pathlib.Path, *names: str, options: Iterable[str] = (), authentication: bool = False
+    root: pathlib.Path,
+    *names: str,
+    options: Iterable[str] = (),
+    authentication: bool = False,
+    expected: Iterable[str] = (),
 ) -> AsyncIterator[Served]:
+    """Fails if a member logs an error, unless the name of its event is in `expected`."""
     async with cluster(root, *names, options=options) as running:
         first, token = running.members[names[0]], ""
         if authentication:
@@ -43,4 +48,4 @@ async def serve(
         headers = {"authorization": f"Bearer {token}"} if token else {}
         async with httpx.AsyncClient(base_url=first.client_url, headers=headers, trust_env=False, timeout=60) as http:
             yield Served(running, first.client_url, http, token)
-        assert running.complaints() == []
+        assert [line for line in running.complaints() if not any(event in line for event in expected)] == []

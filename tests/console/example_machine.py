@@ -45,6 +45,16 @@ class Examples(Seats, Flags):
         self.numbers[number] = number + 2
         return number + 1
 
+    @command
+    def schedule_charge(self, note: str, number: int) -> None:
+        self.context.after(0.01, Examples.charge, note, number)
+
+    @command
+    def charge(self, note: str, number: int) -> None:
+        if number not in self.numbers:
+            raise ValueError(note)
+        self.numbers[number] = 0
+
     @command(every=86400)
     def daily(self) -> None: ...
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from urllib.parse import quote
 
 from playwright.async_api import expect
@@ -23,6 +24,7 @@ async def test_locks_and_elections_are_shown_with_holders_and_queues(console: Co
     lease = (await http.post("/v1/leases", json={"ttl_seconds": 86400})).json()["lease"]
     waiter = await put(secured_store, f"{name}/{lease}", "second", f"&lease={lease}")
     await expect(column(page, "Locks", 5)).to_have_text(["1", "0"])
+    await expect(column(page, "Locks", 6)).to_have_text([re.compile(r"^\d+ s ago$")] * 2)
     await console.check_accessibility()
 
     await page.get_by_role("link", name=name).click()

@@ -66,6 +66,37 @@ async def test_commands_change_the_live_query_the_tables_and_the_timers(console:
     await check_no_markup(page)
 
 
+async def test_an_administrator_retries_and_discards_failed_timers(console: Console, tmp_path: Path) -> None:
+    console.allow_disconnects()
+    options = ["--machine", "tests.console.example_machine:Examples"]
+    async with serve(tmp_path, "a", options=options, authentication=True, expected=["timer_failed"]) as served:
+        for number in (2**53 + 1, 2):
+            arguments = {"note": MARKUP, "number": number}
+            (await served.http.post("/v1/commands/schedule_charge", json=arguments)).raise_for_status()
+        page = await console.open(served.url, "overview", token=served.admin_token)
+        await page.get_by_role("link", name="Show the failed timers").click()
+        card = page.get_by_role("region", name="Failed timers")
+        await expect(column(card, "Failed timers", 4)).to_contain_text([str(2**53 + 1), '"number": 2'])
+        await expect(column(card, "Failed timers", 5)).to_contain_text([MARKUP, MARKUP])
+        await check_no_markup(page)
+        await console.check_accessibility()
+
+        first, second = (timer["id"] for timer in (await served.http.get("/v1/timers/failed")).json()["timers"])
+        await button(card, f"Discard timer {first}").click()
+        await button(page.get_by_role("dialog"), "Cancel").click()
+        (await served.http.post("/v1/commands/store", json={"number": 2})).raise_for_status()
+        await lose_next_response(page, "**/v1/timers/failed/retry?*")
+        await button(card, f"Retry timer {second}").click()
+        await button(card, "Retry").click()
+        await expect(card).to_contain_text(f"Timer {second} is due again.")
+        await expect(column(card, "Failed timers", 1)).to_have_text([str(first)])
+        await button(card, f"Discard timer {first}").click()
+        await button(page.get_by_role("dialog"), "Discard").click()
+        await expect(card).to_contain_text("There are no failed timers.")
+        rows = (await served.http.get("/v1/tables/numbers")).json()["rows"]
+        assert [(row["key"], row["value"]) for row in rows] == [(2, 0)]
+
+
 async def test_embedded_console_runs_a_query_once_and_watches_it(console: Console, tmp_path: Path) -> None:
     async with mounted_member(tmp_path, Board, console=True, token="secret") as (member, url):
         page = await console.open(url, "machine?query=inverse", token="secret")

@@ -7,10 +7,11 @@ import pathlib
 import re
 import time
 
+import pytest
 from playwright.async_api import Browser, Locator, Page, Route, expect
 from tests.console.browser import Console, console_tab
 from tests.console.clusters import Served, serve
-from tests.support.process_cluster import cluster
+from tests.support.process_cluster import MemberProcess, cluster
 
 HEALTHY = "Healthy: tolerates 1 failure"
 MARKUP = '<img src=x onerror="document.title=1"><b>bold</b>'
@@ -18,6 +19,10 @@ MARKUP = '<img src=x onerror="document.title=1"><b>bold</b>'
 
 def verdict(page: Page) -> Locator:
     return page.get_by_role("region", name="Verdict")
+
+
+def health(page: Page) -> Locator:
+    return page.locator("#frame-health").get_by_role("link")
 
 
 def row(page: Page, name: str) -> Locator:
@@ -74,6 +79,55 @@ async def test_the_overview_follows_a_failover_a_lost_quorum_and_a_restart_of_it
         await expect(verdict(page)).to_contain_text(re.compile(f"^{HEALTHY}"))
 
 
+@pytest.mark.long
+async def test_a_late_viewer_sees_the_load_before_an_outage(console: Console, tmp_path: pathlib.Path) -> None:
+    """Only the leader knows the commit latency, so the follower that serves the page must fetch it."""
+    console.allow_statuses(503)
+    async with cluster(tmp_path, "a", "b", "c", "d") as running:
+        leader = running.members[await running.leader()]
+        own, *others = (member for member in running.members.values() if member is not leader)
+
+        async def recorded(member: MemberProcess, field: str) -> int:
+            samples = (await running.http.get(f"{member.peer_url}/admin/samples")).json()["samples"]
+            return sum(bool(sample[field]) for sample in samples)
+
+        while await recorded(leader, "commit_latency_ms") < 2:
+            (await running.http.put(f"{leader.client_url}/v1/kv/k", content="1")).raise_for_status()
+            await asyncio.sleep(0.1)
+        for member in others:
+            member.kill()
+        while await recorded(own, "leaderless") < 3:  # noqa: ASYNC110
+            await asyncio.sleep(0.5)
+
+        page = await console.open(own.client_url, "keys")
+        await expect(health(page)).to_have_text(re.compile(r"No leader for \d+ s"))
+        await expect(page.get_by_role("alert")).to_contain_text("Open the overview")
+        await expect(page.get_by_text("Loading…")).to_be_hidden()
+        await health(page).click()
+        for name in ("Write rate", "Commit latency"):
+            paths = page.get_by_role("figure", name=name).locator("path")
+            await expect(paths).to_have_count(2)
+            shade, line = [await paths.nth(index).get_attribute("d") or "" for index in (0, 1)]
+            outage_start = float(shade[1:].split()[0])  # A chart is 600 units wide, and y is 60 for the value zero.
+            points = [(float(x), float(y)) for x, y in re.findall(r"[ML]([\d.]+) ([\d.]+)", line)]
+            assert outage_start < 550
+            assert sum(x < outage_start and y < 60 for x, y in points) >= 2, "the load before the outage is missing"
+        await console.check_accessibility()
+
+
+async def test_the_header_and_the_title_show_only_a_current_health(console: Console, store: Served) -> None:
+    console.allow_statuses(503)
+    page = await console.open(store.url, "locks")
+    await expect(health(page)).to_have_text("Healthy")
+    await expect(page).to_have_title("Healthy · Locks · Oarlock")
+    await console.set_hidden(True)
+    await expect(page).to_have_title("Locks · Oarlock")
+    await page.route("**/v1/overview*", lambda route: route.fulfill(status=503))
+    await console.set_hidden(False)
+    await expect(health(page)).to_have_text("Status unknown")
+    await expect(page).to_have_title("Status unknown · Locks · Oarlock")
+
+
 async def test_a_tab_that_was_hidden_does_not_show_its_old_verdict_as_current(console: Console, store: Served) -> None:
     await console.page.route("**/v1/overview?after=*", lambda _: None)  # The next overview never arrives.
     page = await console.open(store.url)
@@ -113,6 +167,9 @@ async def test_a_runbook_section_has_an_address_and_links_to_other_sections(cons
     page = await console.open(store.url, "overview?runbook=oarlockquorumatrisk")
     await page.get_by_role("dialog").get_by_role("link", name="OarlockMemberDown").click()
     await expect(page.get_by_role("dialog", name="Runbook: OarlockMemberDown")).to_contain_text("kubectl describe pod")
+    await expect(page.locator("dialog pre:visible").first).to_have_text(re.compile("^oarlock "))
+    await page.get_by_text("Commands for Kubernetes").first.click()
+    await expect(page.locator("dialog details pre").first).to_be_visible()
     await console.check_accessibility()
     await page.get_by_role("button", name="Close").click()
     await expect(page.get_by_role("dialog")).to_be_hidden()
@@ -139,6 +196,7 @@ async def test_markup_in_the_overview_stays_text(console: Console, store: Served
     await expect(verdict(page)).to_contain_text(MARKUP)
     await expect(page.get_by_role("link", name="Runbook")).to_have_attribute("href", re.compile(r"^#/overview\?"))
     await expect(page.get_by_role("main").locator("img, b")).to_have_count(0)
+    await expect(health(page)).to_have_text(MARKUP)
 
 
 async def test_the_overview_shows_class_versions_and_a_failed_migration(

@@ -68,6 +68,7 @@ class PageSettings(msgspec.Struct, frozen=True):
     machine: str | None
     needs_token: bool
     playground: bool = False
+    kubernetes: bool = False
 
 
 class ConsoleApp:
@@ -110,8 +111,7 @@ def member_console(node: Node, *, needs_token: bool = False) -> ConsoleApp:
     machine = node.machine.name if isinstance(node.machine, TypedMachine) else None
 
     def settings(scope: Scope) -> PageSettings:
-        return PageSettings(
-            __version__, machine, needs_token or (node.auth.state.on and not scope.get(CERTIFICATE_NAME))
-        )
+        asks_for_token = needs_token or (node.auth.state.on and not scope.get(CERTIFICATE_NAME))
+        return PageSettings(__version__, machine, asks_for_token, kubernetes=bool(node.settings.pod_uid))
 
     return ConsoleApp(settings)

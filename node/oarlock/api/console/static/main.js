@@ -1,6 +1,7 @@
 /** Starts the console: reads the settings, asks for a token if necessary, and shows the view in the address. */
 
 import { showConnection } from "./frame/connection.js";
+import { showHealth } from "./frame/health.js";
 import { startRouter } from "./frame/router.js";
 import { showSession } from "./frame/sign_in.js";
 import { getJson } from "./lib/api.js";
@@ -14,6 +15,7 @@ try {
   const settings = await getJson("console/settings.json");
   showSession(byId("frame-session"), settings);
   if (settings.needs_token) await requireToken();
+  showHealth(byId("frame-health"));
   startRouter(byId("frame-navigation"), byId("frame-main"), settings);
 } catch (error) {
   replace(byId("frame-main"), errorNotice(error, "The console could not start. Reload the page."));

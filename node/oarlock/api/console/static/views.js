@@ -15,6 +15,7 @@
  * @property {string | null} machine The name of the custom state machine, or null for the key-value store.
  * @property {boolean} needs_token True if authentication is enabled and the browser presented no certificate.
  * @property {boolean} playground True if `oarlock dev` serves the page.
+ * @property {boolean} kubernetes True if the member runs in a Pod of a RaftCluster.
  */
 
 /**

@@ -25,7 +25,7 @@ const OUTDATED = "The data on this page may be out of date.";
  * @param {(signal: AbortSignal) => Promise<number | undefined>} task May return additional seconds to wait.
  */
 export function keepUpdated(signal, task) {
-  const problems = h("div", { class: "data-messages" });
+  const problems = h("div", { class: "data-messages data-problems" });
   const nextSignal = successiveSignals(signal);
   let hasData = false;
 
@@ -73,14 +73,16 @@ export function keepUpdated(signal, task) {
 export function liveTable(label, columns, emptyText) {
   const body = h("tbody");
   const grid = table(label, columns, body);
-  const empty = h("p", { class: "empty" }, "Loading…");
+  const empty = h("p", { class: "empty data-loading" }, "Loading…");
   /** @type {Map<string, HTMLTableRowElement>} */
   let shown = new Map();
   const newRow = () =>
     h(
       "tr",
       {},
-      columns.map((one) => h("td", { class: typeof one === "object" && one.class })),
+      columns.map((one) =>
+        h("td", typeof one === "string" ? { "data-label": one } : { "data-label": one.title, class: one.class }),
+      ),
     );
 
   /** @param {Row[]} rows */
@@ -92,6 +94,7 @@ export function liveTable(label, columns, emptyText) {
     }
     grid.hidden = rows.length === 0;
     empty.hidden = rows.length > 0;
+    empty.classList.remove("data-loading");
     update(empty, emptyText);
   }
 

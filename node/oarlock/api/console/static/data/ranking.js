@@ -44,6 +44,14 @@ export function numberColumns(...titles) {
   return titles.map((title) => ({ title, class: "number" }));
 }
 
+/**
+ * Returns columns of numbers that a phone omits.
+ * @param {...string} titles
+ */
+export function minorColumns(...titles) {
+  return titles.map((title) => ({ title, class: "number minor" }));
+}
+
 /** @param {number} share A number from 0 to 1. */
 export function shareBar(share) {
   const bar = h("span", { class: "data-bar", style: { "--share": `${(100 * share).toFixed(1)}%` } });

@@ -4,6 +4,7 @@ import { h, replace } from "../lib/dom.js";
 import { href, parseRoute } from "../lib/routes.js";
 import { errorNotice } from "../lib/widgets.js";
 import { VIEWS } from "../views.js";
+import { setTitle } from "./title.js";
 
 /** @import { Context, Settings, View } from "../views.js" */
 /** @typedef {{mount: (root: HTMLElement, context: Context) => void | Promise<void>}} ViewModule */
@@ -32,7 +33,7 @@ export function startRouter(navigation, main, settings) {
     mounted = { name, closer: new AbortController() };
     for (const [linked, link] of links) link.ariaCurrent = linked === name ? "page" : null;
     const view = views.find((one) => one.name === name);
-    document.title = `${view?.title ?? "Page not found"} · Oarlock`;
+    setTitle({ view: view?.title ?? "Page not found" });
     if (view) void mount(view, main, mounted, settings);
     else replace(main, h("h1", {}, "Page not found"), h("p", {}, "This cluster has no such view. Choose one above."));
   }

@@ -66,7 +66,10 @@ export function field(label, control, hint = "") {
 }
 
 /**
- * Builds a table that scrolls sideways on a narrow screen. Fill `body` with rows to update it.
+ * Builds a table. Fill `body` with rows to update it.
+ *
+ * A phone omits the columns with the class `minor`. If a column has the class `wide`, a phone shows each row of a
+ * `liveTable` as a block of labeled cells instead. A table that still does not fit scrolls sideways.
  * @param {string} label The table's name for screen readers, which must be unique on the page.
  * @param {(string | {title: string, class: string})[]} columns
  * @param {HTMLTableSectionElement} body

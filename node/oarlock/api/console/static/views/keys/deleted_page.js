@@ -18,7 +18,14 @@ import { MAX_RESTORED_KEYS, restoreKeys } from "./restore.js";
 /** @import { Page } from "../../data/pages.js" */
 /** @import { Deletion } from "./restore.js" */
 
-const COLUMNS = ["Key", "Last value", { title: "Revision", class: "number" }, "Local time", "Deleted by", "Restore"];
+const COLUMNS = [
+  { title: "Key", class: "wide" },
+  { title: "Last value", class: "wide" },
+  { title: "Revision", class: "number" },
+  "Local time",
+  "Deleted by",
+  { title: "Restore", class: "controls" },
+];
 // A member must search the history of all keys. This rate keeps that work at about 1 % of a core.
 const EXAMINED_PER_SECOND = 2000;
 

@@ -19,9 +19,9 @@ const COLUMNS = [
   "Change",
   "Local time",
   "Caller",
-  "Value",
+  { title: "Value", class: "wide" },
   { title: "Size", class: "number" },
-  { title: "Show", class: "number" },
+  { title: "Show", class: "number controls" },
 ];
 /** @type {Record<string, string>} The text for each `caller_type`, if the response does not name the caller. */
 const UNNAMED_CALLERS = {

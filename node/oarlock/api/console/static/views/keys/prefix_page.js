@@ -18,7 +18,13 @@ import { countKeys, deleteCountedKeys } from "./store.js";
 /** @import { Row, TablePage } from "../../data/live.js" */
 /** @import { Page } from "../../data/pages.js" */
 
-const COLUMNS = ["Key", "Value", { title: "Size", class: "number" }, { title: "Revision", class: "number" }, "Lease"];
+const COLUMNS = [
+  "Key",
+  "Value",
+  { title: "Size", class: "number" },
+  { title: "Revision", class: "number minor" },
+  { title: "Lease", class: "minor" },
+];
 // A member must pass each deleted key until it is compacted. This rate keeps that work at about 1 % of a core.
 const EXAMINED_PER_SECOND = 2000;
 

@@ -2,7 +2,7 @@
 
 import { showInvisible, utf8 } from "../../data/bytes.js";
 import { nameLink } from "../../data/names.js";
-import { numberColumns, shareBar } from "../../data/ranking.js";
+import { minorColumns, numberColumns, shareBar } from "../../data/ranking.js";
 import { h } from "../../lib/dom.js";
 import { formatBytes, formatNumber, formatShare } from "../../lib/format.js";
 import { badge, timestamp } from "../../lib/widgets.js";
@@ -30,7 +30,12 @@ const IDLE = "There were no requests in this period.";
 export function loadTables(hasKeys) {
   /** @type {<T>(item: T) => T[]} */
   const ifKeys = (item) => (hasKeys ? [item] : []);
-  const rateColumns = numberColumns("Requests/s", ...ifKeys("Keys/s"), "In/s", "Out/s", "Errors/s", "Slow/s");
+  const rateColumns = [
+    ...numberColumns("Requests/s"),
+    ...minorColumns(...ifKeys("Keys/s"), "In/s", "Out/s"),
+    ...numberColumns("Errors/s"),
+    ...minorColumns("Slow/s"),
+  ];
   /** @param {Item} item */
   const rateCells = ({ per_second: rates }) => [
     ...[rates.requests, ...ifKeys(rates.keys)].map(formatRate),
@@ -43,7 +48,7 @@ export function loadTables(hasKeys) {
     title: "Callers",
     hint: "A caller is a token, a certificate or an IP address. The share is a rough estimate of its part of the work.",
     empty: IDLE,
-    columns: ["Caller", "Share", ...rateColumns, ...numberColumns("Memory")],
+    columns: ["Caller", "Share", ...rateColumns, ...minorColumns("Memory")],
     rows: (load) =>
       load.callers.map((item) => ({
         id: JSON.stringify(item.caller),
@@ -55,7 +60,13 @@ export function loadTables(hasKeys) {
     title: "Prefixes",
     hint: "Each caller's load is divided by the first two segments of the key.",
     empty: IDLE,
-    columns: ["Caller", "Prefix", "Share", ...rateColumns],
+    columns: [
+      "Caller",
+      "Prefix",
+      "Share",
+      rateColumns[0],
+      ...minorColumns(...rateColumns.slice(1).map(({ title }) => title)),
+    ],
     rows: (load) =>
       load.prefixes.map((item) => ({
         id: JSON.stringify([item.caller, item.prefix]),
@@ -67,7 +78,14 @@ export function loadTables(hasKeys) {
     title: "Slow requests",
     hint: "These are the latest requests that took longer than 500 ms. Each member records at most one per second.",
     empty: "No slow requests are recorded.",
-    columns: ["Local time", "Member", "Caller", "Request", ...numberColumns(...ifKeys("Keys"), "Duration"), "Spent on"],
+    columns: [
+      "Local time",
+      "Member",
+      "Caller",
+      { title: "Request", class: "wide" },
+      ...numberColumns(...ifKeys("Keys"), "Duration"),
+      "Spent on",
+    ],
     rows: (load) =>
       load.slow_requests.map((item) => ({
         id: JSON.stringify(item),
@@ -87,7 +105,7 @@ export function loadTables(hasKeys) {
     title: "Members",
     hint: "A request is counted by the member that received it.",
     empty: "No member has reported its load.",
-    columns: ["Member", ...rateColumns, ...numberColumns("Memory", "Memory budget")],
+    columns: ["Member", ...rateColumns, ...numberColumns("Memory"), ...minorColumns("Memory budget")],
     rows: (load) =>
       load.members
         .filter((item) => item.failure === null)

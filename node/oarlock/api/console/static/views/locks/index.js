@@ -9,9 +9,9 @@ import { keepUpdated, liveTable, PAGE_SIZE, pagedTable } from "../../data/live.j
 import { leaseLink, nameLink, prefixForm } from "../../data/names.js";
 import { showPages } from "../../data/pages.js";
 import { preview } from "../../data/values.js";
-import { getJson } from "../../lib/api.js";
+import { getJson, serverTime } from "../../lib/api.js";
 import { h, update } from "../../lib/dom.js";
-import { formatCount } from "../../lib/format.js";
+import { formatCount, formatDateTime, formatDuration } from "../../lib/format.js";
 import { href } from "../../lib/routes.js";
 import { badge } from "../../lib/widgets.js";
 
@@ -19,7 +19,11 @@ import { badge } from "../../lib/widgets.js";
 /** @import { Row, TablePage } from "../../data/live.js" */
 /** @import { Page } from "../../data/pages.js" */
 
-const HOLDER_COLUMNS = ["Owner or value", { title: "Fencing token", class: "number" }, "Lease"];
+const HOLDER_COLUMNS = [
+  { title: "Owner or value", class: "wide" },
+  { title: "Fencing token", class: "number" },
+  "Lease",
+];
 const MAX_QUEUE_ENTRIES = 1000; // A member lists at most this many entries of a queue.
 const PREVIEW_CHARACTERS = 128;
 
@@ -47,7 +51,14 @@ function listPage({ permissions, signal }, prefix) {
     const name = bytesIn(lock, "lock") ?? prefix;
     const lease = leaseLink(lock.holder.lease, permissions.mayUseLeaseOf(name));
     const waiting = `${lock.more_waiting ? "More than " : ""}${lock.waiting}`;
-    const cells = [nameLink("locks", "name", name), preview(lock.holder), lock.holder.token, lease, waiting];
+    const cells = [
+      nameLink("locks", "name", name),
+      preview(lock.holder),
+      lock.holder.token,
+      lease,
+      waiting,
+      age(lock.requested_at_ms),
+    ];
     return { id: showKey(name), cells };
   }
 
@@ -62,7 +73,12 @@ function listPage({ permissions, signal }, prefix) {
     return { rows: found.locks.map(row), next: bytesIn(found, "next_start"), summary };
   }
 
-  const columns = ["Name", ...HOLDER_COLUMNS, { title: "Waiting", class: "number" }];
+  const columns = [
+    { title: "Name", class: "wide" },
+    ...HOLDER_COLUMNS,
+    { title: "Waiting", class: "number" },
+    { title: "Requested", class: "number" },
+  ];
   const visible = permissions.admin ? "" : " that your token may see";
   const empty = `No lock or election${prefix.length > 0 ? " with this prefix" : ""}${visible} has a holder.`;
   const list = pagedTable({ label: "Locks", columns, empty, signal }, read);
@@ -103,6 +119,16 @@ function queuePage({ permissions, signal }, name) {
     h("div", { class: "data-path" }, h("a", { href: href("locks") }, "All locks and elections")),
     h("section", { class: "card stack" }, title, live.problems, queue.element, summary),
   ];
+}
+
+/**
+ * The store records when a holder joined the queue, but not when its wait ended.
+ * @param {number | undefined} timeMs
+ */
+function age(timeMs) {
+  if (timeMs === undefined) return h("span", { class: "muted" }, "(unknown)");
+  const seconds = Math.floor((serverTime() - timeMs) / 1000);
+  return h("span", { title: formatDateTime(timeMs) }, `${formatDuration(seconds)} ago`);
 }
 
 /** @param {string | undefined} text */

@@ -11,6 +11,7 @@ import { successiveSignals } from "../../lib/timing.js";
 import { errorNotice } from "../../lib/widgets.js";
 import { commandsCard, queriesCard } from "./calls.js";
 import { readDescription } from "./description.js";
+import { failedTimersCard } from "./failed_timers.js";
 import { tablesCard, timersCard } from "./state.js";
 
 const RELOAD_SECONDS = 2;
@@ -35,6 +36,7 @@ export function mount(root, context) {
       replace(
         content,
         text && h("p", { class: "muted machine-text" }, text),
+        page.permissions.admin && failedTimersCard(cards),
         h("div", { class: "machine-calls" }, commandsCard(cards, commands), queriesCard(cards, queries)),
         page.permissions.admin ? [tablesCard(cards), timersCard(cards)] : h("p", { class: "hint" }, hint),
       );

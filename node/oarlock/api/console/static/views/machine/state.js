@@ -13,7 +13,7 @@ import { badge } from "../../lib/widgets.js";
 /** @import { Page } from "../../data/pages.js" */
 /** @typedef {{name: string, kind: "table" | "value"}} Table */
 
-const PAGE_SIZE = 25;
+export const PAGE_SIZE = 25;
 const LINE_CHARACTERS = 200;
 
 /** @param {Page} page */
@@ -101,7 +101,7 @@ export function timersCard({ signal }) {
   }
   const options = {
     label: "Timers",
-    columns: ["Due", "Command", "Arguments", "Key"],
+    columns: ["Due", "Command", { title: "Arguments", class: "wide" }, "Key"],
     empty: "No timers are pending.",
     signal,
   };
@@ -121,7 +121,7 @@ export function timersCard({ signal }) {
  * @param {string} name
  * @param {AbortSignal} signal
  */
-async function readPage(path, query, name, signal) {
+export async function readPage(path, query, name, signal) {
   const page = fieldsOf(await requestText("GET", path, { query, signal }));
   const items = itemsOf(page.get(name)).map((item) => fieldsOf(item));
   return { page, items, next: JSON.parse(page.get("next_cursor") ?? "null"), count: Number(page.get("count")) };
@@ -158,7 +158,7 @@ function dueCell(seconds) {
  * @param {Map<string, string>} row
  * @param {string} name
  */
-function storedCell(row, name) {
+export function storedCell(row, name) {
   const text = row.get(name);
   if (text !== undefined) return jsonCell(text);
   return h("span", { class: "muted" }, `Too large to show (${formatBytes(Number(row.get("size")))})`);

@@ -19,10 +19,10 @@ const OUTDATED_MS = 3000; // A visible tab receives a new overview within this t
  * @param {HTMLElement} root
  * @param {import("../../views.js").Context} context
  */
-export function mount(root, { signal, params, onNavigate }) {
+export function mount(root, { signal, settings, params, onNavigate }) {
   const cluster = h("span", { class: "muted overview-cluster" });
   const verdict = verdictBanner();
-  const runbook = runbookDialog(signal);
+  const runbook = runbookDialog(signal, settings.kubernetes);
   const parts = [problemList(), machineSummary(), memberTable(), timeline(), charts()];
   const [problems, machine, members, ...history] = parts.map((part) => part.element);
   const grid = h("div", { class: "grid" }, history);
@@ -63,5 +63,5 @@ export function mount(root, { signal, params, onNavigate }) {
   }
 
   document.addEventListener("visibilitychange", markIfOutdated, { signal });
-  void followOverview(signal, show, showFailure);
+  if (!signal.aborted) followOverview({ isLive: true, onOverview: show, onError: showFailure }, signal);
 }

@@ -1,6 +1,7 @@
 /** Shows the class versions and the failed timers of a custom state machine. */
 
 import { h, update } from "../../lib/dom.js";
+import { href } from "../../lib/routes.js";
 
 /** @import { Overview } from "./model.js" */
 
@@ -11,7 +12,8 @@ export function machineSummary() {
   /** @param {Overview} overview */
   function show({ machine }) {
     element.hidden = !machine;
-    update(text, machine?.text);
+    const link = h("a", { href: href("machine") }, "Show the failed timers");
+    update(text, machine?.text, Boolean(machine?.failed_timers) && [" ", link]);
   }
 
   return { element, show };

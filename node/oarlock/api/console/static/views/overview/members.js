@@ -7,8 +7,18 @@ import { TONES, UNKNOWN } from "./model.js";
 
 /** @import { Member, Overview } from "./model.js" */
 
-const NUMBERS = ["Term", "Commit lag", "Apply lag", "Disk free", "Certificate", "Last report"];
-const COLUMNS = ["Member", "Role", "State", "Version", ...NUMBERS.map((title) => ({ title, class: "number" }))];
+const COLUMNS = [
+  "Member",
+  { title: "Role", class: "minor" },
+  "State",
+  { title: "Version", class: "minor" },
+  { title: "Term", class: "number minor" },
+  { title: "Commit lag", class: "number" },
+  { title: "Apply lag", class: "number minor" },
+  { title: "Disk free", class: "number" },
+  { title: "Certificate", class: "number minor" },
+  { title: "Last report", class: "number minor" },
+];
 
 export function memberTable() {
   const body = h("tbody");
@@ -42,7 +52,7 @@ function cellsOf(member, overview) {
   const role = member.role ? member.role[0].toUpperCase() + member.role.slice(1) : UNKNOWN;
   return [
     [
-      h("span", { title: member.id }, member.name),
+      h("span", { title: member.id, "data-role": member.role && role }, member.name),
       member.id === overview.seen_by && h("span", { class: "hint" }, " (this member)"),
       h("span", { class: "hint overview-url" }, member.client_url),
     ],

@@ -16,7 +16,8 @@
  * @property {Member[]} members
  * @property {TimelineEvent[]} events
  * @property {Sample[]} samples
- * @property {{text: string} | null} [machine]
+ * @property {Sample[]} [history]
+ * @property {{text: string, failed_timers: number} | null} [machine]
  */
 
 /**
@@ -59,6 +60,7 @@
  * @property {number | null} commit_latency_ms
  * @property {number | null} commit_lag
  * @property {number | null} apply_lag
+ * @property {boolean} [leaderless]
  */
 
 /** @type {Record<Level | Severity, import("../../lib/widgets.js").Tone>} */

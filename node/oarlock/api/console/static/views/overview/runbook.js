@@ -17,8 +17,11 @@ export function runbookHref(section) {
   return href("overview", { runbook: section });
 }
 
-/** @param {AbortSignal} signal */
-export function runbookDialog(signal) {
+/**
+ * @param {AbortSignal} signal
+ * @param {boolean} onKubernetes
+ */
+export function runbookDialog(signal, onKubernetes) {
   const element = h("dialog", { class: "overview-runbook", "aria-labelledby": "runbook-title", onclose: closed });
   let isSelected = false;
 
@@ -34,12 +37,28 @@ export function runbookDialog(signal) {
     const { title, blocks } = SECTIONS[name];
     const close = h("button", { type: "button", onclick: () => element.close() }, "Close");
     const heading = h("div", { class: "toolbar" }, h("h2", { id: "runbook-title" }, `Runbook: ${title}`), close);
-    replace(element, h("div", { class: "stack" }, heading, blocks.map(block), h("p", { class: "hint" }, CONVENTIONS)));
+    const content = blocks.map((one) => ("code" in one && !onKubernetes ? hostCommands(one.code) : block(one)));
+    replace(element, h("div", { class: "stack" }, heading, content, h("p", { class: "hint" }, CONVENTIONS)));
     if (!element.open) element.showModal();
     close.focus();
   }
 
   return { element, show };
+}
+
+/**
+ * Shows the commands for a cluster without Kubernetes, and folds the others away.
+ * @param {string} code
+ */
+function hostCommands(code) {
+  const commands = code.split(/(?<!\\)\n/);
+  const [forHosts, forPods] = [false, true].map((wanted) =>
+    commands.filter((command) => command.startsWith("kubectl ") === wanted).join("\n"),
+  );
+  return [
+    forHosts && h("pre", {}, forHosts.replace(/ +# without Kubernetes$/gm, "")),
+    forPods && h("details", {}, h("summary", {}, "Commands for Kubernetes"), h("pre", {}, forPods)),
+  ];
 }
 
 /** @param {Block} content */

@@ -2,7 +2,7 @@
 
 import { showKey } from "../../data/bytes.js";
 import { nameLink } from "../../data/names.js";
-import { choiceButtons, numberColumns, rankedTable, shareBar } from "../../data/ranking.js";
+import { choiceButtons, minorColumns, numberColumns, rankedTable, shareBar } from "../../data/ranking.js";
 import { h } from "../../lib/dom.js";
 import { formatBytes, formatNumber } from "../../lib/format.js";
 import { badge } from "../../lib/widgets.js";
@@ -12,7 +12,7 @@ import { treemap } from "./treemap.js";
 /** @import { Entry, Measure } from "./model.js" */
 
 const AMOUNTS = ["Total size", "Live", "History", "Keys", "Changes"];
-const COLUMNS = ["Name", "Share", ...numberColumns(...AMOUNTS)];
+const COLUMNS = ["Name", "Share", ...numberColumns(AMOUNTS[0]), ...minorColumns(...AMOUNTS.slice(1))];
 const EMPTY = "There are no keys and no history with this prefix.";
 
 let measure = TOTAL; // The user's choice also applies to the next prefix.
