@@ -23,6 +23,8 @@ from typing import Literal
 
 from charts.elections import elections
 
+from oarlock.cluster import problems
+from oarlock.cluster.problems import Problem
 from oarlock_operator.api.archive import INACTIVE_REASONS
 
 GAP = "3m"  # The time for which the last value of a missing series still counts.
@@ -33,12 +35,16 @@ MEMBER = "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels
 
 @dataclass(frozen=True)
 class Alert:
-    name: str
+    problem: Problem
     severity: Literal["warning", "critical"]
     after: int  # minutes for which the expression must be true before the alert fires
     expression: str
     summary: str  # a Prometheus template that names the cluster or member and shows the measured value
     when: str  # the "Fires when" column in the runbook
+
+    @property
+    def name(self) -> str:
+        return self.problem.alert
 
 
 def by_cluster(function: str, series: str, *labels: str) -> str:
@@ -79,10 +85,15 @@ def true_condition(matchers: str, *labels: str) -> str:
 
 
 # These reasons of the condition Degraded have their own alerts, or are a normal part of a long operation.
-COVERED_REASONS = (
-    "NoLeader|MembersUnhealthy|StatesDiffer|DuplicateMember|CertificateExpires|SnapshotFailed|RolledBack"
-    "|MigrationFailed|StorageClassDiffers|StateDamaged|TablesRestricted|TimersFailed"
+UNCOVERED = (problems.VOTERS_MISSING, problems.STORAGE_FAILED)  # Their alerts do not detect every occurrence.
+COVERED_REASONS = "|".join(
+    [
+        *(reason for problem in problems.CATALOG if problem not in UNCOVERED for reason in problem.reasons),
+        "StorageClassDiffers",
+    ]
 )
+VOTERS = bridged(by_cluster, "oarlock_raft_voters")
+VOTERS_MISSING = true_condition(f'kind="RaftCluster",type="Degraded",reason="{problems.VOTERS_MISSING.reasons[0]}"')
 APPLY_LAG = bridged(by_member, "oarlock_raft_apply_lag_entries")
 FREE_BYTES = bridged(by_member, "oarlock_storage_free_bytes")
 EXPIRES = bridged(by_member, "oarlock_certificate_expires_timestamp_seconds")
@@ -128,7 +139,7 @@ or {by_archive("max", ARCHIVER_UP)} == 0"""
 
 ALERTS = (
     Alert(
-        "OarlockNoLeader",
+        problems.NO_LEADER,
         "critical",
         2,
         NO_LEADER,
@@ -136,7 +147,7 @@ ALERTS = (
         "A cluster has no leader, or none of its members is reachable.",
     ),
     Alert(
-        "OarlockLeaderChanges",
+        problems.LEADER_CHANGES,
         "warning",
         5,
         f"({elections(by_cluster, '', '10m', '10m')}) > 3",
@@ -145,7 +156,7 @@ ALERTS = (
         "There were more than three elections in 10 minutes.",
     ),
     Alert(
-        "OarlockMemberDown",
+        problems.MEMBER_UNREACHABLE,
         "warning",
         10,
         MEMBER_DOWN,
@@ -153,17 +164,17 @@ ALERTS = (
         "A member does not respond to the leader.",
     ),
     Alert(
-        "OarlockQuorumAtRisk",
+        problems.QUORUM_AT_RISK,
         "warning",
         15,
-        f"{bridged(by_cluster, 'oarlock_raft_voters')} >= 3\n"
+        f"({VOTERS} >= 3\n  or {VOTERS}\n  and on (namespace, cluster) {VOTERS_MISSING})\n"
         f"and on (namespace, cluster) {bridged(by_cluster, 'oarlock_raft_failure_tolerance')} <= 0",
         f"Only a bare majority of the {{{{ $value }}}} voters in cluster {CLUSTER} is responding. "
         "If one more voter fails, the cluster cannot accept writes.",
-        "A cluster with three or more voters would lose its quorum if one more voter failed.",
+        "One more failure would stop a cluster that has three or more voters, or that is missing a voter.",
     ),
     Alert(
-        "OarlockCommitLag",
+        problems.COMMIT_LAG,
         "warning",
         5,
         f"avg_over_time({by_cluster('max', 'oarlock_raft_commit_wait_seconds')}[5m:]) > 1",
@@ -171,7 +182,7 @@ ALERTS = (
         "The oldest uncommitted write has waited for more than one second, averaged over 5 minutes.",
     ),
     Alert(
-        "OarlockApplyLag",
+        problems.APPLY_LAG,
         "warning",
         10,
         f"{APPLY_LAG} > 1000\n"
@@ -182,7 +193,7 @@ ALERTS = (
         "minutes.",
     ),
     Alert(
-        "OarlockSlowDisk",
+        problems.SLOW_DISK,
         "warning",
         10,
         f"histogram_quantile(0.99, {by_member('sum', 'rate(oarlock_wal_fsync_seconds_bucket[5m])', 'le')}) > 0.5",
@@ -190,7 +201,7 @@ ALERTS = (
         "The 99th percentile of a member's log write latency is above 500 ms.",
     ),
     Alert(
-        "OarlockDiskFillingUp",
+        problems.DISK_FULL,
         "warning",
         30,
         f"{FREE_BYTES}\nand predict_linear({by_member('max', 'oarlock_storage_free_bytes')}[1h:], 4 * 3600) < 0",
@@ -199,7 +210,7 @@ ALERTS = (
         "At the rate of the last hour, a member's disk will be full within 4 hours.",
     ),
     Alert(
-        "OarlockDiskFillingUp",
+        problems.DISK_FULL,
         "critical",
         5,
         f"{FREE_BYTES}\nand {bridged(by_member, 'oarlock_storage_low_on_space')} == 1",
@@ -208,7 +219,7 @@ ALERTS = (
         "A member is low on disk space. The cluster rejects puts when half or more of its voters are low on space.",
     ),
     Alert(
-        "OarlockSnapshotFailing",
+        problems.SNAPSHOT_FAILING,
         "warning",
         15,
         SNAPSHOT_FAILING,
@@ -216,7 +227,7 @@ ALERTS = (
         "A member repeatedly fails to take a snapshot or to fetch one from another member.",
     ),
     Alert(
-        "OarlockStatesDiffer",
+        problems.STATES_DIFFER,
         "critical",
         1,
         f"{by_cluster('max', 'oarlock_raft_diverged_peers')} > 0",
@@ -225,7 +236,7 @@ ALERTS = (
         "correct.",
     ),
     Alert(
-        "OarlockStateDamaged",
+        problems.STATE_DAMAGED,
         "warning",
         1,
         f"{by_member('max', 'oarlock_state_repairing')} > 0\n"
@@ -236,7 +247,7 @@ ALERTS = (
         "A member is repairing its state, or has repaired it in the last hour.",
     ),
     Alert(
-        "OarlockStateDamaged",
+        problems.STATE_DAMAGED,
         "critical",
         5,
         f"{bridged(by_member, 'oarlock_state_damaged')} > 0",
@@ -244,7 +255,7 @@ ALERTS = (
         "A member's state is damaged, and neither its snapshots nor its peers can repair it.",
     ),
     Alert(
-        "OarlockRepairChangedResults",
+        problems.REPAIR_CHANGED_RESULTS,
         "critical",
         1,
         f"{bridged(by_member, 'oarlock_state_repair_alarm')} > 0",
@@ -252,7 +263,7 @@ ALERTS = (
         "A repair has changed the results of writes, and the alarm has not been cleared.",
     ),
     Alert(
-        "OarlockTimersFailed",
+        problems.TIMERS_FAILED,
         "warning",
         5,
         f"{bridged(by_cluster, 'oarlock_machine_failed_timers')} > 0",
@@ -260,7 +271,7 @@ ALERTS = (
         "A custom state machine has failed timers, which an administrator must retry or discard.",
     ),
     Alert(
-        "OarlockDuplicateMember",
+        problems.DUPLICATE_MEMBER,
         "critical",
         1,
         f"{by_cluster('max', 'oarlock_peer_duplicates')} > 0",
@@ -270,7 +281,7 @@ ALERTS = (
         "installation (scope) of the cluster.",
     ),
     Alert(
-        "OarlockCertificateExpires",
+        problems.CERTIFICATE_EXPIRES,
         "warning",
         5,
         f"{EXPIRES} < time() + 14 * 86400",
@@ -278,7 +289,7 @@ ALERTS = (
         "A member's certificate expires within 14 days.",
     ),
     Alert(
-        "OarlockCertificateExpires",
+        problems.CERTIFICATE_EXPIRES,
         "critical",
         5,
         f"{EXPIRES} < time() + 3 * 86400",
@@ -286,7 +297,7 @@ ALERTS = (
         "A member's certificate expires within 3 days.",
     ),
     Alert(
-        "OarlockBackupTooOld",
+        problems.BACKUP_TOO_OLD,
         "warning",
         5,
         f"time() - {bridged(by_resource, 'oarlock_operator_backup_due_timestamp_seconds', 'schedule')} > 3600",
@@ -295,7 +306,7 @@ ALERTS = (
         "A backup of a RaftBackupSchedule was due more than one hour ago, and no backup has succeeded since.",
     ),
     Alert(
-        "OarlockArchiveLag",
+        problems.ARCHIVE_LAG,
         "warning",
         5,
         f"{bridged(by_archive, 'oarlock_archive_lag_seconds')} > 120",
@@ -304,7 +315,7 @@ ALERTS = (
         "An archive is more than 2 minutes behind its cluster.",
     ),
     Alert(
-        "OarlockArchiveGap",
+        problems.ARCHIVE_GAP,
         "warning",
         1,
         f"time() - ({bridged(by_archive, 'oarlock_archive_last_gap_timestamp_seconds')} > 0) < 3600",
@@ -312,7 +323,7 @@ ALERTS = (
         "A gap in an archive ended within the last hour.",
     ),
     Alert(
-        "OarlockArchiverFailing",
+        problems.ARCHIVER_FAILING,
         "warning",
         10,
         ARCHIVER_FAILING,
@@ -320,7 +331,7 @@ ALERTS = (
         "An archiver is not running, or the condition `Archiving` reports a different problem.",
     ),
     Alert(
-        "OarlockRolloutStalled",
+        problems.ROLLOUT_STALLED,
         "warning",
         5,
         true_condition('kind="RaftCluster",type="Stalled",reason!="MigrationFailed"'),
@@ -328,7 +339,7 @@ ALERTS = (
         "A change to a RaftCluster is invalid, was rejected, is stuck or was rolled back.",
     ),
     Alert(
-        "OarlockMigrationFailed",
+        problems.MIGRATION_FAILED,
         "warning",
         5,
         MIGRATION_FAILED,
@@ -336,7 +347,7 @@ ALERTS = (
         "The migration of a custom state machine keeps failing.",
     ),
     Alert(
-        "OarlockTablesRestricted",
+        problems.TABLES_RESTRICTED,
         "warning",
         5,
         f"{bridged(by_cluster, 'oarlock_machine_restricted_tables')} > 0",
@@ -344,7 +355,7 @@ ALERTS = (
         "The leader runs a class version that is not active, and that changes or removes an index.",
     ),
     Alert(
-        "OarlockActivationHeld",
+        problems.ACTIVATION_HELD,
         "warning",
         24 * 60,
         f"{bridged(by_cluster, 'oarlock_machine_held_class_version')} > 0",
@@ -352,7 +363,7 @@ ALERTS = (
         "The activation of a new class version has been held for a day.",
     ),
     Alert(
-        "OarlockClusterDegraded",
+        problems.CLUSTER_DEGRADED,
         "warning",
         30,
         true_condition(f'kind="RaftCluster",type="Degraded",reason!~"{COVERED_REASONS}"'),
@@ -360,7 +371,7 @@ ALERTS = (
         "A RaftCluster is `Degraded` for a reason that has no alert of its own, such as `SharedNode`.",
     ),
     Alert(
-        "OarlockResourceStalled",
+        problems.RESOURCE_STALLED,
         "warning",
         15,
         true_condition('kind=~"RaftUser|RaftBackupSchedule",type="Stalled",reason!~"Backup.*"', "kind", "name"),
@@ -369,7 +380,7 @@ ALERTS = (
         "A RaftUser cannot get its credentials, or a RaftBackupSchedule is invalid.",
     ),
     Alert(
-        "OarlockOperatorBlind",
+        problems.OPERATOR_BLIND,
         "warning",
         5,
         UNSEEN,
@@ -382,7 +393,14 @@ ALERTS = (
 
 def section(alert: Alert) -> str:
     """Returns the link to the alert's section in the runbook."""
-    return f"{RUNBOOK}#{alert.name.lower()}"
+    return alert.problem.runbook
+
+
+def describe(problem: Problem) -> str:
+    """Returns the annotation `description`."""
+    if problem.on_hosts in ("", problem.on_kubernetes):
+        return f"{problem.cause} {problem.on_kubernetes}"
+    return f"{problem.cause} On Kubernetes: {problem.on_kubernetes} On hosts: {problem.on_hosts}"
 
 
 def rules(*, faster: int = 1) -> str:
@@ -399,6 +417,7 @@ def _lines(faster: int) -> Iterator[str]:
         yield f"        for: {alert.after * 60 // faster}s\n" if faster > 1 else f"        for: {alert.after}m\n"
         yield f"        labels: {{severity: {alert.severity}}}\n        annotations:\n"
         yield f"          summary: {json.dumps(alert.summary)}\n          runbook_url: {section(alert)}\n"
+        yield f"          description: {json.dumps(describe(alert.problem))}\n"
 
 
 def table() -> str:

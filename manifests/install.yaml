@@ -90,6 +90,10 @@ spec:
       name: Machine
       priority: 1
       type: integer
+    - description: Reason of the Archiving condition
+      jsonPath: .status.conditions[?(@.type=="Archiving")].reason
+      name: Archive
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date

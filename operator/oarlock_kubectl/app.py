@@ -332,4 +332,5 @@ def doctor(
 def _format_finding(finding: Finding) -> str:
     commands = "".join(f"\n    {printable(command)}" for command in finding.commands)
     what, why, section = map(printable, (finding.what, finding.why, finding.section))
-    return f"{what}\n  why: {why}\n  next:{commands}\n  more: {section}"
+    remedy = f"\n  fix: {finding.remedy}" if finding.remedy else ""
+    return f"{what}\n  why: {why}{remedy}\n  next:{commands}\n  more: {section}"

@@ -221,7 +221,8 @@ def _build_extensions(endpoint: Endpoint) -> dict[str, str]:
 
 
 def _convert_transport_error(error: httpx.HTTPError) -> MemberError:
-    return MemberError(f"{type(error).__name__}{f': {error}' if str(error) else ''}")
+    what = "did not respond in time" if isinstance(error, httpx.TimeoutException) else "cannot be reached"
+    return MemberError(f"the member {what} ({type(error).__name__}{f': {error}' if str(error) else ''})")
 
 
 def _parse_error_response(response: httpx.Response) -> MemberError:

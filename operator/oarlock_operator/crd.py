@@ -101,6 +101,7 @@ def build_cluster_definition() -> dict[str, Any]:
         ("Progress", "string", _format_condition_path("Progressing", "reason"), "Reason of the Progressing condition"),
         ("Health", "string", _format_condition_path("Degraded", "reason"), "Reason of the Degraded condition"),
         ("Machine", "integer", ".status.machineVersion", "Active version of the custom state machine"),
+        ("Archive", "string", _format_condition_path("Archiving", "reason"), "Reason of the Archiving condition"),
     ]
     scale = {
         "specReplicasPath": ".spec.replicas",

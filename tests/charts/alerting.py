@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 import yaml
-from charts.alerts import ALERTS, Alert, section
+from charts.alerts import ALERTS, Alert, describe, section
 
 STEP, BEGIN, END = 30, 40, 160  # seconds between two samples; a scenario's first sample, and the last one
 LEADER, NUMBERS = 0, (0, 1, 2)
@@ -161,7 +161,11 @@ def check_scenario(
             "exp_alerts": [
                 {
                     "exp_labels": {**fired.labels, "severity": fired.alert.severity},
-                    "exp_annotations": {"summary": fired.summary, "runbook_url": section(fired.alert)},
+                    "exp_annotations": {
+                        "summary": fired.summary,
+                        "description": describe(fired.alert.problem),
+                        "runbook_url": section(fired.alert),
+                    },
                 }
                 for fired in expected
                 if fired.alert.name == name

@@ -113,6 +113,16 @@ CASES = {
         "If one more voter fails, the cluster cannot accept writes.",
         {0: {"oarlock_raft_failure_tolerance": "0"}},
     ),
+    "a lost voter is not replaced": Case(
+        *("QuorumAtRisk", "warning", 15),
+        "Only a bare majority of the 2 voters in cluster shop/db is responding. "
+        "If one more voter fails, the cluster cannot accept writes.",
+        {
+            0: {"oarlock_raft_failure_tolerance": "0", "oarlock_raft_voters": "2"},
+            **{number: {"oarlock_raft_voters": "2"} for number in (1, 2)},
+            None: {condition("Degraded", "VotersMissing"): APPEARS},
+        },
+    ),
     "a slow majority": Case(
         *("CommitLag", "warning", 6.5),
         "Writes to cluster shop/db are waiting 3s for a quorum to commit them.",

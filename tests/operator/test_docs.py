@@ -9,8 +9,10 @@ from collections.abc import Iterator
 
 from tests.support import manual
 
+from oarlock.cluster.problems import CATALOG
 from oarlock_operator.settings import Settings
 
+CATALOG_REASONS = {reason for problem in CATALOG for reason in problem.reasons}
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 SOURCES = ROOT / "operator/oarlock_operator"
 SETTINGS = manual.page("reference/operator-settings.md")
@@ -31,13 +33,13 @@ def first_words(call: ast.Call, at: int) -> Iterator[str]:
 
 def reasons() -> set[str]:
     """Every reason of a Wait (which becomes one of Progressing), and every one that `conditions` says."""
-    found: set[str] = set()
+    found = set(CATALOG_REASONS)
     for path in SOURCES.rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
                 found |= (
-                    set(first_words(node, {"Wait": 0, "Pending": 0, "make_condition": 1}[node.func.id]))
-                    if node.func.id in ("Wait", "Pending", "make_condition")
+                    set(first_words(node, {"Wait": 0, "Pending": 0, "make_condition": 1, "Verdict": 1}[node.func.id]))
+                    if node.func.id in ("Wait", "Pending", "make_condition", "Verdict")
                     else set()
                 )
     return found
@@ -57,7 +59,7 @@ def test_every_reason_is_explained() -> None:
 
 def test_every_documented_reason_exists_in_the_sources() -> None:
     text = "".join(path.read_text() for path in SOURCES.rglob("*.py"))
-    assert {reason for reason in documented_reasons() if f'"{reason}"' not in text} == set()
+    assert {reason for reason in documented_reasons() if f'"{reason}"' not in text} <= CATALOG_REASONS
 
 
 def test_every_setting_is_listed_with_its_default() -> None:

@@ -18,6 +18,7 @@ groups:
         annotations:
           summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has had no leader for 2 minutes and cannot serve writes or linearizable reads."
           runbook_url: docs/runbook.md#oarlocknoleader
+          description: "Too few voters are running and can reach each other, so writes and linearizable reads fail. On Kubernetes: Bring back the missing Pods or their Nodes, and keep their volumes. On hosts: Start the missing members with their data directories, and check that they can reach each other's peer ports."
       - alert: OarlockLeaderChanges
         expr: |-
           ((clamp_min(max by (namespace, cluster) (label_replace(label_replace(max_over_time(oarlock_raft_term[10m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
@@ -34,6 +35,7 @@ groups:
         annotations:
           summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has had {{ $value }} elections in 10 minutes. Each election can delay requests by 1 to 2 seconds."
           runbook_url: docs/runbook.md#oarlockleaderchanges
+          description: "Unless members were restarted, the usual causes are disk stalls, packet loss and too little CPU. On Kubernetes: Raise or remove the CPU limit, move a slow member, or raise spec.electionTimeoutMilliseconds. On hosts: Move a slow member to another host, or raise --election-timeout-ms."
       - alert: OarlockMemberDown
         expr: |-
           min by (namespace, cluster, peer) (label_replace(label_replace(oarlock_raft_peer_in_contact, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) == 0
@@ -45,10 +47,15 @@ groups:
         annotations:
           summary: "Member {{ $labels.peer }} of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has not responded to the leader for 10 minutes."
           runbook_url: docs/runbook.md#oarlockmemberdown
+          description: "A member is not running, or the network does not reach it. On Kubernetes: Inspect the member's Pod and its Node. On hosts: Start the member. If its host is permanently lost, replace the member."
       - alert: OarlockQuorumAtRisk
         expr: |-
-          (max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_voters, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+          ((max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_voters, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
             or max by (namespace, cluster) (label_replace(label_replace(last_over_time(oarlock_raft_voters[3m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))) >= 3
+            or (max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_voters, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+            or max by (namespace, cluster) (label_replace(label_replace(last_over_time(oarlock_raft_voters[3m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")))
+            and on (namespace, cluster) (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason="VotersMissing"})
+            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason="VotersMissing"}[3m]))))
           and on (namespace, cluster) (max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_failure_tolerance, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
             or max by (namespace, cluster) (label_replace(label_replace(last_over_time(oarlock_raft_failure_tolerance[3m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))) <= 0
         for: 15m
@@ -56,6 +63,7 @@ groups:
         annotations:
           summary: "Only a bare majority of the {{ $value }} voters in cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} is responding. If one more voter fails, the cluster cannot accept writes."
           runbook_url: docs/runbook.md#oarlockquorumatrisk
+          description: "So many voters are unavailable that one more failure would stop the cluster. On Kubernetes: Do not restart members, drain Nodes or start updates until the voters are back. On hosts: Do not restart or update members until the unavailable voters are back."
       - alert: OarlockCommitLag
         expr: |-
           avg_over_time(max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_commit_wait_seconds, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))[5m:]) > 1
@@ -64,6 +72,7 @@ groups:
         annotations:
           summary: "Writes to cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} are waiting {{ $value | humanizeDuration }} for a quorum to commit them."
           runbook_url: docs/runbook.md#oarlockcommitlag
+          description: "A follower acknowledges the leader's entries late, because its disk or its network is slow. On Kubernetes: Check the member's disk, its network and its CPU limit. On hosts: Check the member's disk and its network."
       - alert: OarlockApplyLag
         expr: |-
           (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_raft_apply_lag_entries, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
@@ -76,6 +85,7 @@ groups:
         annotations:
           summary: "Member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} has not applied {{ $value }} committed log entries. Reads from this member are delayed or stale."
           runbook_url: docs/runbook.md#oarlockapplylag
+          description: "A member has committed entries that it has not applied, so its reads are delayed or stale. Wait if the member has just started. Otherwise, check its disk space and its log for slow commands."
       - alert: OarlockSlowDisk
         expr: |-
           histogram_quantile(0.99, sum by (namespace, job, pod, instance, le) (label_replace(label_replace(rate(oarlock_wal_fsync_seconds_bucket[5m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))) > 0.5
@@ -84,6 +94,7 @@ groups:
         annotations:
           summary: "The disk of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} takes {{ $value | humanizeDuration }} to sync a log write (99th percentile)."
           runbook_url: docs/runbook.md#oarlockslowdisk
+          description: "The disks or the network of the voters are slow. On Kubernetes: Move other workloads off the disks, or change spec.storage.storageClassName to a faster class. On hosts: Move other workloads off the disks, or move the members to faster disks."
       - alert: OarlockDiskFillingUp
         expr: |-
           (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_storage_free_bytes, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
@@ -94,6 +105,7 @@ groups:
         annotations:
           summary: "At the current rate, the disk of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} will be full within 4 hours. It has {{ $value | humanize1024 }}B free."
           runbook_url: docs/runbook.md#oarlockdiskfillingup
+          description: "A member is low on disk space. While half or more of the voters are, only reads and deletes succeed. On Kubernetes: Increase spec.storage.size, or delete keys. On hosts: Enlarge the member's disk, or delete keys."
       - alert: OarlockDiskFillingUp
         expr: |-
           (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_storage_free_bytes, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
@@ -105,6 +117,7 @@ groups:
         annotations:
           summary: "The disk of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} has only {{ $value | humanize1024 }}B free. The cluster rejects puts when half or more of its voters are low on space."
           runbook_url: docs/runbook.md#oarlockdiskfillingup
+          description: "A member is low on disk space. While half or more of the voters are, only reads and deletes succeed. On Kubernetes: Increase spec.storage.size, or delete keys. On hosts: Enlarge the member's disk, or delete keys."
       - alert: OarlockSnapshotFailing
         expr: |-
           max by (namespace, job, pod, instance) (label_replace(label_replace(increase(oarlock_snapshot_failures_total[5m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0
@@ -115,6 +128,7 @@ groups:
         annotations:
           summary: "Snapshots on member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} have been failing for 15 minutes. Its log can grow until the disk is full."
           runbook_url: docs/runbook.md#oarlocksnapshotfailing
+          description: "A member cannot take or fetch a snapshot, so backups can fail and new members cannot catch up. On Kubernetes: Remove the cause of the error. If the disk lacks space, increase spec.storage.size. On hosts: Remove the cause of the error. The member retries automatically."
       - alert: OarlockStatesDiffer
         expr: |-
           max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_diverged_peers, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) > 0
@@ -123,6 +137,7 @@ groups:
         annotations:
           summary: "In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}, the data of {{ $value }} of the members differs from the leader's data."
           runbook_url: docs/runbook.md#oarlockstatesdiffer
+          description: "Members applied the same log with different results, so they can return different results for a read. On Kubernetes: Keep every volume, compare the members' data, and replace the members that are wrong. On hosts: Keep every data directory, compare the members' data, and replace the members that are wrong."
       - alert: OarlockStateDamaged
         expr: |-
           max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_state_repairing, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0
@@ -133,6 +148,7 @@ groups:
         annotations:
           summary: "Member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} has found damage in its state, and repairs it automatically. Check its disk and memory."
           runbook_url: docs/runbook.md#oarlockstatedamaged
+          description: "A member has found damage in its state file, which indicates a failing disk or faulty memory. On Kubernetes: Keep the member's volume. Without an intact member, restore a backup or salvage the data. On hosts: Keep the member's data directory. Without an intact member, restore a backup or salvage the data."
       - alert: OarlockStateDamaged
         expr: |-
           (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_state_damaged, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
@@ -142,6 +158,7 @@ groups:
         annotations:
           summary: "The state of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} is damaged, and no intact copy is available."
           runbook_url: docs/runbook.md#oarlockstatedamaged
+          description: "A member has found damage in its state file, which indicates a failing disk or faulty memory. On Kubernetes: Keep the member's volume. Without an intact member, restore a backup or salvage the data. On hosts: Keep the member's data directory. Without an intact member, restore a backup or salvage the data."
       - alert: OarlockRepairChangedResults
         expr: |-
           (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_state_repair_alarm, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
@@ -151,6 +168,7 @@ groups:
         annotations:
           summary: "A repair of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} may have undone acknowledged writes."
           runbook_url: docs/runbook.md#oarlockrepairchangedresults
+          description: "A repaired state differs from the state that clients saw, so acknowledged writes may have been undone. On Kubernetes: Check the data of your applications, and then run `oarlock member clear-alarm` in the member's Pod. On hosts: Check the data of your applications, and then run `oarlock member clear-alarm`."
       - alert: OarlockTimersFailed
         expr: |-
           (max by (namespace, cluster) (label_replace(label_replace(oarlock_machine_failed_timers, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
@@ -160,6 +178,7 @@ groups:
         annotations:
           summary: "In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}, {{ $value }} of the timers failed. Their work is not done until you retry them."
           runbook_url: docs/runbook.md#oarlocktimersfailed
+          description: "The command of a timer has raised an exception or has exceeded its time limit. On Kubernetes: Correct the cause, and then retry or discard the timers in the console. On hosts: Correct the cause, and then run `oarlock machine timers retry --all`."
       - alert: OarlockDuplicateMember
         expr: |-
           max by (namespace, cluster) (label_replace(label_replace(oarlock_peer_duplicates, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) > 0
@@ -168,6 +187,7 @@ groups:
         annotations:
           summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has rejected duplicates of {{ $value }} of its members. A process is running on a copy of a member's data directory."
           runbook_url: docs/runbook.md#oarlockduplicatemember
+          description: "A process runs on a copy of a member's data, and the members reject it. On Kubernetes: Find its address in the members' logs. Stop that process, or detach the copied cluster that it belongs to. On hosts: Find its address in the members' logs, and stop that process."
       - alert: OarlockCertificateExpires
         expr: |-
           (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_certificate_expires_timestamp_seconds, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
@@ -177,6 +197,7 @@ groups:
         annotations:
           summary: "The certificate of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} expires at {{ $value | humanizeTimestamp }}."
           runbook_url: docs/runbook.md#oarlockcertificateexpires
+          description: "Clients and other members cannot connect to a member whose certificate has expired. On Kubernetes: Renew the certificate in your Secret. If the operator issues it, the condition Progressing names the obstacle. On hosts: Replace the certificate files. The member loads them without a restart."
       - alert: OarlockCertificateExpires
         expr: |-
           (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_certificate_expires_timestamp_seconds, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
@@ -186,6 +207,7 @@ groups:
         annotations:
           summary: "The certificate of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} expires at {{ $value | humanizeTimestamp }}."
           runbook_url: docs/runbook.md#oarlockcertificateexpires
+          description: "Clients and other members cannot connect to a member whose certificate has expired. On Kubernetes: Renew the certificate in your Secret. If the operator issues it, the condition Progressing names the obstacle. On hosts: Replace the certificate files. The member loads them without a restart."
       - alert: OarlockBackupTooOld
         expr: |-
           time() - (max by (namespace, cluster, schedule) (oarlock_operator_backup_due_timestamp_seconds)
@@ -195,6 +217,7 @@ groups:
         annotations:
           summary: "A backup of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} on the schedule {{ $labels.schedule }} was due {{ $value | humanizeDuration }} ago, and no backup has succeeded since."
           runbook_url: docs/runbook.md#oarlockbackuptooold
+          description: "A RaftBackupSchedule is not producing backups. Read the conditions of the schedule and of its newest RaftBackup, and correct the cause."
       - alert: OarlockArchiveLag
         expr: |-
           (max by (namespace, cluster) (label_replace(label_replace(oarlock_archive_lag_seconds, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-archiver-.+"))
@@ -204,6 +227,7 @@ groups:
         annotations:
           summary: "The archive of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} is {{ $value | humanizeDuration }} behind. Newer writes cannot be restored."
           runbook_url: docs/runbook.md#oarlockarchivelag
+          description: "The archive is behind its cluster, so the newest writes cannot be restored. Check the archiver's log, and the connection to its storage."
       - alert: OarlockArchiveGap
         expr: |-
           time() - ((max by (namespace, cluster) (label_replace(label_replace(oarlock_archive_last_gap_timestamp_seconds, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-archiver-.+"))
@@ -213,6 +237,7 @@ groups:
         annotations:
           summary: "The archive of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has a new gap. The points in that gap cannot be restored."
           runbook_url: docs/runbook.md#oarlockarchivegap
+          description: "The archiver has missed a part of the log, and has continued from a new base. Find out why the archiver was stopped or slow. The points in the gap cannot be recovered."
       - alert: OarlockArchiverFailing
         expr: |-
           (max by (namespace, cluster) (oarlock_operator_condition{type="Archiving",status!="True",reason!~"Hibernated|WaitingForCluster|Disabled"})
@@ -224,6 +249,7 @@ groups:
         annotations:
           summary: "The archiver of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has been missing or failing for 10 minutes."
           runbook_url: docs/runbook.md#oarlockarchiverfailing
+          description: "The archiver is not running, or cannot store the log, so new writes cannot be restored. On Kubernetes: Follow the message of the condition Archiving. On hosts: Start the archiver, and read its log."
       - alert: OarlockRolloutStalled
         expr: |-
           (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Stalled",reason!="MigrationFailed"})
@@ -233,6 +259,7 @@ groups:
         annotations:
           summary: "The operator cannot apply the spec of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} ({{ $labels.reason }})."
           runbook_url: docs/runbook.md#oarlockrolloutstalled
+          description: "A change to a RaftCluster is invalid, was rejected, is stuck or was rolled back. Follow the message of the condition Stalled."
       - alert: OarlockMigrationFailed
         expr: |-
           (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Stalled",reason="MigrationFailed"})
@@ -246,6 +273,7 @@ groups:
         annotations:
           summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} cannot activate the new version of its state machine, so new commands are rejected."
           runbook_url: docs/runbook.md#oarlockmigrationfailed
+          description: "The new version of the custom state machine cannot be activated. The data is unchanged. On Kubernetes: Set spec.image to a corrected image or to the previous image. On hosts: Deploy a corrected class or the previous class."
       - alert: OarlockTablesRestricted
         expr: |-
           (max by (namespace, cluster) (label_replace(label_replace(oarlock_machine_restricted_tables, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
@@ -255,6 +283,7 @@ groups:
         annotations:
           summary: "The leader of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} may reject writes to some tables until its class version is active."
           runbook_url: docs/runbook.md#oarlocktablesrestricted
+          description: "The leader runs a class version that is not active, and that changes or removes an index. Activate the version, or roll it back."
       - alert: OarlockActivationHeld
         expr: |-
           (max by (namespace, cluster) (label_replace(label_replace(oarlock_machine_held_class_version, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
@@ -264,15 +293,17 @@ groups:
         annotations:
           summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has held back version {{ $value }} of its state machine for a day."
           runbook_url: docs/runbook.md#oarlockactivationheld
+          description: "A member holds back a new version of the custom state machine. On Kubernetes: To activate the version, remove spec.holdClassVersion. On hosts: To activate the version, restart the members without --hold-class-version."
       - alert: OarlockClusterDegraded
         expr: |-
-          (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|MembersUnhealthy|StatesDiffer|DuplicateMember|CertificateExpires|SnapshotFailed|RolledBack|MigrationFailed|StorageClassDiffers|StateDamaged|TablesRestricted|TimersFailed"})
-            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|MembersUnhealthy|StatesDiffer|DuplicateMember|CertificateExpires|SnapshotFailed|RolledBack|MigrationFailed|StorageClassDiffers|StateDamaged|TablesRestricted|TimersFailed"}[3m])))
+          (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|QuorumUncertain|MembersUnhealthy|StatesDiffer|StateDamaged|RepairChangedResults|DuplicateMember|DiskFull|CertificateExpires|SnapshotFailed|MigrationFailed|TablesRestricted|TimersFailed|RolledBack|StorageClassDiffers"})
+            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|QuorumUncertain|MembersUnhealthy|StatesDiffer|StateDamaged|RepairChangedResults|DuplicateMember|DiskFull|CertificateExpires|SnapshotFailed|MigrationFailed|TablesRestricted|TimersFailed|RolledBack|StorageClassDiffers"}[3m])))
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has been degraded for 30 minutes ({{ $labels.reason }})."
           runbook_url: docs/runbook.md#oarlockclusterdegraded
+          description: "A RaftCluster has less fault tolerance than requested, or a part of its spec is not fulfilled. Follow the message of the condition Degraded."
       - alert: OarlockResourceStalled
         expr: |-
           (max by (namespace, cluster, reason, kind, name) (oarlock_operator_condition{status="True",kind=~"RaftUser|RaftBackupSchedule",type="Stalled",reason!~"Backup.*"})
@@ -282,6 +313,7 @@ groups:
         annotations:
           summary: "The operator cannot apply {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} ({{ $labels.reason }})."
           runbook_url: docs/runbook.md#oarlockresourcestalled
+          description: "A RaftUser cannot get its credentials, or a RaftBackupSchedule is invalid. Follow the message of the object's condition Stalled."
       - alert: OarlockOperatorBlind
         expr: |-
           time() - max by (namespace, cluster) (last_over_time(oarlock_operator_cluster_seen_timestamp_seconds[1d])) > 120
@@ -293,3 +325,4 @@ groups:
         annotations:
           summary: "The operator has not observed cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} for {{ $value | humanizeDuration }}, so the cluster is not being repaired, scaled or updated."
           runbook_url: docs/runbook.md#oarlockoperatorblind
+          description: "No operator is observing the cluster, so the cluster is not repaired, and its status is out of date. Check that the operator is running, and that it can reach the API server."

@@ -57,6 +57,10 @@ spec:
       jsonPath: .status.machineVersion
       description: Active version of the custom state machine
       priority: 1
+    - name: Archive
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Archiving")].reason
+      description: Reason of the Archiving condition
     - name: Age
       type: date
       jsonPath: .metadata.creationTimestamp

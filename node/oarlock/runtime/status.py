@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal
 
+from oarlock.cluster.remedies import DISK_IS_FULL
 from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import NodeId, PlacedConfiguration, SnapshotMeta
@@ -34,7 +35,6 @@ State = Literal[
     "Draining",
 ]
 
-DISK_FULL = "the disk is full"
 LAG_ENTRIES = 10_000  # A voter is Lagging if it is more than this many entries behind the known commit index.
 
 
@@ -220,7 +220,7 @@ def _storage_failure(participation: Participation, driver: Driver | None) -> str
         return participation.disabled.why
     if driver is not None and driver.state.is_lost:
         return "the state file was deleted or replaced, and the member has not written a new one yet; do not kill it"
-    return DISK_FULL if driver is not None and driver.data.log_tail.disk_full else None
+    return DISK_IS_FULL if driver is not None and driver.data.log_tail.disk_full else None
 
 
 def _peers(driver: Driver, now: float) -> dict[NodeId, PeerReplicationStatus]:

@@ -10,10 +10,10 @@ from typing import Literal
 
 from pydantic import BaseModel, ConfigDict
 
+from oarlock.cluster.problems import Severity
 from oarlock.wire.machine_summary import MachineSummary
 
 Level = Literal["healthy", "warning", "critical"]
-Severity = Literal["notice", "warning", "critical"]
 
 
 class _Response(BaseModel):
@@ -38,6 +38,7 @@ class OverviewProblem(_Response):
     summary: str
     detail: str
     runbook: str  # The section of the runbook, as in `docs/runbook.md#oarlocknoleader`.
+    remedy: str = ""  # for Kubernetes if the responding member runs in a Pod, and otherwise for hosts
 
 
 class OverviewMember(_Response):

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
-from oarlock_kubectl.doctor.finding import Finding, format_kubectl, format_kubectl_raft
+from oarlock.cluster import problems
+from oarlock_kubectl.doctor.finding import Finding, finding_for, format_kubectl, format_kubectl_raft
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator import names
 from oarlock_operator.api.archive import ARCHIVING, INACTIVE_REASONS
@@ -15,7 +16,6 @@ from oarlock_operator.api.status import AUTH_LEFT_ENABLED, AUTH_LEFT_ENABLED_MES
 GRACE = timedelta(minutes=1)  # A new or changed object is normally pending for a few seconds.
 RUNNING = ("Starting", "Running", "LookingUp")
 _BACKUPS = "docs/reference/conditions.md#raftbackup"
-_SCHEDULES = "docs/reference/conditions.md#ready-raftbackupschedule"
 _UNSEEN = {"status": "Unknown", "reason": "NoStatus", "message": "The operator has not reported a status yet."}
 
 
@@ -74,8 +74,8 @@ def check_archive(observed: ObservedCluster) -> Iterator[Finding]:
     if archiving["reason"] not in ("Starting", "NoStatus") or _has_persisted(observed, observed.cluster, archiving):
         pods = f"-l {names.ARCHIVER_OF_LABEL}={observed.name}"
         commands = (format_kubectl(observed, f"logs {pods}"), format_kubectl(observed, f"describe pods {pods}"))
-        what, section = f"The archiver of {observed.name} has a problem.", "docs/reference/conditions.md#archiving"
-        yield Finding("ArchiverFailing", what, _describe_condition(archiving), commands, section)
+        what = f"The archiver of {observed.name} has a problem."
+        yield finding_for(problems.ARCHIVER_FAILING, what, _describe_condition(archiving), *commands)
 
 
 def check_schedules(observed: ObservedCluster) -> Iterator[Finding]:
@@ -90,7 +90,7 @@ def check_schedules(observed: ObservedCluster) -> Iterator[Finding]:
             list_command = format_kubectl(observed, f"get raftbackups -l {names.SCHEDULE_LABEL}={name}")
             commands = (list_command, format_kubectl(observed, f"edit raftbackupschedule/{name}"))
             what = f"RaftBackupSchedule {name} is not producing backups."
-            yield Finding("ScheduleNotReady", what, _describe_condition(ready), commands, _SCHEDULES)
+            yield finding_for(problems.BACKUP_TOO_OLD, what, _describe_condition(ready), *commands)
 
 
 def check_auth(observed: ObservedCluster) -> Iterator[Finding]:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from oarlock.cluster.problems import Problem
+from oarlock.wire.health_rules import Symptom
 from oarlock_kubectl.observed_state import ObservedCluster
 
 
@@ -16,6 +18,15 @@ class Finding:
     why: str
     commands: tuple[str, ...]
     section: str
+    remedy: str = ""  # from the catalog of problems
+
+
+def finding_for(problem: Problem, what: str, why: str, *commands: str) -> Finding:
+    return Finding(problem.findings[0], what, why, commands, problem.runbook, problem.on_kubernetes)
+
+
+def finding_of(symptom: Symptom, *commands: str) -> Finding:
+    return finding_for(symptom.problem, f"{symptom.summary}.", symptom.detail or symptom.problem.cause, *commands)
 
 
 def format_kubectl(observed: ObservedCluster, command: str) -> str:

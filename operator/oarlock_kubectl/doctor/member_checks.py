@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import datetime, timedelta
-from decimal import Decimal
 
+from oarlock.cluster import problems
 from oarlock.cluster.quorum_size import quorum
 from oarlock.wire.admin_models import State
-from oarlock.wire.machine_summary import describe_failed_timers, describe_restriction
-from oarlock_kubectl.doctor.finding import Finding, format_kubectl, format_kubectl_raft
+from oarlock.wire.health_rules import examine_duplicates, examine_machine, examine_storage, rejects_puts
+from oarlock_kubectl.doctor.finding import Finding, finding_for, finding_of, format_kubectl, format_kubectl_raft
+from oarlock_kubectl.doctor.object_checks import explain_deeper_cause
 from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, explain_pod_absence, is_ready
 from oarlock_operator import names
+from oarlock_operator.remedies import format_expansion_command
 from oarlock_operator.state.disk_evidence import (
     ONLY_CORRUPT_DATA,
     RESTORED_VOLUME,
@@ -86,14 +88,15 @@ def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
         )
         return
     pods = [names.member_name(voter) for voter in absent]
-    yield Finding(
-        "QuorumUncertain",
+    yield finding_for(
+        problems.NO_LEADER,
         f"The cluster has no leader. An election is still possible, but it needs {needed} of {len(voters)} voters that "
         "can reach each other.",
         evidence,
-        tuple(format_kubectl(observed, f"describe pod {pod}") for pod in pods)
-        or (format_kubectl(observed, f"logs {observed.name}-0 --since=10m"),),
-        "docs/runbook.md#oarlocknoleader",
+        *(
+            [format_kubectl(observed, f"describe pod {pod}") for pod in pods]
+            or [format_kubectl(observed, f"logs {observed.name}-0 --since=10m")]
+        ),
     )
 
 
@@ -133,20 +136,20 @@ def _explain_absence(observed: ObservedCluster, node_id: str) -> str:
         )
     if "pods" in observed.denied:
         return "it does not respond"
-    return explain_pod_absence(observed.pod(pod)) or observed.query_errors.get(pod, "") or "it does not respond"
+    cause = explain_deeper_cause(observed, observed.pod(pod)) or explain_pod_absence(observed.pod(pod))
+    return cause or ": ".join(filter(None, ("it does not respond", observed.query_errors.get(pod, ""))))
 
 
 def check_states(observed: ObservedCluster) -> Iterator[Finding]:
     """Reports members that have diverged: at the same log index, their state hash differs from the leader's hash."""
     peers = observed.leader.peers if observed.leader is not None else {}
     if diverged := sorted(node_id for node_id, peer in peers.items() if peer.diverged):
-        yield Finding(
-            "StatesDiffer",
+        yield finding_for(
+            problems.STATES_DIFFER,
             f"The state of {', '.join(diverged)} has diverged from the leader's state.",
             "The members applied the same log entries with different results. The operator does not repair the "
             "members while it cannot tell which state is correct.",
-            (format_kubectl_raft(observed, "pause"),),
-            "docs/guides/troubleshooting.md#state-divergence",
+            format_kubectl_raft(observed, "pause"),
         )
 
 
@@ -163,6 +166,8 @@ def check_contact(observed: ObservedCluster) -> Iterator[Finding]:
             why = loss.why
         elif "pods" not in observed.denied and explain_pod_absence(observed.pod(pod)):
             continue  # The Pod check reports this member.
+        elif status is None and explain_deeper_cause(observed, observed.pod(pod)):
+            continue  # The check of the Nodes or of the crashes reports this member.
         elif why := _explain_absence(observed, voter):
             pass
         elif status is not None and status.state is State.ISOLATED:
@@ -178,54 +183,29 @@ def check_contact(observed: ObservedCluster) -> Iterator[Finding]:
             )
         else:
             continue
-        yield Finding(
-            "MemberAway",
+        yield finding_for(
+            problems.MEMBER_UNREACHABLE,
             f"The voter {voter} is not participating in the cluster.",
             why,
-            (format_kubectl(observed, f"describe pod {pod}"), format_kubectl(observed, f"logs {pod} --since=10m")),
-            "docs/runbook.md#oarlockmemberdown",
+            format_kubectl(observed, f"describe pod {pod}"),
+            format_kubectl(observed, f"logs {pod} --since=10m"),
         )
 
 
 def check_disks(observed: ObservedCluster) -> Iterator[Finding]:
-    """Reports members that are low on disk space, or whose disk is failing."""
-    short = [pod for pod, status in observed.statuses.items() if status.storage.low_on_space]
-    if short:
-        free = ", ".join(
-            f"{pod} has {observed.statuses[pod].storage.free_bytes / 2**20:.0f} MiB left" for pod in sorted(short)
-        )
-        patch = f'{{"spec":{{"storage":{{"size":"{double_storage_size(observed)}"}}}}}}'
-        yield Finding(
-            "DiskFull",
-            "Some members are low on disk space. If half or more of the voters are low on space, the cluster rejects "
-            "all writes except deletes.",
-            free,
-            (format_kubectl(observed, f"patch raft/{observed.name} --type=merge -p '{patch}'"),),
-            "docs/runbook.md#oarlockdiskfillingup",
-        )
-    for pod, member_status in sorted(observed.statuses.items()):
-        if member_status.storage.integrity != "intact":
-            yield Finding(
-                "StateDamaged",
-                f"The state of {pod} is damaged.",
-                member_status.reason,
-                (format_kubectl(observed, f"logs {pod} --since=1h"),),
-                "docs/runbook.md#oarlockstatedamaged",
-            )
-        if member_status.storage.repair_alarm:
-            yield Finding(
-                "RepairChangedResults",
-                f"A repair of {pod} may have undone acknowledged writes.",
-                member_status.storage.repair_alarm,
-                (format_kubectl(observed, f"logs {pod}"),),
-                "docs/runbook.md#oarlockrepairchangedresults",
-            )
-        if not member_status.storage.healthy and pod not in short:
-            why = member_status.storage.failure or "the member gave no reason"
-            inspect_command = format_kubectl(observed, f"logs {pod} --since=10m")
-            yield Finding(
-                "DiskFails", f"The disk of {pod} is failing.", why, (inspect_command,), "docs/reference/log-events.md"
-            )
+    """Reports members that are low on disk space, or whose data or disk is damaged."""
+    found = [(pod, symptom) for pod, status in sorted(observed.statuses.items()) for symptom in examine_storage(status)]
+    if short := [pod for pod, symptom in found if symptom.problem is problems.DISK_FULL]:
+        what = f"{', '.join(short)} {'is' if len(short) == 1 else 'are'} low on disk space"
+        if rejects_puts(observed.statuses.values(), observed.voters()):
+            what += ", so the cluster rejects writes, except for deletes"
+        free = ", ".join(f"{pod} has {observed.statuses[pod].storage.free_bytes / 2**20:.0f} MiB left" for pod in short)
+        size = str((observed.cluster["spec"].get("storage") or {}).get("size", "10Gi"))
+        command = format_expansion_command(observed.name, observed.namespace, size)
+        yield finding_for(problems.DISK_FULL, f"{what}.", free, command)
+    for pod, symptom in found:
+        if symptom.problem is not problems.DISK_FULL:
+            yield finding_of(symptom, format_kubectl(observed, f"logs {pod} --since=1h"))
 
 
 def check_class_version(observed: ObservedCluster) -> Iterator[Finding]:
@@ -235,42 +215,17 @@ def check_class_version(observed: ObservedCluster) -> Iterator[Finding]:
     }
     if failures:
         pod = min(failures)
-        yield Finding(
-            "ClassVersionFailed",
-            "The new version of the custom state machine cannot be activated, so the previous version stays active.",
-            failures[pod],
-            (format_kubectl(observed, f"logs {pod} --since=10m"),),
-            "docs/reference/log-events.md#custom-state-machines",
+        what = "The new version of the custom state machine cannot be activated, so the previous version stays active."
+        yield finding_for(
+            problems.MIGRATION_FAILED, what, failures[pod], format_kubectl(observed, f"logs {pod} --since=10m")
         )
 
 
 def check_machine(observed: ObservedCluster) -> Iterator[Finding]:
     """Reports the restricted tables and the failed timers of a custom state machine."""
-    if (leader := observed.leader) is None:
-        return
-    if leader.restricted_tables:
-        yield Finding(
-            "TablesRestricted",
-            f"The leader may reject writes to {', '.join(leader.restricted_tables)}.",
-            describe_restriction(leader.restricted_tables),
-            (format_kubectl_raft(observed, "status"),),
-            "docs/runbook.md#oarlocktablesrestricted",
-        )
-    if leader.failed_timers:
-        yield Finding(
-            "TimersFailed",
-            f"{describe_failed_timers(leader.failed_timers)}.",
-            "A failed timer is kept until an administrator retries or discards it.",
-            (format_kubectl_raft(observed, "console"),),
-            "docs/runbook.md#oarlocktimersfailed",
-        )
-
-
-def double_storage_size(observed: ObservedCluster) -> str:
-    """Returns `spec.storage.size` multiplied by two, such as `20Gi` for `10Gi`."""
-    size = str((observed.cluster["spec"].get("storage") or {}).get("size", "10Gi"))
-    number = size.rstrip("KMGTPEkmi")
-    return f"{(Decimal(number) * 2).normalize():f}{size[len(number) :]}"
+    for symptom in examine_machine(observed.leader) if observed.leader is not None else ():
+        verb = "console" if symptom.problem is problems.TIMERS_FAILED else "status"
+        yield finding_of(symptom, format_kubectl_raft(observed, verb))
 
 
 def check_certificates(observed: ObservedCluster) -> Iterator[Finding]:
@@ -286,17 +241,14 @@ def check_certificates(observed: ObservedCluster) -> Iterator[Finding]:
         secret = ((observed.cluster["spec"].get("tls") or {}).get("secretName")) or names.certificate_secret(
             observed.name
         )
-        yield Finding(
-            "CertificateExpires",
+        yield finding_for(
+            problems.CERTIFICATE_EXPIRES,
             f"The certificate of {', '.join(sorted(soon))} "
             f"{'has expired' if first < observed.now else 'expires soon'}.",
             f"Its expiry time is {first:%Y-%m-%d %H:%M} UTC. Clients and peers cannot connect to a member whose "
             "certificate has expired.",
-            (
-                format_kubectl(observed, f"describe secret {secret}"),
-                format_kubectl(observed, f"describe raft/{observed.name}"),
-            ),
-            "docs/runbook.md#oarlockcertificateexpires",
+            format_kubectl(observed, f"describe secret {secret}"),
+            format_kubectl(observed, f"describe raft/{observed.name}"),
         )
 
 
@@ -331,18 +283,6 @@ def check_duplicates(observed: ObservedCluster) -> Iterator[Finding]:
 
     The members themselves detect the duplicate, so this check works even if the operator is down.
     """
-    reporting = {pod: status.duplicates for pod, status in sorted(observed.statuses.items()) if status.duplicates}
-    if reporting:
-        ids = ", ".join(sorted({node_id for node_ids in reporting.values() for node_id in node_ids}))
-        why = (
-            "The process probably runs on a copy of a member's volume. The members reject the process, and their logs "
-            "show its address."
-        )
-        logs = format_kubectl(observed, f"logs {next(iter(reporting))}")
-        yield Finding(
-            "DuplicateMember",
-            f"A second process uses the node ID {ids}.",
-            why,
-            (logs,),
-            "docs/guides/velero.md#duplicate-members",
-        )
+    for symptom in examine_duplicates(observed.statuses.values()):
+        pod = min(pod for pod, status in observed.statuses.items() if symptom.member in status.duplicates)
+        yield finding_of(symptom, format_kubectl(observed, f"logs {pod}"))

@@ -7,12 +7,13 @@ import shlex
 from collections.abc import Iterator
 from datetime import datetime
 
-from oarlock_kubectl.doctor.finding import Finding, format_kubectl
+from oarlock.cluster import problems
+from oarlock_kubectl.doctor.finding import Finding, finding_for, format_kubectl
 from oarlock_kubectl.observed_state import ObservedCluster, explain_pod_absence, is_ready
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.label_selectors import selects
-from oarlock_operator.state.pod_status import find_member_container
+from oarlock_operator.state.pod_status import Crash, find_last_crash, find_member_container, split_status
 
 SKEW_SECONDS = 30.0  # A Node renews its Lease every 10 s.
 _IMAGE_ERRORS = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
@@ -26,6 +27,8 @@ def check_pods(observed: ObservedCluster) -> Iterator[Finding]:
         pod = observed.pod(name)
         why = explain_pod_absence(pod)
         number = names.ordinal_of_pod(observed.name, name)
+        if _find_unready_node(observed, pod) or _find_recent_crash(observed, pod):
+            continue  # `check_nodes` or `check_crashes` reports the cause.
         if not why or (pod is None and (number is None or number >= observed.replicas)):
             continue
         if why.startswith(_IMAGE_ERRORS):
@@ -73,6 +76,54 @@ def check_pods(observed: ObservedCluster) -> Iterator[Finding]:
         )
 
 
+def check_nodes(observed: ObservedCluster) -> Iterator[Finding]:
+    """Reports each member whose Node is not ready. No command that needs the Node's kubelet is suggested."""
+    for pod in observed.pods:
+        name = pod["metadata"]["name"]
+        if node := _find_unready_node(observed, pod):
+            commands = (f"kubectl describe node {node}", f"kubectl delete node {node}  # only if it is permanently off")
+            what = f"Node {node}, which runs {name}, is not ready."
+            yield finding_for(problems.NODE_NOT_READY, what, problems.NODE_NOT_READY.cause, *commands)
+
+
+def check_crashes(observed: ObservedCluster) -> Iterator[Finding]:
+    """Reports each member that has crashed recently, even if its container is running again."""
+    for pod in observed.pods:
+        name, crash = pod["metadata"]["name"], _find_recent_crash(observed, pod)
+        if crash is None or _find_unready_node(observed, pod):
+            continue
+        why = f"Its container ended with {crash.description}, and has crashed {max(crash.restarts, 1)} times in total."
+        if crash.problem is problems.OUT_OF_MEMORY:
+            limit = find_member_container(pod).get("resources", {}).get("limits", {}).get("memory")
+            what = f"{name} ran out of memory{f' with a limit of {limit}' if limit else ', although it has no limit'}."
+            yield finding_for(crash.problem, what, why, format_kubectl(observed, f"edit raft/{observed.name}"))
+        else:
+            logs = format_kubectl(observed, f"logs {name} --previous")
+            yield finding_for(crash.problem, f"{name} has crashed.", why, logs)
+
+
+def explain_deeper_cause(observed: ObservedCluster, pod: ReadOnlyManifest | None) -> str:
+    """Returns a clause about the Node or the crash that explains a failed request to this Pod, or an empty string."""
+    if node := _find_unready_node(observed, pod):
+        return f"its Node {node} is not ready"
+    crash = _find_recent_crash(observed, pod)
+    return f"it crashed with {crash.description}" if crash is not None else ""
+
+
+def _find_unready_node(observed: ObservedCluster, pod: ReadOnlyManifest | None) -> str:
+    if pod is None or pod["metadata"]["name"] in observed.statuses:
+        return ""
+    unready = {node["metadata"]["name"] for node in observed.surroundings.nodes if not is_ready(node)}
+    return str(node) if (node := pod["spec"].get("nodeName")) in unready else ""
+
+
+def _find_recent_crash(observed: ObservedCluster, pod: ReadOnlyManifest | None) -> Crash | None:
+    if pod is None or "deletionTimestamp" in pod["metadata"]:
+        return None
+    crash = find_last_crash(split_status(pod.get("status", {}))[0])
+    return crash if crash is not None and crash.is_recent(observed.now.timestamp()) else None
+
+
 def check_claims(observed: ObservedCluster) -> Iterator[Finding]:
     """Reports PVCs that are being deleted or that have no volume."""
     for claim in observed.claims:
@@ -117,8 +168,8 @@ def check_drains(observed: ObservedCluster) -> Iterator[Finding]:
             "EvictionBlocked",
             "The cluster's Pods cannot be evicted, so Node drains and rolling updates are blocked.",
             "Kubernetes does not evict a Pod that matches more than one PodDisruptionBudget. In addition to "
-            f"{observed.name}, the Pods match these budgets: {others}.",
-            (format_kubectl(observed, f"delete pdb {others}"),),
+            f"{observed.name}, the Pods match these budgets: {others}. Narrow their selectors.",
+            (format_kubectl(observed, f"edit pdb {others}"),),
             "docs/reference/conditions.md#progressing",
         )
         return

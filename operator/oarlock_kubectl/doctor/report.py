@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from oarlock.cluster.problems import CATALOG
 from oarlock_kubectl.doctor import backup_and_user_checks, member_checks, object_checks, operator_checks
 from oarlock_kubectl.doctor.finding import Finding
 from oarlock_kubectl.doctor.remedies import suggest_remedies
@@ -16,6 +17,8 @@ Check = Callable[[ObservedCluster], Iterator[Finding]]
 CHECKS: tuple[Check, ...] = (
     member_checks.check_duplicates,
     member_checks.check_restored,
+    object_checks.check_nodes,
+    object_checks.check_crashes,
     member_checks.check_quorum,
     member_checks.check_states,
     member_checks.check_contact,
@@ -53,28 +56,16 @@ NEEDS_HELP = (
 )
 """If the Progressing condition has one of these reasons, a user must act, even though the condition is True."""
 
-FINDING_BY_REASON = {
-    "AuthLeftEnabled": "AuthLeftEnabled",
-    "MigrationFailed": "ClassVersionFailed",
-    "TablesRestricted": "TablesRestricted",
-    "TimersFailed": "TimersFailed",
-    "DuplicateMember": "DuplicateMember",
-    "VolumesRestored": "VolumesRestored",
-    "DataLost": "DataLost",
-    "QuorumLost": "QuorumLost",
-    "QuorumUncertain": "QuorumUncertain",
-    "NoLeader": "QuorumUncertain",
-    "StatesDiffer": "StatesDiffer",
-    "StateDamaged": "StateDamaged",
-    "RepairChangedResults": "RepairChangedResults",
-    "MembersUnhealthy": "MemberAway",
-    "PodCreationBlocked": "VolumeTerminating",
-    "CertificateExpires": "CertificateExpires",
-    "EvictionRefused": "EvictionBlocked",
-    "WaitingForPods": "PodNotRunning",
-    "AwaitingBootstrap": "PodNotRunning",
+FINDINGS_BY_REASON: dict[str, tuple[str, ...]] = {
+    **{reason: problem.findings for problem in CATALOG for reason in problem.reasons},
+    **{reason: (reason,) for reason in ("AuthLeftEnabled", "VolumesRestored", "DataLost", "QuorumLost")},
+    "MembersUnhealthy": ("MemberAway", "NodeNotReady", "OutOfMemory", "MemberCrashed"),
+    "MembersRestarted": ("OutOfMemory", "MemberCrashed"),
+    "PodCreationBlocked": ("VolumeTerminating",),
+    "EvictionRefused": ("EvictionBlocked",),
+    **dict.fromkeys(("WaitingForPods", "AwaitingBootstrap"), ("PodNotRunning", "OutOfMemory", "MemberCrashed")),
 }
-"""Maps a condition's reason to the code of the finding that explains the same problem in more detail."""
+"""Maps a condition's reason to the codes of the findings that explain the same problem in more detail."""
 
 
 def examine(observed: ObservedCluster) -> list[Finding]:
@@ -115,7 +106,7 @@ def _check_conditions(observed: ObservedCluster, reported_codes: set[str]) -> It
         if (
             current
             and _reports_problem(condition)
-            and FINDING_BY_REASON.get(condition.reason, "") not in reported_codes
+            and reported_codes.isdisjoint(FINDINGS_BY_REASON.get(condition.reason, ()))
         ):
             section = "reconciling-and-stalled" if condition.type == "Stalled" else condition.type.lower()
             what = f"{condition.type} is {condition.status}: {condition.reason}"

@@ -23,6 +23,7 @@ from oarlock_operator.api.archive import ARCHIVING
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.destination import Destination
 from oarlock_operator.api.spec import Spec
+from oarlock_operator.api.status import Condition, serves_reads
 from oarlock_operator.backups.job_protocol import ArchiveNote, format_location
 
 
@@ -115,7 +116,8 @@ def require_archived(cluster: ReadOnlyManifest) -> None:
     name, status = cluster["metadata"]["name"], cluster.get("status") or {}
     conditions = {condition["type"]: condition for condition in status.get("conditions", ())}
     archiving = conditions.get(ARCHIVING, {"status": "False", "reason": "no spec.archive"})
-    if conditions.get("Available", {}).get("status") == "True" and archiving["status"] != "True":
+    available = conditions.get("Available")
+    if available is not None and serves_reads(Condition.model_validate(available)) and archiving["status"] != "True":
         text = (
             f"{name} is available, but its current data is not being archived ({archiving['reason']}), so nothing was "
             f"deleted. Wait for the condition {ARCHIVING}, or restore under a different name. To discard the current "

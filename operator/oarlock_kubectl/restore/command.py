@@ -34,8 +34,9 @@ from oarlock_kubectl.restore.source import (
 )
 from oarlock_kubectl.restore.spec import build_cluster_manifest, build_revision_fields, read_requested_jump
 from oarlock_kubectl.store_options import parse_location
+from oarlock_operator.api.archive import ARCHIVING, HARMLESS_REASONS
 from oarlock_operator.api.base import ReadOnlyManifest
-from oarlock_operator.api.status import RestoreStatus, Status
+from oarlock_operator.api.status import RestoreStatus, Status, serves_reads
 from oarlock_operator.planner.saved_field_managers import CREATOR, RESTORER, build_managers_patch
 
 CLEANUP_ATTEMPTS = 5
@@ -219,10 +220,21 @@ def _follow_restore(kubectl: Kubectl, cluster: ReadOnlyManifest, end: float, out
     else:  # The number of keys is unknown.
         result |= {"keys": None, "revision": None}
         print_note(f"{name} is available. {restore_status.message if restore_status is not None else ''}")
+    if "archive" in cluster["spec"]:
+        print_note(printable(_describe_archive(name, final_status)))
     print_change("", {"name": name, "cluster_id": final_status.cluster_id, **result}, output)
 
 
 # -- inspecting the RaftCluster (pure) ---------------------------------------------------------------------------------
+
+
+def _describe_archive(name: str, status: Status) -> str:
+    condition = next((condition for condition in status.conditions if condition.type == ARCHIVING), None)
+    if condition is not None and condition.status == "True":
+        return f"{name} is being archived"
+    if condition is None or condition.reason in HARMLESS_REASONS:
+        return f"{name} is not being archived yet. Check that `kubectl get raft` shows UpToDate in the column ARCHIVE"
+    return f"warning: {name} is not being archived ({condition.reason}). {condition.message}"
 
 
 def awaits_restore(cluster: ReadOnlyManifest, desired: Mapping[str, Any], jump: RevisionJump = DEFAULT_JUMP) -> bool:
@@ -256,9 +268,7 @@ def _has_ended(status: Status, before: RestoreStatus | None) -> bool:
     if restore_status is None or restore_status.reason == "Restoring":
         return False
     failed = restore_status.reason == "RestoreFailed" and restore_status != before
-    return failed or any(
-        condition.type == "Available" and condition.status == "True" for condition in status.conditions
-    )
+    return failed or any(condition.type == "Available" and serves_reads(condition) for condition in status.conditions)
 
 
 def clean_up(kubectl: Kubectl, name: str, uid: str) -> None:

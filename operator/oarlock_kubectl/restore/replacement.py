@@ -27,7 +27,7 @@ from oarlock_kubectl.restore.source import (
 )
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
-from oarlock_operator.api.status import Condition, Status
+from oarlock_operator.api.status import Condition, Status, serves_reads
 
 PAUSE_SECONDS = 2.0
 OPERATOR_SECONDS = 30.0  # how long to wait for the operator to reconcile a change
@@ -233,4 +233,4 @@ def _find_available_condition(cluster: ReadOnlyManifest) -> Condition | None:
 
 def _is_available(cluster: ReadOnlyManifest) -> bool:
     condition = _find_available_condition(cluster)
-    return condition is not None and condition.status == "True"
+    return condition is not None and serves_reads(condition)

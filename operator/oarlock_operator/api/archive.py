@@ -14,6 +14,7 @@ from .job import JobSettings
 
 ARCHIVING = "Archiving"  # the type of the condition
 INACTIVE_REASONS = ("Hibernated", "WaitingForCluster", "Disabled")  # With these reasons, no archiver should run.
+HARMLESS_REASONS = (*INACTIVE_REASONS, "Starting")
 
 ONE_POINT_RULE: Any = {
     "x-kubernetes-validations": [

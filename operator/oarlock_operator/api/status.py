@@ -15,6 +15,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
+from oarlock.cluster.problems import DISK_FULL
 from oarlock.wire.machine_summary import MachineSummary
 
 from .archive import ArchiveStatus
@@ -453,3 +454,8 @@ def read_machine(status: Status) -> MachineSummary | None:
         restricted_tables=list(status.restricted_tables or ()),
         failed_timers=status.failed_timers or 0,
     )
+
+
+def serves_reads(available: Condition) -> bool:
+    """Returns whether the condition Available shows a cluster that can be read, and therefore backed up."""
+    return available.status == "True" or available.reason in DISK_FULL.reasons

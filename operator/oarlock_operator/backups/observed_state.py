@@ -14,6 +14,7 @@ from ..api.backup import BackupSpec, BackupStatus, ScheduleSpec, ScheduleStatus
 from ..api.base import Manifest
 from ..api.job import JobSettings
 from ..api.spec import Restore
+from ..api.status import serves_reads
 from ..state.observed import Cluster, Volume
 from ..state.tls_stage import TlsStage
 from .job_protocol import JobOutcome, JobProgress
@@ -191,7 +192,8 @@ def explain_unavailable(cluster: Cluster) -> str:
     condition = next((candidate for candidate in cluster.status.conditions if candidate.type == "Available"), None)
     if condition is None:
         return "AwaitingBootstrap"
-    return condition.reason if condition.status == "False" and condition.reason != "NoReadyPods" else ""
+    is_readable = serves_reads(condition) or condition.reason == "NoReadyPods"
+    return condition.reason if condition.status == "False" and not is_readable else ""
 
 
 def find_pending_restore(cluster: Cluster) -> Restore | None:

@@ -76,9 +76,8 @@ def _explain_refusal(pod: Pod, world: ObservedState, why: str, budgets: list[Man
     if len(budget_names) > 1:  # Kubernetes rejects the eviction in this case, whatever the budgets allow.
         others = " ".join(name for name in budget_names if name != world.cluster.name)
         remedy = (
-            "Kubernetes cannot evict a Pod that has more than one budget. Change the selector of the extra budget, or "
-            "delete it: "
-            f"kubectl delete pdb -n {world.cluster.namespace} {others}."
+            "Kubernetes cannot evict a Pod that has more than one budget. Narrow the selector of the extra budget, "
+            f"which may protect other Pods too: kubectl edit pdb -n {world.cluster.namespace} {others}."
         )
     else:
         remedy = "The operator retries until enough other Pods are Ready."

@@ -9,8 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace
-from datetime import datetime
-from typing import Any
 
 import structlog
 
@@ -18,7 +16,7 @@ from oarlock.wire.admin_models import Role
 
 from .. import names
 from ..admin_client import MemberClient, MemberError
-from ..api.base import Manifest, ReadOnlyManifest
+from ..api.base import Manifest
 from ..api.spec import Spec
 from ..api.status import Status
 from ..diagnosis import copies, disk_loss
@@ -33,7 +31,6 @@ from ..resources.services import build_pod_services
 from ..state.observed import (
     Barrier,
     Cluster,
-    Crash,
     KubeNode,
     MemberObservation,
     ObservedState,
@@ -45,7 +42,10 @@ from ..state.pod_status import (
     describe_unready_sidecar,
     explain_not_running,
     find_container_error,
+    find_last_crash,
     find_member_container,
+    keeps_crash_output,
+    parse_timestamp,
     split_status,
 )
 from ..state.timing import timing_of_pod
@@ -106,13 +106,27 @@ async def read_objects(kube: Kube, namespace: str, name: str, uid: str) -> Obser
         spare_token=spare,
         good_template=await _read_good_template(kube, found_cluster, live),
     )
-    world = replace(world, children=present | await _read_pod_services(kube, world))
+    world = replace(
+        world, children=present | await _read_pod_services(kube, world), neighbor=await _read_neighbor(kube, world)
+    )
     uses_tls = live is not None and stage_of_template(live["spec"]["template"])
     return (
         await read_certificates(kube, world)
         if found_cluster.spec.tls or uses_tls or needs_certificate(world)
         else world
     )
+
+
+async def _read_neighbor(kube: Kube, world: ObservedState) -> str:
+    """Returns the older RaftCluster that needs the name of this new cluster's admin Secret, even if it is missing."""
+    cluster = world.cluster
+    other = cluster.name.removesuffix("-client")
+    if names.client_admin(other) != names.admin_secret(cluster.name) or world.statefulset is not None:
+        return ""
+    raw = await kube.get(names.API_VERSION, names.KIND, cluster.namespace, other)
+    if raw is None or raw.get("spec", {}).get("auth") is None:
+        return ""
+    return other if raw["metadata"]["creationTimestamp"] <= cluster.raw_metadata["creationTimestamp"] else ""
 
 
 async def _read_pod_services(kube: Kube, world: ObservedState) -> dict[str, Manifest]:
@@ -271,10 +285,21 @@ async def read_surroundings(kube: Kube, world: ObservedState) -> Surroundings | 
     silent = [volume for volume in silent if volume.disk]
     try:
         nodes_per_volume = await asyncio.gather(*(_read_hosts(kube, world, volume) for volume in silent))
+        nodes = await _read_nodes(kube, world, [node for nodes in nodes_per_volume for node in nodes or ()])
     except KubeError as error:
         return Surroundings(mounts=mounts, warnings=warnings, hidden=_explain_unreadable(error))
     hosts = {volume.disk: nodes for volume, nodes in zip(silent, nodes_per_volume, strict=True) if nodes is not None}
-    return Surroundings(hosts, mounts, warnings)
+    return Surroundings(hosts, mounts, warnings, nodes=nodes)
+
+
+async def _read_nodes(kube: Kube, world: ObservedState, known: list[KubeNode]) -> tuple[KubeNode, ...]:
+    """Returns the Nodes of the started Pods whose members are unreachable. `known` need not be read again."""
+    wanted = {
+        seen.pod.node for seen in world.observations if seen.status is None and seen.pod.node and not seen.pod.why
+    }
+    missing = sorted(wanted - {node.name for node in known})
+    found = await asyncio.gather(*(kube.list("v1", "Node", "", fields=f"metadata.name={name}") for name in missing))
+    return (*known, *(parse_node(raw) for nodes in found for raw in nodes))
 
 
 async def _read_warnings(kube: Kube, world: ObservedState) -> dict[str, str]:
@@ -341,7 +366,8 @@ def _collect_mounts(pods: list[Manifest]) -> dict[str, tuple[str, ...]]:
 def parse_node(raw: Manifest) -> KubeNode:
     meta, taints = raw["metadata"], raw.get("spec", {}).get("taints") or []
     off = any(taint["key"] == OUT_OF_SERVICE for taint in taints)
-    return KubeNode(meta["name"], off)
+    conditions = raw.get("status", {}).get("conditions") or []
+    return KubeNode(meta["name"], off, any(c["type"] == "Ready" and c["status"] == "True" for c in conditions))
 
 
 def parse_cluster(raw: Manifest) -> Cluster:
@@ -386,7 +412,9 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
         return None
     ready = next((c for c in status.get("conditions", []) if c["type"] == "Ready" and c["status"] == "True"), None)
     member, sidecars = split_status(status)
-    crashes = (f"{crash.why} in container {name}" for name in sidecars if (crash := _parse_crash(sidecars[name])))
+    crashes = (
+        f"{crash.description} in container {name}" for name in sidecars if (crash := find_last_crash(sidecars[name]))
+    )
     return Pod(
         name=meta["name"],
         uid=meta["uid"],
@@ -398,11 +426,11 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
         why=explain_not_running(member),
         node=raw.get("spec", {}).get("nodeName", ""),
         waiting=find_container_error(status),
-        created=_parse_timestamp(meta.get("creationTimestamp")),
+        created=parse_timestamp(meta.get("creationTimestamp")),
         resource_version=meta.get("resourceVersion", ""),
         labels=meta.get("labels", {}),
-        ready_since=_parse_timestamp(ready.get("lastTransitionTime")) if ready is not None else 0.0,
-        crash=_parse_crash(member) if "deletionTimestamp" not in meta else None,
+        ready_since=parse_timestamp(ready.get("lastTransitionTime")) if ready is not None else 0.0,
+        crash=find_last_crash(member) if "deletionTimestamp" not in meta else None,
         sidecar_crash=next(crashes, ""),
         unready_sidecar=describe_unready_sidecar(status) if "deletionTimestamp" not in meta else "",
         tls_stage=stage_of_template(raw),
@@ -410,6 +438,7 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
         initializing=_is_initializing(raw),
         timing=timing_of_pod(raw),
         image=find_member_container(raw).get("image", ""),
+        keeps_crash_output=keeps_crash_output(raw),
     )
 
 
@@ -434,27 +463,3 @@ def parse_volume(cluster_name: str, raw: Manifest) -> Volume | None:
         terminating="deletionTimestamp" in meta,
         manifest=raw,
     )
-
-
-def _parse_timestamp(stamp: str | None) -> float:
-    """Converts a Kubernetes timestamp to Unix seconds. Returns 0 if it is absent."""
-    return datetime.fromisoformat(stamp).timestamp() if stamp else 0.0
-
-
-def _parse_crash(status: ReadOnlyManifest) -> Crash | None:
-    """Returns the Pod's last crash. Evictions (phase Failed) and Node restarts (reason Unknown) do not count."""
-    if status.get("phase") == "Failed":
-        return None
-    for container in status.get("containerStatuses", []):
-        now, last = (container.get(state, {}).get("terminated") for state in ("state", "lastState"))
-        ended = now or last
-        if ended and ended.get("reason") not in ("Unknown", "ContainerStatusUnknown"):
-            restarts = int(container.get("restartCount", 0)) + bool(now)
-            return Crash(restarts, _parse_timestamp(ended.get("finishedAt")), describe_exit(ended))
-    return None
-
-
-def describe_exit(ended: dict[str, Any]) -> str:
-    """Describes how a container terminated, such as "exit code 137 (OOMKilled)"."""
-    reason = f" ({ended['reason']})" if ended.get("reason") not in (None, "Error", "Completed") else ""
-    return f"exit code {ended.get('exitCode')}{reason}"

@@ -1,9 +1,20 @@
-"""Explains why the member at an ordinal is unreachable, using the information from Kubernetes. This module is pure."""
+"""Explains why a member is absent, from what Kubernetes and the member report. This module is pure.
+
+An explanation names the deepest known cause. A Node that is not ready comes before the state of its Pod, and a recent
+crash is named even if the container is running again, because the failed request alone would suggest a network fault.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime
+
+from oarlock.cluster import problems
+from oarlock.wire.admin_models import State
+
 from .. import names
-from ..state.observed import ObservedState
+from ..state.observed import ObservedState, Pod
+from ..state.pod_status import Crash
 
 
 def explain_unreachable(world: ObservedState, ordinal: int) -> str:
@@ -17,4 +28,76 @@ def explain_unreachable(world: ObservedState, ordinal: int) -> str:
     claim_warning = f"{claim}: {warnings[claim]}" if claim in warnings else ""
     if observation is None:
         return ": ".join(filter(None, ("its Pod does not exist yet", claim_warning or warnings.get(cluster, ""))))
-    return ". ".join(filter(None, (observation.why, claim_warning)))
+    if node := _find_unready_node(world, ordinal):
+        return f"its Node {node} is not ready"
+    why = observation.why
+    if (crash := _find_recent_crash(world, observation.pod)) is not None:
+        why = f"it crashed with {crash.description}; now {why}" if why else f"it crashed with {crash.description}"
+    return ". ".join(filter(None, (why, claim_warning)))
+
+
+def describe_unreachable(world: ObservedState) -> str:
+    """Explains each Pod whose member does not respond, and then gives the remedies."""
+    return explain_absence(world, (seen.pod.ordinal for seen in world.observations if seen.status is None))
+
+
+def explain_absence(world: ObservedState, ordinals: Iterable[int]) -> str:
+    """Returns a sentence for each of these members, and then the remedies."""
+    sentences: list[str] = []
+    remedies: list[str] = []
+    for ordinal in ordinals:
+        name, observation = names.pod(world.cluster.name, ordinal), world.member_at(ordinal)
+        status = observation.status if observation is not None else None
+        if status is None:
+            sentences.append(f"{name} is unreachable: {explain_unreachable(world, ordinal)}.")
+        elif observation is not None and observation.pod.terminating:
+            sentences.append(f"The Pod {name} is being deleted.")
+        elif status.state is not State.LAGGING and status.reason:  # The reason of a lag has a changing number.
+            sentences.append(f"{name} is {status.state}: {status.reason.rstrip('.')}.")
+        else:
+            sentences.append(f"{name} is {status.state}.")
+        if status is not None and observation is not None and _find_recent_crash(world, observation.pod):
+            sentences.append(_describe_crash(observation.pod))
+        remedies += _list_remedies(world, ordinal)
+    return " ".join((*sentences, *dict.fromkeys(remedies)))
+
+
+def describe_crashes(world: ObservedState) -> str:
+    """Returns a sentence for each member that crashed recently, and then the remedies."""
+    crashed = [pod for pod in world.pods if _find_recent_crash(world, pod)]
+    remedies = (remedy for pod in crashed for remedy in _list_remedies(world, pod.ordinal))
+    return " ".join((*map(_describe_crash, crashed), *dict.fromkeys(remedies)))
+
+
+def describe_restart(pod: Pod) -> str:
+    """Returns how and when the member last crashed, or an empty string if it never did."""
+    if pod.crash is None:
+        return ""
+    at = datetime.fromtimestamp(pod.crash.at, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return f"{pod.crash.description}, at {at}"
+
+
+def _describe_crash(pod: Pod) -> str:
+    return f"{pod.name} was restarted after {describe_restart(pod)}."
+
+
+def _list_remedies(world: ObservedState, ordinal: int) -> Iterator[str]:
+    observation = world.member_at(ordinal)
+    if _find_unready_node(world, ordinal):
+        yield problems.NODE_NOT_READY.on_kubernetes
+    elif observation is not None and (crash := _find_recent_crash(world, observation.pod)) is not None:
+        yield crash.problem.on_kubernetes
+
+
+def _find_recent_crash(world: ObservedState, pod: Pod) -> Crash | None:
+    return pod.crash if pod.crash is not None and pod.crash.is_recent(world.now) else None
+
+
+def _find_unready_node(world: ObservedState, ordinal: int) -> str:
+    """Returns the Node of the member's Pod, or else of its local volume, if that Node is known not to be ready."""
+    surroundings, observation, volume = world.surroundings, world.member_at(ordinal), world.volume(ordinal)
+    if surroundings is None or observation is None or observation.status is not None:
+        return ""
+    hosts = surroundings.hosts.get(volume.disk, ()) if volume is not None else ()
+    nodes = [node for node in surroundings.nodes if node.name == observation.pod.node] or hosts
+    return next((node.name for node in nodes if not node.is_ready), "")

@@ -29,7 +29,7 @@ from ..diagnosis.hibernation import is_resuming, list_ordinals, replicas_before
 from ..diagnosis.storage_class import has_different_class
 from ..resources import admin_secret, network_policy, pdb, pvc, recorded_defaults, services, statefulset
 from ..resources.certificates import build_ca_config_map
-from ..resources.common import covers, is_orphaned, is_owned
+from ..resources.common import covers, explain_foreign, is_orphaned, is_owned
 from ..state.observed import ObservedState, Pod, Volume
 from . import pod_templates, secret_lifecycle
 from .certificates import MakeCa, WriteCertificate, plan_step
@@ -89,15 +89,27 @@ def is_optional(step: ChildStep) -> bool:
 def list_name_conflicts(world: ObservedState) -> list[str]:
     """Returns "Kind/name" for each unrelated object that already uses a name that a child object needs."""
     copy = f"Secret/{names.admin_copy(world.cluster.name)}"  # The cluster works without this Secret.
-    return [
+    reserved = {f"Secret/{names.admin_secret(world.cluster.name)}"} if world.neighbor else set()
+    taken = {
         key
-        for key, live in sorted(world.children.items())
+        for key, live in world.children.items()
         if key != copy
         and (world.cluster.spec.has_network_policy or not key.startswith("NetworkPolicy/"))
         and not is_owned(live, world.cluster)
         and not is_orphaned(live, world.cluster)
         and not _was_recreated_by_user(world, key, live)
-    ]
+    }
+    return sorted(taken | reserved)
+
+
+def explain_name_conflicts(world: ObservedState) -> str:
+    rename = "create this cluster under a different name"
+    return " ".join(
+        explain_foreign(key, world.children[key], world.cluster, rename)
+        if key in world.children
+        else f"{names.KIND} {world.neighbor} needs the name {key}. Therefore, {rename}."
+        for key in list_name_conflicts(world)
+    )
 
 
 def _was_recreated_by_user(world: ObservedState, key: str, live: Manifest) -> bool:

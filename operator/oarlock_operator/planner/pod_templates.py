@@ -8,6 +8,7 @@ Invariants:
   then updated Pod by Pod.
 * If the first updated member fails to start, its template is marked as failed. To retry that template, a user must
   first change the spec to a different template, and then change it back.
+* A cluster of an earlier release gets `KEEP_OUTPUT` only with its next rolling update.
 * The StatefulSet's `updateRevision` is trusted only after the StatefulSet controller has observed the current
   generation.
 """
@@ -22,8 +23,9 @@ from ..diagnosis.hibernation import START_SECONDS, is_resuming
 from ..diagnosis.kept_image import find_kept_image
 from ..diagnosis.tls_migration import can_reach_peers, choose_stage
 from ..resources import recorded_defaults
-from ..resources.statefulset import Template, build_template
+from ..resources.statefulset import Template, build_template, without_crash_output
 from ..state.observed import ObservedState, Pod
+from ..state.pod_status import keeps_crash_output
 from ..state.timing import describe_conflict, timing_of_pod, timing_of_spec
 from ..state.tls_stage import stage_of_template
 from . import user_certificates
@@ -59,11 +61,11 @@ def choose_to_write(world: ObservedState) -> Template:
     desired, live = choose_desired(world), world.statefulset
     if has_foreign_template(world):  # The template was copied from another namespace, and no Pod can run with it.
         return render_spec(world)
-    if (
-        live is None
-        or read_live_hash(world) == desired.hash
-        or (is_recorded(world) and not _is_update_postponed(world))
-    ):
+    if live is None:  # The Pods of a StatefulSet that is being recreated must not become outdated.
+        return desired if all(pod.keeps_crash_output for pod in world.pods) else without_crash_output(desired)
+    if read_live_hash(world) == desired.hash:
+        return desired if keeps_crash_output(live["spec"]["template"]) else without_crash_output(desired)
+    if is_recorded(world) and not _is_update_postponed(world):
         return desired
     return Template(read_live_hash(world), _strip_creation_time(live["spec"]["template"]))
 

@@ -21,6 +21,7 @@ from ..diagnosis import copies
 from ..diagnosis.diagnose import iter_statuses
 from ..resources.certificates import USER_CA_KEY
 from ..resources.client_secrets import certificate_in, gets_certificate
+from ..resources.common import explain_foreign
 from ..state.observed import ObservedState, read_key_pair
 from ..state.users import NewCertificate, User
 from .certificates import (
@@ -77,7 +78,9 @@ def find_obstacle(world: ObservedState) -> str:
     name = names.user_ca_secret(world.cluster.name)
     if f"Secret/{name}" not in world.children or _find_secret(world) is not None:
         return ""
-    return f"spec.tls.userCertificates needs the name of Secret {name}, which belongs to something else. Delete it."
+    key = f"Secret/{name}"
+    why = explain_foreign(key, world.children[key], world.cluster, "remove spec.tls.userCertificates")
+    return f"spec.tls.userCertificates needs the name of Secret {name}. {why}"
 
 
 def explain_unavailable(world: ObservedState) -> str:

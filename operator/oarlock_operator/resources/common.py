@@ -48,7 +48,26 @@ def annotate_hash(manifest: Manifest) -> Manifest:
 def is_orphaned(manifest: Manifest, cluster: Cluster) -> bool:
     """Returns True if this object was created by an operator and has no owner, as after `--cascade=orphan`."""
     meta = manifest["metadata"]
-    return not meta.get("ownerReferences") and names.DESIRED_ANNOTATION in meta.get("annotations", {})
+    is_own = (meta.get("labels") or {}).get(names.CLUSTER_LABEL, cluster.name) == cluster.name
+    return is_own and not meta.get("ownerReferences") and names.DESIRED_ANNOTATION in meta.get("annotations", {})
+
+
+def explain_foreign(key: str, manifest: Manifest, cluster: Cluster, alternative: str) -> str:
+    """Says whose object has a name that `cluster` needs, and what to do.
+
+    `key` is "Kind/name", and `alternative` is an imperative clause. The advice to delete the object is given only if
+    nothing claims it.
+    """
+    meta, (kind, _, name) = manifest["metadata"], key.partition("/")
+    owners = [f"{owner['kind']} {owner['name']}" for owner in meta.get("ownerReferences") or ()]
+    if labeled := (meta.get("labels") or {}).get(names.CLUSTER_LABEL):
+        owners.append(f"{names.KIND} {labeled}")
+    if others := [owner for owner in owners if owner != f"{names.KIND} {cluster.name}"]:
+        return f"{key} belongs to {others[0]}, so do not delete it. Instead, {alternative}."
+    return (
+        f"{key} already exists and belongs to something else. Either {alternative}, or, if nothing uses that object, "
+        f"run: kubectl delete -n {cluster.namespace} {kind.lower()} {name}"
+    )
 
 
 def is_owned(manifest: Manifest, cluster: Cluster) -> bool:

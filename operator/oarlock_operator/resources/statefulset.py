@@ -27,6 +27,7 @@ from ..api.pod import PodSettings
 from ..api.spec import USAGE, ClientCa
 from ..quantities import evaluate_quantity
 from ..state.observed import Cluster
+from ..state.pod_status import KEEP_OUTPUT
 from ..state.timing import DEFAULT_DRAIN_SECONDS, timing_of_pod
 from ..state.tls_stage import TlsStage
 from .certificates import USER_CA_KEY
@@ -127,7 +128,17 @@ def _build_template(
     if settings:
         apply_pod_settings(body, PodSettings.model_validate_json(settings))
     text = json.dumps(body, sort_keys=True, separators=(",", ":"))
+    body["spec"]["containers"][0] |= KEEP_OUTPUT  # It is not hashed, so that no cluster restarts only for this field.
     return Template(hashlib.sha256(text.encode()).hexdigest()[:16], body)
+
+
+def without_crash_output(template: Template) -> Template:
+    """Returns the template as release 0.4.0 rendered it, which has the same hash."""
+    member, *others = template.body["spec"]["containers"]
+    member = {key: value for key, value in member.items() if key not in KEEP_OUTPUT}
+    return Template(
+        template.hash, {**template.body, "spec": {**template.body["spec"], "containers": [member, *others]}}
+    )
 
 
 def build_sample_pod(name: str, namespace: str, template: Template) -> Manifest:

@@ -19,6 +19,7 @@ from ..api.base import Manifest
 from ..api.spec import Spec
 from ..api.status import Status
 from .archiver import ObservedArchiver
+from .pod_status import Crash
 from .timing import DEFAULT_TIMING, Timing, slowest_timing
 from .tls_stage import TlsStage
 from .users import ObservedAuth
@@ -84,15 +85,6 @@ class Endpoint:
 
 
 @dataclass(frozen=True, slots=True)
-class Crash:
-    """The last crash of a container. A termination caused by a Node restart or an eviction does not count."""
-
-    restarts: int
-    at: float  # Unix seconds, from the kubelet's clock
-    why: str  # for example "exit code 137 (OOMKilled)"
-
-
-@dataclass(frozen=True, slots=True)
 class Pod:
     name: str
     uid: str
@@ -116,6 +108,7 @@ class Pod:
     initializing: bool = False  # An init container has not finished. A backup tool may be filling the volume.
     timing: Timing = DEFAULT_TIMING
     image: str = ""  # the image of the member's container
+    keeps_crash_output: bool = True  # whether the kubelet copies the end of the member's log into the Pod's status
 
     @property
     def started(self) -> bool:
@@ -183,6 +176,7 @@ class KubeNode:
 
     name: str
     out_of_service: bool = False
+    is_ready: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,6 +191,7 @@ class Surroundings:
     mounts: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # Pod names, by the PVC that they use
     warnings: Mapping[str, str] = field(default_factory=dict)  # the last Warning event, by StatefulSet or PVC name
     hidden: str = ""  # a message that explains which objects could not be read, and the consequence
+    nodes: tuple[KubeNode, ...] = ()  # the Nodes of the Pods whose members are unreachable
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,6 +239,7 @@ class ObservedState:
     barrier: Barrier | None = None
     given_certificate: Manifest | None = field(default=None, repr=False)  # the Secret that `spec.tls.secretName` names
     client_ca: Manifest | None = field(default=None, repr=False)  # the object that `spec.tls.clientCA` names
+    neighbor: str = ""  # an older RaftCluster that needs the name of this cluster's admin Secret
     token: str = field(default="", repr=False)
     spare_token: str = field(default="", repr=False)  # the token in the copy of the admin Secret
     surroundings: Surroundings | None = None  # None if there was no reason to read these objects

@@ -7,9 +7,43 @@ name. The failure of a sidecar makes the Pod unready, but does not show that the
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import datetime
+
+from oarlock.base.stdio import printable
+from oarlock.cluster import problems
+from oarlock.cluster.problems import Problem
 
 from .. import names
 from ..api.base import ReadOnlyManifest
+
+RECENT_SECONDS = 600.0
+OUTPUT_CHARACTERS = 400
+KEEP_OUTPUT = {"terminationMessagePolicy": "FallbackToLogsOnError"}
+"""With this field, the kubelet copies the end of a crashed container's log into the Pod's status."""
+
+
+@dataclass(frozen=True, slots=True)
+class Crash:
+    """The last crash of a container. A termination caused by a Node restart or an eviction does not count."""
+
+    restarts: int
+    at: float  # Unix seconds, from the kubelet's clock
+    why: str  # for example "exit code 137 (OOMKilled)"
+    output: str = ""  # the end of the container's log, on one line
+
+    @property
+    def problem(self) -> Problem:
+        return problems.OUT_OF_MEMORY if "OOMKilled" in self.why else problems.MEMBER_CRASHED
+
+    @property
+    def description(self) -> str:
+        """The log says nothing about an out-of-memory kill, so it is omitted in that case."""
+        if self.problem is problems.OUT_OF_MEMORY or not self.output:
+            return self.why
+        return f'{self.why} and the output "{self.output}"'
+
+    def is_recent(self, now: float) -> bool:
+        return now - self.at < RECENT_SECONDS
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,3 +115,34 @@ def explain_not_running(status: ReadOnlyManifest) -> str:
     if obstacle := find_scheduling_obstacle(status):
         return f"its Pod is not scheduled: {obstacle.message}"
     return "" if status.get("phase") == "Running" else f"its Pod is {status.get('phase', 'Unknown')}"
+
+
+def parse_timestamp(stamp: str | None) -> float:
+    """Converts a Kubernetes timestamp to Unix seconds. Returns 0 if it is absent."""
+    return datetime.fromisoformat(stamp).timestamp() if stamp else 0.0
+
+
+def keeps_crash_output(pod: ReadOnlyManifest) -> bool:
+    """Returns whether the member's container in a Pod or a Pod template has `KEEP_OUTPUT`."""
+    return KEEP_OUTPUT.items() <= find_member_container(pod).items()
+
+
+def find_last_crash(status: ReadOnlyManifest) -> Crash | None:
+    """Returns the Pod's last crash. Evictions (phase Failed) and Node restarts (reason Unknown) do not count."""
+    if status.get("phase") == "Failed":
+        return None
+    for container in status.get("containerStatuses", []):
+        now, last = (container.get(state, {}).get("terminated") for state in ("state", "lastState"))
+        ended = now or last
+        if ended and ended.get("reason") not in ("Unknown", "ContainerStatusUnknown"):
+            restarts = int(container.get("restartCount", 0)) + bool(now)
+            output = printable(" ".join(str(ended.get("message", "")).split()))
+            output = output if len(output) <= OUTPUT_CHARACTERS else f"...{output[-OUTPUT_CHARACTERS:]}"
+            return Crash(restarts, parse_timestamp(ended.get("finishedAt")), describe_exit(ended), output)
+    return None
+
+
+def describe_exit(ended: ReadOnlyManifest) -> str:
+    """Describes how a container terminated, such as "exit code 137 (OOMKilled)"."""
+    reason = f" ({ended['reason']})" if ended.get("reason") not in (None, "Error", "Completed") else ""
+    return f"exit code {ended.get('exitCode')}{reason}"

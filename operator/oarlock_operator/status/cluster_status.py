@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
 
+from oarlock.cluster import problems
 from oarlock.wire.admin_models import ConfigurationModel
 from oarlock.wire.machine_summary import summarize_machine
 
@@ -28,10 +29,12 @@ from ..api.status import (
     Status,
     TlsStatus,
     read_machine,
+    serves_reads,
 )
 from ..diagnosis import auth_left_enabled, kept_image, snapshots
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis, iter_statuses
 from ..diagnosis.known_revision import compute_known_revision
+from ..diagnosis.pod_diagnostics import describe_restart
 from ..planner import certificates, pod_templates
 from ..planner.actions import Decision
 from ..resources.admin_secret import request_of
@@ -40,6 +43,7 @@ from ..state.tls_stage import TlsStage
 from . import conditions, convergence, kstatus, stall_detection
 
 INTENT_FIELDS = ("bootstrap", "operation", "rollout", "restore", "recovery", "final_backup", "last_backup")
+EVENT_REASONS = (*problems.DISK_FULL.reasons, *problems.VOTERS_MISSING.reasons)  # of the condition Degraded
 BEHIND_ENTRIES = 10_000  # the same threshold as for the member state Lagging
 
 
@@ -121,7 +125,7 @@ def is_serving(desired: Status, cluster: Cluster) -> bool | None:
     silent = available.reason in ("AwaitingBootstrap", "WaitingForVoters", "Hibernated")
     if cluster.status.bootstrap is None or silent or cluster.paused or cluster.deleting:
         return None
-    return {"True": True, "False": False}.get(available.status)
+    return None if available.status == "Unknown" else serves_reads(available)
 
 
 def _build_tls(world: ObservedState) -> TlsStatus | None:
@@ -184,7 +188,7 @@ def _build_members(world: ObservedState, diagnosis: Diagnosis) -> Iterator[Membe
             updated=_is_updated(world, observation, before.get(node_id, False)),
             last_snapshot=last_snapshots.get(node_id),
             restarts=pod.crash.restarts if pod is not None and pod.crash is not None else 0,
-            last_restart=conditions.describe_restart(pod) if pod is not None else "",
+            last_restart=describe_restart(pod) if pod is not None else "",
         )
 
 
@@ -310,6 +314,10 @@ def list_status_changes(before: Status, after: Status) -> list[StatusChange]:
         )
     if (blocked := _find_stuck_condition(after)) is not None and _find_stuck_condition(before) is None:
         changes.append(StatusChange(blocked.reason, blocked.message, type="Warning"))
+    for condition in after.conditions:
+        is_new = not any((old.type, old.reason) == (condition.type, condition.reason) for old in before.conditions)
+        if is_new and condition.type == "Degraded" and condition.reason in EVENT_REASONS:
+            changes.append(StatusChange(condition.reason, condition.message, type="Warning"))
     if after.auth_left_enabled and not before.auth_left_enabled:
         changes.append(StatusChange(AUTH_LEFT_ENABLED, AUTH_LEFT_ENABLED_MESSAGE, type="Warning"))
     if (kept := _find_kept_image_message(after)) and not _find_kept_image_message(before):

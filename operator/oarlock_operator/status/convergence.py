@@ -17,9 +17,10 @@ from ..planner import certificates, pod_templates
 from ..planner.actions import Decision, ReconcileAuth
 from ..resources.pvc import explain_too_small
 from ..state.observed import ObservedState
-from .conditions import MIGRATION_FAILED, ConditionValue, describe_expansions, report_progressing
+from .conditions import MIGRATION_FAILED, ConditionValue, report_progressing
 from .kstatus import DEFAULT_GRACE_SECONDS, Current, Pending
 from .stall_detection import STUCK, STUCK_SECONDS
+from .verdicts import describe_expansions
 
 GRACE_SECONDS = {
     "RolledBack": 0.0,

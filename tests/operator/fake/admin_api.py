@@ -279,7 +279,10 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
         configuration=configuration,
         state_hash="",
         peers=peers,
-        storage=STORAGE.model_copy(update={"quarantines": [QUARANTINE] * disk.quarantined, "quarantines_known": True}),
+        storage=STORAGE.model_copy(
+            update={"quarantines": [QUARANTINE] * disk.quarantined, "quarantines_known": True}
+            | ({"low_on_space": True} if sim.is_full(pod) else {})
+        ),
         snapshot=disk.snapshot,
         pod_uid=pod["metadata"]["uid"],
         volume_uid=disk.volume_uid,

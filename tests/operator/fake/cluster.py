@@ -59,6 +59,8 @@ class Sim:
         self.groups: dict[str, Group] = {}
         self.down: set[str] = set()  # pods whose member does not answer, and does not run
         self.cut_off: set[str] = set()  # pods whose member answers us, and cannot reach its peers
+        self.full: dict[str, str] = {}  # Pods that are low on space while their PVC has this size
+        self.out_of_memory: set[str] = set()  # Pods whose member is killed as soon as it starts
         self.stuck: set[str] = set()  # pods that do not end
         self.states: dict[str, State] = {}  # pods whose member says this of itself, whatever is true
         self.nodes_off: dict[str, float] = {}  # nodes without power, since when
@@ -280,9 +282,14 @@ class Sim:
             return False
         if scope_of_pod(pod, name) not in ("", f"{NAMESPACE}/{NAME}"):
             return False  # Its token file is at the path of another namespace.
-        if self.rejects_arguments(pod):
+        if self.rejects_arguments(pod) or name in self.out_of_memory or "broken" in image:
             return False
         return bool(pod["status"].get("podIP")) and not self.bad_image(image) and not self.crashing(image)
+
+    def is_full(self, pod: Manifest) -> bool:
+        name = pod["metadata"]["name"]
+        claim = self.objects.get(("PersistentVolumeClaim", f"data-{name}"))
+        return claim is not None and claim["spec"]["resources"]["requests"]["storage"] == self.full.get(name)
 
     def rejects_arguments(self, pod: Manifest) -> bool:
         return pod["spec"]["containers"][0]["image"] in self.old_images and has_client_ca(pod)

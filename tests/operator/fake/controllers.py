@@ -30,6 +30,7 @@ ZONE = "topology.kubernetes.io/zone"
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
 UNREACHABLE = "node.kubernetes.io/unreachable"
 CLASSES = ("standard", "fast", "slow")  # the first is the default
+CRASH_OUTPUT = "ImportError in the state machine"  # of an image whose name contains "broken"
 LATE_SECONDS = 20.0  # after which an image that crashes late does so
 UNREACHABLE_SECONDS = 300.0  # the toleration that every pod has by default
 
@@ -267,8 +268,7 @@ def _running(sim: Sim, pod: Manifest) -> Manifest:
     address = {"podIP": pod["status"].get("podIP") or sim.address(name)}
     if sim.bad_image(image):
         return _pending([scheduled], containerStatuses=_waiting("ImagePullBackOff"), **address)
-    if sim.rejects_arguments(pod):
-        ended = {"exitCode": 2, "reason": "Error", "finishedAt": pod["metadata"]["creationTimestamp"]}
+    if ended := _immediate_exit(sim, pod):
         containers = [{**_waiting("CrashLoopBackOff")[0], "restartCount": 1, "lastState": {"terminated": ended}}]
         status = {"phase": "Running", "containerStatuses": containers, **address}
         return {**status, "conditions": [{"type": "Ready", "status": "False"}, scheduled]}
@@ -278,6 +278,21 @@ def _running(sim: Sim, pod: Manifest) -> Manifest:
     ended = _ended(sim, pod) if sim.crashing_late(image) else {}
     ok = "True" if sim.is_ready(name) and not ended.pop("now", False) else "False"
     return {"phase": "Running", **address, **ended, "conditions": [{"type": "Ready", "status": ok}, scheduled]}
+
+
+def _immediate_exit(sim: Sim, pod: Manifest) -> Manifest:
+    """Returns how the member's container ends whenever it starts, or nothing if it keeps running."""
+    container, created = pod["spec"]["containers"][0], pod["metadata"]["creationTimestamp"]
+    if sim.rejects_arguments(pod):
+        return {"exitCode": 2, "reason": "Error", "finishedAt": created}
+    if pod["metadata"]["name"] in sim.out_of_memory:  # The kubelet restarts a container at least every five minutes.
+        return {"exitCode": 137, "reason": "OOMKilled", "finishedAt": sim.stamp(sim.now // 300 * 300)}
+    if "broken" not in container["image"]:
+        return {}
+    output = (
+        {"message": f"{CRASH_OUTPUT}\n"} if container.get("terminationMessagePolicy") == "FallbackToLogsOnError" else {}
+    )
+    return {"exitCode": 1, "reason": "Error", "finishedAt": created, **output}
 
 
 def _ended(sim: Sim, pod: Manifest) -> Manifest:

@@ -33,6 +33,7 @@ from tests.operator.kubectl.support import (
 )
 
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
+from oarlock.cluster.problems import CATALOG
 from oarlock.wire.admin_models import CertificateModel, PeerModel, State, StatusResponse, StorageModel
 from oarlock_kubectl.create_backup import find_destination, wait_for_backup
 from oarlock_kubectl.doctor.report import examine
@@ -65,6 +66,13 @@ def waiting(reason: str) -> dict[str, Any]:
     return {"phase": "Pending", "containerStatuses": [{"state": state}]}
 
 
+def crashed(seconds_ago: float = 30, **ended: Any) -> dict[str, Any]:
+    """The container is running again."""
+    last = {"terminated": {"exitCode": 1, "reason": "Error", "finishedAt": stamp(seconds_ago), **ended}}
+    container = {"name": "oarlock", "restartCount": 2, "state": {"running": {}}, "lastState": last}
+    return {"phase": "Running", "containerStatuses": [container]}
+
+
 def around(**parts: Any) -> ObservedCluster:
     return replace(HEALTHY, surroundings=replace(HEALTHY.surroundings, **parts))
 
@@ -88,6 +96,9 @@ EMPTIED = [
     {"nodeID": node_id(n), "pod": f"{NAME}-{n}", "suffrage": "Voter", "role": "", "state": "Lost"} for n in range(3)
 ]
 
+
+SILENT_NODE = {**node(1), "status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}
+NODE_LOST = replace(around(nodes=(node(0), SILENT_NODE, node(2))), statuses=away(1), query_errors={f"{NAME}-1": "EOF"})
 
 CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the evidence, and words of the remedy
     "two members away": (replace(HEALTHY, **NO_LEADER), "QuorumUncertain", f"describe pod {NAME}-1"),
@@ -161,6 +172,12 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
         *("DefinitionOutdated", "helm upgrade"),
     ),
     "a forgotten pause": (paused(7200), "PausedLong", "raft resume"),
+    "a memory limit that is too small": (
+        without_pod(1, crashed(exitCode=137, reason="OOMKilled")),
+        *("OutOfMemory", f"edit raft/{NAME}"),
+    ),
+    "a crash": (without_pod(1, crashed()), "MemberCrashed", f"logs {NAME}-1 --previous"),
+    "a Node without power": (NODE_LOST, "NodeNotReady", "delete node node-1"),
     "a pod without a Node": (without_pod(1, UNSCHEDULABLE), "PodNotRunning", f"describe pod {NAME}-1"),
     "an image that is not there": (without_pod(1, waiting("ErrImagePull")), "ImageNotPulled", f"edit raft/{NAME}"),
     "an evicted pod": (
@@ -179,7 +196,7 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
         replace(HEALTHY, claims=swapped(HEALTHY.claims, 1, claim(1, "Pending"))),
         *("VolumeMissing", f"describe pvc data-{NAME}-1"),
     ),
-    "two budgets": (replace(HEALTHY, budgets=(budget(), budget("mine"))), "EvictionBlocked", "delete pdb mine"),
+    "two budgets": (replace(HEALTHY, budgets=(budget(), budget("mine"))), "EvictionBlocked", "edit pdb mine"),
     "a drain that waits": (
         replace(
             without_pod(1, waiting("CrashLoopBackOff"), budgets=(budget(allowed=0),)),
@@ -230,6 +247,19 @@ def test_doctor_finds_each_fault_and_suggests_a_remedy(case: str) -> None:
     assert code in found, f"found only {list(found)}"
     assert found[code].why
     assert any(remedy in command for command in found[code].commands), found[code].commands
+
+
+def test_doctor_reports_only_the_node_of_a_member_that_it_cannot_reach() -> None:
+    (finding,) = examine(NODE_LOST)
+    assert finding.what == f"Node node-1, which runs {NAME}-1, is not ready."
+    assert not any("logs" in command for command in finding.commands), "The Node's kubelet cannot serve them."
+
+
+@pytest.mark.parametrize(("seconds_ago", "count"), [(30, 1), (700, 0)])
+def test_doctor_quotes_a_recent_crash_although_the_member_has_recovered(seconds_ago: float, count: int) -> None:
+    status = crashed(seconds_ago, message="broken build\n") | {"conditions": [{"type": "Ready", "status": "True"}]}
+    found = examine(replace(HEALTHY, pods=swapped(HEALTHY.pods, 1, pod(1, status))))
+    assert ["broken build" in finding.why for finding in found] == [True] * count
 
 
 def test_doctor_names_salvage_if_the_only_data_is_corrupt() -> None:
@@ -292,7 +322,7 @@ def test_doctor_reports_no_findings_about_objects_that_it_may_not_read() -> None
 
 
 def test_every_finding_has_a_test_case_and_a_section_in_the_manual() -> None:
-    codes, sections = set(), set()
+    codes, sections = {code for problem in CATALOG for code in problem.findings}, set()
     for path in (ROOT / "operator/oarlock_kubectl/doctor").glob("*_checks.py"):
         for call in ast.walk(ast.parse(path.read_text())):
             if isinstance(call, ast.Call) and getattr(call.func, "id", "") == "Finding":

@@ -17,8 +17,8 @@ from typer.testing import CliRunner
 
 from oarlock.cli.output import FAILED, USAGE
 from oarlock_kubectl import app as commands
-from oarlock_kubectl.doctor.member_checks import double_storage_size
 from oarlock_kubectl.render import describe_volume
+from oarlock_operator.remedies import double_size
 
 POSITIONS = [
     *(f"{command} -- {{}}" for command in ("status", "members", "pause", "resume", "doctor", "recover", "backup")),
@@ -65,10 +65,7 @@ def test_objects_are_read_as_utf_8_in_any_locale(kubectl: Path) -> None:
     ("size", "double"), [("10Gi", "20Gi"), ("1.5Ti", "3Ti"), ("1073741824", "2147483648"), ("1234567Ki", "2469134Ki")]
 )
 def test_proposed_size_keeps_every_digit(size: str, double: str) -> None:
-    assert (
-        double_storage_size(replace(HEALTHY, cluster=thing("RaftCluster", NAME, {"storage": {"size": size}}, {})))
-        == double
-    )
+    assert double_size(size) == double
 
 
 def test_large_volume_is_shown_without_an_exponent() -> None:

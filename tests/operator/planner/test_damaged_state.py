@@ -38,4 +38,4 @@ def test_repair_alarm_degrades_the_cluster() -> None:
     )
     found = world(spec=3, config=config, statuses={1: member_status(1, config, 0, storage=storage)})
     degraded = conditions.report_degraded(found, diagnose(found))
-    assert (degraded.status, degraded.reason, "it differs" in degraded.message) == (True, "RepairChangedResults", True)
+    assert (degraded.status, degraded.reason, "It differs" in degraded.message) == (True, "RepairChangedResults", True)

@@ -314,7 +314,18 @@ def test_crd_has_the_released_spec_fields_and_columns() -> None:
     replicas = schema["spec"]["properties"]["replicas"]
     assert (replicas["minimum"], replicas["maximum"], replicas["default"]) == (1, 9, 3)
     columns = [column["name"] for column in version["additionalPrinterColumns"]]
-    assert columns == ["Ready", "Status", "Leader", "Term", "Version", "Progress", "Health", "Machine", "Age"]
+    assert columns == [
+        "Ready",
+        "Status",
+        "Leader",
+        "Term",
+        "Version",
+        "Progress",
+        "Health",
+        "Machine",
+        "Archive",
+        "Age",
+    ]
     assert version["additionalPrinterColumns"][0]["jsonPath"] == ".status.readyReplicas"
     assert version["subresources"]["scale"]["specReplicasPath"] == ".spec.replicas"
 

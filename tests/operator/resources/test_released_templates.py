@@ -13,7 +13,7 @@ from tests.support import releases
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.api.status import Status
 from oarlock_operator.resources.recorded_defaults import Defaults
-from oarlock_operator.resources.statefulset import build_template
+from oarlock_operator.resources.statefulset import build_template, without_crash_output
 from oarlock_operator.state.observed import Cluster
 from oarlock_operator.state.tls_stage import TlsStage
 
@@ -62,4 +62,4 @@ def test_existing_specs_keep_their_pod_templates(tmp_path: Path) -> None:
     for (spec, stage, defaults), line in zip(cases, output.splitlines(), strict=True):
         cluster = Cluster("demo", "default", "uid", 1, "1", Spec.model_validate(spec), Status())
         rendered = build_template(cluster, "image", TlsStage(stage), Defaults.model_validate(defaults))
-        assert [rendered.hash, rendered.body] == json.loads(line), (spec, stage, defaults)
+        assert [rendered.hash, without_crash_output(rendered).body] == json.loads(line), (spec, stage, defaults)

@@ -81,10 +81,15 @@ def test_served_is_reported_only_for_clusters_that_are_expected_to_serve() -> No
 def test_a_member_that_is_away_is_named() -> None:
     kind, reason, message = condition(status_of(world(statuses={1: None})), "Degraded")
     assert (kind, reason) == ("True", "MembersUnhealthy")
-    assert message == f"{node_id(1)} is not participating. The cluster can tolerate no further failure."
+    assert message == (
+        f"{node_id(1)} is not participating. The cluster can tolerate no further failure. "
+        "demo-1 is unreachable: connection refused."
+    )
     five = status_of(world(spec=5, config=configuration(range(5)), statuses={1: None}))
     assert (
-        condition(five, "Degraded")[2] == f"{node_id(1)} is not participating. The cluster can tolerate 1 more failure."
+        condition(five, "Degraded")[2]
+        == f"{node_id(1)} is not participating. The cluster can tolerate 1 more failure. "
+        "demo-1 is unreachable: connection refused."
     )
 
 

@@ -7,7 +7,7 @@ import re
 import pytest
 from tools.console import runbook
 
-from oarlock.api.overview.problems import RUNBOOK_SECTIONS
+from oarlock.cluster.problems import CATALOG
 
 
 def test_table_is_rejected() -> None:
@@ -17,5 +17,5 @@ def test_table_is_rejected() -> None:
 
 def test_console_has_every_section_that_a_problem_or_a_section_links_to() -> None:
     module = runbook.render()
-    linked = {*map(str.lower, RUNBOOK_SECTIONS.values()), *re.findall(r'"target": "#(.*?)"', module)}
+    linked = {*(problem.alert.lower() for problem in CATALOG), *re.findall(r'"target": "#(.*?)"', module)}
     assert linked <= set(re.findall(r"^  (\w+): \{", module, re.MULTILINE))

@@ -14,8 +14,3 @@ def format_duration(seconds: float) -> str:
         if seconds >= 2 * size:
             return f"{int(seconds // size)} {unit}"
     return f"{int(seconds)} s"
-
-
-def sentence(text: str) -> str:
-    """Turns a member's message, such as the reason for its state, into a capitalized sentence with a period."""
-    return f"{text[:1].upper()}{text[1:].removesuffix('.')}." if text else ""

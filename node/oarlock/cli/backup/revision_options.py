@@ -36,7 +36,7 @@ def revision_notes(revision: int) -> list[str]:
     """Returns what the user must check after a restore has jumped to `revision`."""
     notes = [
         "if the old cluster was restored or recovered after this backup was taken, clients may have seen revisions"
-        f" above {revision} (Oarlock 0.3.0 and earlier jumped to 16 digits). If they have, restore again with"
+        f" above {revision}. If they have, restore again with"
         " --min-revision before clients connect, so that fencing tokens do not go backward"
     ]
     if revision >= LUA_LIMIT:

@@ -14,8 +14,7 @@ from datetime import UTC, datetime, timedelta
 from pydantic import ValidationError
 
 from ...api.base import Manifest
-from ...controller import observe
-from ...state.pod_status import explain_not_running
+from ...state.pod_status import describe_exit, explain_not_running
 from ..job_protocol import JobOutcome, JobProgress
 from ..observed_state import Job, parse_timestamp
 from .pod import CONTAINER
@@ -100,7 +99,7 @@ def parse_termination_message(pod: Manifest) -> JobOutcome | None:
     except ValidationError:
         if ended.get("exitCode") == 0:
             return None
-        return JobOutcome(reason="Killed", message=f"the Job's Pod terminated with {observe.describe_exit(ended)}")
+        return JobOutcome(reason="Killed", message=f"the Job's Pod terminated with {describe_exit(ended)}")
 
 
 def _find_end_condition(raw: Manifest) -> Manifest | None:

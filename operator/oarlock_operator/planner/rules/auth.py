@@ -33,6 +33,7 @@ from ...resources.client_secrets import (
     is_up_to_date,
     token_in,
 )
+from ...resources.common import explain_foreign
 from ...state.observed import Cluster, ObservedState
 from ...state.users import (
     AuthStep,
@@ -224,11 +225,10 @@ def _report_hidden(cluster: Cluster, access: ObservedAuth) -> Wait | None:
 def _report_name_taken(cluster: Cluster, access: ObservedAuth) -> Wait | None:
     if cluster.spec.auth is None or not cluster.spec.auth.enabled or not is_name_taken(cluster, None, access.admin):
         return None
-    name = names.client_admin(cluster.name)
+    key = f"Secret/{names.client_admin(cluster.name)}"
+    why = explain_foreign(key, access.admin or {}, cluster, "create one of the two under a different name")
     return Wait(
         "SecretTaken",
-        f"Authentication cannot be enabled, because Secret {name} already exists and belongs to something else. The "
-        "operator needs that name for the administrator's token. To delete the existing Secret, run: "
-        f"kubectl delete -n {cluster.namespace} secret {name}",
+        f"Authentication cannot be enabled, because the administrator token's Secret has a name that is taken. {why}",
         blocked=True,
     )

@@ -212,7 +212,7 @@ def _has_stayed_ready(world: ObservedState, pod: Pod) -> bool:
 
 
 def _describe_crash(pod: Pod) -> str | None:
-    why = pod.crash.why if pod.crash is not None else pod.sidecar_crash
+    why = pod.crash.description if pod.crash is not None else pod.sidecar_crash
     return f"{pod.name} crashed: {why}" if why and not pod.terminating else None
 
 

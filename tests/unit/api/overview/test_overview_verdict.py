@@ -11,7 +11,8 @@ import pytest
 from tests.support.overview_observations import DOWN, NOW_MS, STORAGE, activity, node_id, observe, overview, peer
 
 from oarlock.api.overview.observation import Observation
-from oarlock.api.overview.problems import RUNBOOK_SECTIONS, find_problems
+from oarlock.api.overview.problems import find_problems
+from oarlock.cluster.problems import CATALOG
 from oarlock.wire.admin_models import State
 from oarlock.wire.overview_models import OverviewEvent, OverviewSample
 
@@ -89,7 +90,7 @@ def test_verdict(seen: Observation, level: str, text: str) -> None:
         ({"storage": STORAGE | {"healthy": False}}, "disk_low", "critical", "c has a full disk"),
         (
             {"storage": STORAGE | {"healthy": False, "failure": "the state file was deleted"}},
-            *("state_damaged", "critical", "c has a storage failure"),
+            *("storage_failed", "critical", "c has a storage failure"),
         ),
         (
             {"snapshot": {"index": 0, "term": 0, "size_bytes": 0, "digest": "", "failure": "no space"}},
@@ -163,7 +164,7 @@ def test_frequent_elections_and_slow_commits_are_notices_until_they_are_old() ->
 
 def test_every_problem_refers_to_a_section_of_the_runbook() -> None:
     runbook = (Path(__file__).parents[4] / "docs/runbook.md").read_text()
-    assert [section for section in RUNBOOK_SECTIONS.values() if f"\n### {section}\n" not in runbook] == []
+    assert [problem.name for problem in CATALOG if f"\n### {problem.alert}\n" not in runbook] == []
     assert overview(observe(c=DOWN)).problems[0].runbook == "docs/runbook.md#oarlockmemberdown"
 
 

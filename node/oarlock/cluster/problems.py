@@ -1,0 +1,334 @@
+"""Lists the problems that a cluster can have, as plain data.
+
+The conditions of a RaftCluster, `kubectl raft doctor`, the console and the alerts all take a problem's meaning, its
+remedy and its section of the runbook from here. The rules that find a problem in the members' statuses are in
+`oarlock.wire.health_rules`.
+
+Each consumer had released its own name for a problem before they shared this catalog, so an entry lists those names.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final, Literal
+
+Severity = Literal["critical", "warning", "notice"]
+"""The urgency of a problem that is seen now. An alert fires after a delay, and has its own severity."""
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    name: str  # the code in the overview
+    severity: Severity
+    alert: str  # the name of the alert, and of the section of docs/runbook.md
+    cause: str
+    on_kubernetes: str
+    on_hosts: str = ""  # It is empty if the problem exists only on Kubernetes.
+    reasons: tuple[str, ...] = ()  # The reasons of the conditions. The first is used if the rule names no other.
+    findings: tuple[str, ...] = ()  # the codes of `kubectl raft doctor`, with the same convention
+
+    @property
+    def runbook(self) -> str:
+        return f"docs/runbook.md#{self.alert.lower()}"
+
+
+NO_LEADER: Final = Problem(
+    "no_leader",
+    "critical",
+    "OarlockNoLeader",
+    "Too few voters are running and can reach each other, so writes and linearizable reads fail.",
+    "Bring back the missing Pods or their Nodes, and keep their volumes.",
+    "Start the missing members with their data directories, and check that they can reach each other's peer ports.",
+    reasons=("NoLeader", "QuorumUncertain"),
+    findings=("QuorumUncertain",),
+)
+MEMBER_UNREACHABLE: Final = Problem(
+    "member_unreachable",
+    "critical",
+    "OarlockMemberDown",
+    "A member is not running, or the network does not reach it.",
+    "Inspect the member's Pod and its Node.",
+    "Start the member. If its host is permanently lost, replace the member.",
+    reasons=("MembersUnhealthy",),
+    findings=("MemberAway",),
+)
+MEMBER_DISABLED: Final = Problem(
+    "member_disabled",
+    "critical",
+    "OarlockMemberDown",
+    "A member is running, but cannot take part in the cluster.",
+    "Follow the member's reason. The operator replaces the member if that is safe.",
+    "Follow the member's reason, which `oarlock member status` shows.",
+)
+MEMBER_ISOLATED: Final = Problem(
+    "member_isolated",
+    "critical",
+    "OarlockMemberDown",
+    "A member is running, but receives no heartbeats.",
+    "Check that no NetworkPolicy blocks port 2380 between the members.",
+    "Check that no firewall blocks the peer port between the members.",
+)
+OUT_OF_MEMORY: Final = Problem(
+    "out_of_memory",
+    "critical",
+    "OarlockMemberDown",
+    "The kernel has killed a member because it exceeded its memory limit.",
+    "Raise spec.resources.limits.memory.",
+    "Raise the memory limit of the member's service.",
+    findings=("OutOfMemory",),
+)
+MEMBER_CRASHED: Final = Problem(
+    "member_crashed",
+    "warning",
+    "OarlockMemberDown",
+    "A member's process has exited unexpectedly.",
+    "Correct the cause that its output names. `kubectl logs POD --previous` shows more.",
+    "Correct the cause that the end of its log names.",
+    findings=("MemberCrashed",),
+)
+NODE_NOT_READY: Final = Problem(
+    "node_not_ready",
+    "critical",
+    "OarlockMemberDown",
+    "The Node of a member has stopped reporting to Kubernetes. The operator cannot tell whether it will return.",
+    "Start the Node. Only if it is permanently off, delete the Node object, so that the member is moved or replaced.",
+    findings=("NodeNotReady",),
+)
+STATES_DIFFER: Final = Problem(
+    "states_differ",
+    "critical",
+    "OarlockStatesDiffer",
+    "Members applied the same log with different results, so they can return different results for a read.",
+    "Keep every volume, compare the members' data, and replace the members that are wrong.",
+    "Keep every data directory, compare the members' data, and replace the members that are wrong.",
+    reasons=("StatesDiffer",),
+    findings=("StatesDiffer",),
+)
+STATE_DAMAGED: Final = Problem(
+    "state_damaged",
+    "critical",
+    "OarlockStateDamaged",
+    "A member has found damage in its state file, which indicates a failing disk or faulty memory.",
+    "Keep the member's volume. Without an intact member, restore a backup or salvage the data.",
+    "Keep the member's data directory. Without an intact member, restore a backup or salvage the data.",
+    reasons=("StateDamaged",),
+    findings=("StateDamaged",),
+)
+STORAGE_FAILED: Final = Problem(
+    "storage_failed",
+    "critical",
+    "OarlockStateDamaged",
+    "A member cannot use a file in its data directory.",
+    "Keep the member's Pod running, and read its log.",
+    "Keep the member running, and read its log.",
+    reasons=("StorageFailed",),
+    findings=("DiskFails",),
+)
+REPAIR_CHANGED_RESULTS: Final = Problem(
+    "repair_changed_results",
+    "critical",
+    "OarlockRepairChangedResults",
+    "A repaired state differs from the state that clients saw, so acknowledged writes may have been undone.",
+    "Check the data of your applications, and then run `oarlock member clear-alarm` in the member's Pod.",
+    "Check the data of your applications, and then run `oarlock member clear-alarm`.",
+    reasons=("RepairChangedResults",),
+    findings=("RepairChangedResults",),
+)
+DUPLICATE_MEMBER: Final = Problem(
+    "duplicate_member",
+    "critical",
+    "OarlockDuplicateMember",
+    "A process runs on a copy of a member's data, and the members reject it.",
+    "Find its address in the members' logs. Stop that process, or detach the copied cluster that it belongs to.",
+    "Find its address in the members' logs, and stop that process.",
+    reasons=("DuplicateMember",),
+    findings=("DuplicateMember",),
+)
+DISK_FULL: Final = Problem(
+    "disk_low",
+    "critical",
+    "OarlockDiskFillingUp",
+    "A member is low on disk space. While half or more of the voters are, only reads and deletes succeed.",
+    "Increase spec.storage.size, or delete keys.",
+    "Enlarge the member's disk, or delete keys.",
+    reasons=("DiskFull",),
+    findings=("DiskFull",),
+)
+CERTIFICATE_EXPIRES: Final = Problem(
+    "certificate_expires",
+    "warning",
+    "OarlockCertificateExpires",
+    "Clients and other members cannot connect to a member whose certificate has expired.",
+    "Renew the certificate in your Secret. If the operator issues it, the condition Progressing names the obstacle.",
+    "Replace the certificate files. The member loads them without a restart.",
+    reasons=("CertificateExpires",),
+    findings=("CertificateExpires",),
+)
+APPLY_LAG: Final = Problem(
+    "apply_lag",
+    "warning",
+    "OarlockApplyLag",
+    "A member has committed entries that it has not applied, so its reads are delayed or stale.",
+    "Wait if the member has just started. Otherwise, check its disk space and its log for slow commands.",
+    "Wait if the member has just started. Otherwise, check its disk space and its log for slow commands.",
+)
+COMMIT_LAG: Final = Problem(
+    "commit_lag",
+    "warning",
+    "OarlockCommitLag",
+    "A follower acknowledges the leader's entries late, because its disk or its network is slow.",
+    "Check the member's disk, its network and its CPU limit.",
+    "Check the member's disk and its network.",
+)
+SNAPSHOT_FAILING: Final = Problem(
+    "snapshot_failing",
+    "warning",
+    "OarlockSnapshotFailing",
+    "A member cannot take or fetch a snapshot, so backups can fail and new members cannot catch up.",
+    "Remove the cause of the error. If the disk lacks space, increase spec.storage.size.",
+    "Remove the cause of the error. The member retries automatically.",
+    reasons=("SnapshotFailed",),
+)
+STATUS_UNAVAILABLE: Final = Problem(
+    "status_unavailable",
+    "warning",
+    "OarlockMemberDown",
+    "A member takes part in replication, but does not respond to a request for its status.",
+    "Check the member's log and its CPU limit.",
+    "Check the member's log and the load of its host.",
+)
+QUORUM_AT_RISK: Final = Problem(
+    "quorum_at_risk",
+    "warning",
+    "OarlockQuorumAtRisk",
+    "So many voters are unavailable that one more failure would stop the cluster.",
+    "Do not restart members, drain Nodes or start updates until the voters are back.",
+    "Do not restart or update members until the unavailable voters are back.",
+)
+VOTERS_MISSING: Final = Problem(
+    "voters_missing",
+    "warning",
+    "OarlockClusterDegraded",
+    "The cluster has fewer voters than spec.replicas, because a new member has not joined.",
+    "Remove what keeps the new Pod from starting. It may need another Node.",
+    reasons=("VotersMissing",),
+)
+MIGRATION_FAILED: Final = Problem(
+    "migration_failed",
+    "warning",
+    "OarlockMigrationFailed",
+    "The new version of the custom state machine cannot be activated. The data is unchanged.",
+    "Set spec.image to a corrected image or to the previous image.",
+    "Deploy a corrected class or the previous class.",
+    reasons=("MigrationFailed",),
+    findings=("ClassVersionFailed",),
+)
+TABLES_RESTRICTED: Final = Problem(
+    "tables_restricted",
+    "warning",
+    "OarlockTablesRestricted",
+    "The leader runs a class version that is not active, and that changes or removes an index.",
+    "Activate the version, or roll it back.",
+    "Activate the version, or roll it back.",
+    reasons=("TablesRestricted",),
+    findings=("TablesRestricted",),
+)
+TIMERS_FAILED: Final = Problem(
+    "timers_failed",
+    "warning",
+    "OarlockTimersFailed",
+    "The command of a timer has raised an exception or has exceeded its time limit.",
+    "Correct the cause, and then retry or discard the timers in the console.",
+    "Correct the cause, and then run `oarlock machine timers retry --all`.",
+    reasons=("TimersFailed",),
+    findings=("TimersFailed",),
+)
+ACTIVATION_HELD: Final = Problem(
+    "activation_held",
+    "notice",
+    "OarlockActivationHeld",
+    "A member holds back a new version of the custom state machine.",
+    "To activate the version, remove spec.holdClassVersion.",
+    "To activate the version, restart the members without --hold-class-version.",
+)
+SLOW_DISK: Final = Problem(
+    "slow_commits",
+    "notice",
+    "OarlockSlowDisk",
+    "The disks or the network of the voters are slow.",
+    "Move other workloads off the disks, or change spec.storage.storageClassName to a faster class.",
+    "Move other workloads off the disks, or move the members to faster disks.",
+)
+LEADER_CHANGES: Final = Problem(
+    "leader_changes",
+    "notice",
+    "OarlockLeaderChanges",
+    "Unless members were restarted, the usual causes are disk stalls, packet loss and too little CPU.",
+    "Raise or remove the CPU limit, move a slow member, or raise spec.electionTimeoutMilliseconds.",
+    "Move a slow member to another host, or raise --election-timeout-ms.",
+)
+BACKUP_TOO_OLD: Final = Problem(
+    "backup_too_old",
+    "warning",
+    "OarlockBackupTooOld",
+    "A RaftBackupSchedule is not producing backups.",
+    "Read the conditions of the schedule and of its newest RaftBackup, and correct the cause.",
+    findings=("ScheduleNotReady",),
+)
+ARCHIVER_FAILING: Final = Problem(
+    "archiver_failing",
+    "warning",
+    "OarlockArchiverFailing",
+    "The archiver is not running, or cannot store the log, so new writes cannot be restored.",
+    "Follow the message of the condition Archiving.",
+    "Start the archiver, and read its log.",
+    findings=("ArchiverFailing",),
+)
+ARCHIVE_LAG: Final = Problem(
+    "archive_lag",
+    "warning",
+    "OarlockArchiveLag",
+    "The archive is behind its cluster, so the newest writes cannot be restored.",
+    "Check the archiver's log, and the connection to its storage.",
+    "Check the archiver's log, and the connection to its storage.",
+)
+ARCHIVE_GAP: Final = Problem(
+    "archive_gap",
+    "warning",
+    "OarlockArchiveGap",
+    "The archiver has missed a part of the log, and has continued from a new base.",
+    "Find out why the archiver was stopped or slow. The points in the gap cannot be recovered.",
+    "Find out why the archiver was stopped or slow. The points in the gap cannot be recovered.",
+)
+ROLLOUT_STALLED: Final = Problem(
+    "rollout_stalled",
+    "warning",
+    "OarlockRolloutStalled",
+    "A change to a RaftCluster is invalid, was rejected, is stuck or was rolled back.",
+    "Follow the message of the condition Stalled.",
+    reasons=("RolledBack",),
+)
+CLUSTER_DEGRADED: Final = Problem(
+    "cluster_degraded",
+    "warning",
+    "OarlockClusterDegraded",
+    "A RaftCluster has less fault tolerance than requested, or a part of its spec is not fulfilled.",
+    "Follow the message of the condition Degraded.",
+)
+RESOURCE_STALLED: Final = Problem(
+    "resource_stalled",
+    "warning",
+    "OarlockResourceStalled",
+    "A RaftUser cannot get its credentials, or a RaftBackupSchedule is invalid.",
+    "Follow the message of the object's condition Stalled.",
+)
+OPERATOR_BLIND: Final = Problem(
+    "operator_blind",
+    "warning",
+    "OarlockOperatorBlind",
+    "No operator is observing the cluster, so the cluster is not repaired, and its status is out of date.",
+    "Check that the operator is running, and that it can reach the API server.",
+)
+
+CATALOG: Final = tuple(value for value in list(globals().values()) if isinstance(value, Problem))
+"""All problems, in the order in which problems of equal severity are listed."""

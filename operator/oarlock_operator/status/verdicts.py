@@ -1,0 +1,63 @@
+"""Defines the result of a condition's rule, and the messages that several rules share. This module is pure."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from oarlock.cluster import problems
+from oarlock.cluster.problems import Problem
+from oarlock.wire.health_rules import Symptom, examine_storage
+
+from ..diagnosis.diagnose import Diagnosis, iter_statuses
+from ..remedies import format_expansion_command
+from ..resources.pvc import describe_expansion
+from ..state.observed import ObservedState, Volume
+
+HIBERNATED = (
+    "The cluster is hibernated because spec.hibernated is true. No member is running, and all volumes are kept."
+)
+
+
+class Verdict(NamedTuple):
+    """A `status` of None means Unknown."""
+
+    status: bool | None
+    reason: str
+    message: str
+
+
+def join(*sentences: str) -> str:
+    return " ".join(filter(None, sentences))
+
+
+def report(problem: Problem, *evidence: str) -> Verdict:
+    """Returns the verdict for the condition Degraded. Its message ends with the remedy from the catalog."""
+    return Verdict(True, problem.reasons[0], join(*evidence, problem.on_kubernetes))
+
+
+def list_storage_symptoms(world: ObservedState, problem: Problem) -> list[Symptom]:
+    symptoms = (symptom for _, status in iter_statuses(world) for symptom in examine_storage(status))
+    return [symptom for symptom in symptoms if symptom.problem is problem]
+
+
+def describe_full_disks(world: ObservedState, diagnosis: Diagnosis) -> str:
+    """Names the members that lack space, and the remedy. The free space is omitted, because it changes constantly."""
+    symptoms, cluster = list_storage_symptoms(world, problems.DISK_FULL), world.cluster
+    if not symptoms:
+        return ""
+    command = format_expansion_command(cluster.name, cluster.namespace, cluster.spec.storage.size)
+    remedy = (
+        describe_expansions(world, diagnosis)
+        or f"{problems.DISK_FULL.on_kubernetes} To double the size, run: {command}"
+    )
+    return join(*(symptom.text for symptom in symptoms), remedy)
+
+
+def list_used_volumes(world: ObservedState, diagnosis: Diagnosis) -> list[Volume]:
+    """Returns the volumes in use. A volume is omitted if it was retained after a scale-in and no Pod mounts it."""
+    mounted = {pod.ordinal for pod in world.pods}
+    return [volume for volume in world.volumes if volume.ordinal < diagnosis.target or volume.ordinal in mounted]
+
+
+def describe_expansions(world: ObservedState, diagnosis: Diagnosis) -> str:
+    return join(*map(describe_expansion, list_used_volumes(world, diagnosis)))

@@ -1,0 +1,283 @@
+"""Compares the status with what is really wrong in the fake cluster, after random faults and a settling time.
+
+The checks read only what a user sees: the columns of `kubectl get`, the conditions' messages and the Events. The truth
+comes from the fake cluster, and uses none of the operator's code.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+import re
+import shlex
+from collections.abc import Callable
+
+import pytest
+from tests.operator.fake.api_server import FakeKube
+from tests.operator.fake.cluster import NAME, NAMESPACE, Sim
+from tests.operator.fake.controllers import CRASH_OUTPUT
+from tests.operator.oracles import OperatorView
+
+from oarlock.base.times import format_time
+from oarlock.cluster.timelines import timeline_name
+from oarlock.wire.archive_models import ArchiverStatus
+from oarlock_operator import names
+from oarlock_operator.controller.observe import read_objects
+from oarlock_operator.crd import build_cluster_definition
+from oarlock_operator.planner import pod_templates
+from oarlock_operator.planner.children import explain_name_conflicts
+from oarlock_operator.resources.statefulset import build_template, without_crash_output
+from oarlock_operator.state.pod_status import keeps_crash_output
+
+ARCHIVE = {"destination": {"s3": {"bucket": "backups", "prefix": "db", "credentialsSecretName": "s3"}}}
+FAILED_UPLOAD = {"problem": "StorageFailed", "message": "An upload timed out.", "lag_seconds": 40}
+COLUMNS = build_cluster_definition()["spec"]["versions"][0]["additionalPrinterColumns"]
+EXCEPTION = re.compile(r"(^|: )[A-Z]\w*(Error|Timeout)\b")  # an exception that no explanation precedes
+
+
+class Observed(Sim):
+    """A cluster with an archive, and what a user sees of it."""
+
+    async def start(self) -> Observed:
+        self.rng_of_faults, self.archive_fails, self.is_broken = random.Random(self.rng.random()), False, False
+        self.edit(archive=ARCHIVE, image="a:1")
+        self.operator = await self.run(25)
+        await self.wait(5)
+        assert self.column("Health") == "AllHealthy"
+        return self
+
+    async def wait(self, passes: int = 45, seconds: float = 4.0) -> None:
+        for _ in range(passes):
+            self.now += seconds - 1
+            self.archiver_status = ArchiverStatus(
+                timeline=timeline_name(self.status["clusterID"]),
+                earliest_time=format_time(0),
+                latest_time=format_time(int(self.now * 1000)),
+                **(FAILED_UPLOAD if self.archive_fails else {}),
+            )
+            await self.run(1, self.operator)
+
+    @property
+    def status(self) -> dict:
+        return self.objects[names.KIND, NAME]["status"]
+
+    @property
+    def replicas(self) -> int:
+        return self.objects[names.KIND, NAME]["spec"]["replicas"]
+
+    def condition(self, kind: str) -> dict:
+        return next(condition for condition in self.status["conditions"] if condition["type"] == kind)
+
+    def column(self, name: str) -> str:
+        (column,) = (column for column in COLUMNS if column["name"] == name and not column.get("priority"))
+        return self.condition(re.search(r'type=="(\w+)"\)\]\.reason', column["jsonPath"])[1])["reason"]
+
+    @property
+    def messages(self) -> str:
+        return " ".join(condition["message"] for condition in self.status["conditions"])
+
+    @property
+    def warnings(self) -> list[str]:
+        return [
+            one["reason"] for (kind, _), one in self.objects.items() if kind == "Event" and one["type"] == "Warning"
+        ]
+
+    def pick(self) -> int:
+        return self.rng_of_faults.randrange(self.replicas)
+
+
+def fill_a_disk(sim: Observed) -> None:
+    sim.full[names.pod(NAME, sim.pick())] = sim.objects[names.KIND, NAME]["spec"]["storage"]["size"]
+
+
+def fill_all_disks(sim: Observed) -> None:
+    size = sim.objects[names.KIND, NAME]["spec"]["storage"]["size"]
+    sim.full |= {names.pod(NAME, ordinal): size for ordinal in range(sim.replicas)}
+
+
+def exhaust_memory(sim: Observed) -> None:
+    sim.out_of_memory.add(names.pod(NAME, sim.pick()))
+
+
+def exhaust_all_memory(sim: Observed) -> None:
+    sim.out_of_memory |= {names.pod(NAME, ordinal) for ordinal in range(sim.replicas)}
+
+
+def deploy_a_broken_image(sim: Observed) -> None:
+    sim.is_broken = True
+    sim.edit(image="broken:2")
+
+
+def power_off_a_node(sim: Observed) -> None:
+    if node := sim.node_of(sim.pick()):
+        sim.power_off(node)
+
+
+def lose_a_node_without_a_spare(sim: Observed) -> None:
+    if node := sim.node_of(sim.pick()):
+        for other in sim.node_names():
+            sim.objects["Node", other]["spec"]["unschedulable"] = True
+        sim.power_off(node)
+        sim.delete_node(node)
+
+
+def cut_off_a_member(sim: Observed) -> None:
+    sim.cut_off.add(names.pod(NAME, sim.pick()))
+
+
+def fail_the_archive(sim: Observed) -> None:
+    sim.archive_fails = True
+
+
+FAULTS: tuple[Callable[[Observed], None], ...] = (
+    *(fill_a_disk, fill_all_disks, exhaust_memory, exhaust_all_memory, deploy_a_broken_image),
+    *(power_off_a_node, lose_a_node_without_a_spare, cut_off_a_member, fail_the_archive),
+)
+
+
+def assert_true(sim: Observed) -> None:
+    group, messages = sim.group(), sim.messages
+    voters = {member.id for member in group.voters}
+    working, majority = voters & sim.up(group), len(voters) // 2 + 1
+    low = {pod["metadata"]["name"] for pod, disk in sim.running() if disk.node_id in voters and sim.is_full(pod)}
+    if len(working) < majority or len(voters) - len(low) < majority:
+        assert (sim.condition("Available")["status"], sim.column("Status") != "QuorumHealthy") == ("False", True)
+    else:
+        assert sim.column("Status") == "QuorumHealthy"
+    if len(working) - majority < (sim.replicas - 1) // 2 or low:
+        assert (sim.condition("Degraded")["status"], sim.column("Health") != "AllHealthy") == ("True", True)
+    if sim.archive_fails:
+        assert sim.column("Archive") != "UpToDate"
+        assert sim.column("Health") != "AllHealthy"
+
+    for name in low:
+        assert f"{name} is low on disk space" in messages
+    pods = {name: pod for (kind, name), pod in sim.objects.items() if kind == "Pod"}
+    for name, pod in pods.items():
+        if (node := pod["spec"].get("nodeName")) in sim.nodes_off:
+            assert f"Node {node} is not ready" in messages
+        elif node and name in sim.out_of_memory and "deletionTimestamp" not in pod["metadata"]:
+            assert "OOMKilled" in messages
+            assert "spec.resources.limits.memory" in messages
+    if sim.is_broken and "crashed" in sim.status.get("rollout", {}).get("failedReason", "") and not sim.out_of_memory:
+        assert CRASH_OUTPUT in messages or sim.condition("Degraded")["reason"] != "RolledBack"
+    assert not EXCEPTION.search(messages)
+
+
+@pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.__name__)
+async def test_status_reports_a_single_fault_and_its_cause(fault: Callable[[Observed], None]) -> None:
+    sim = await Observed(3, nodes=4).start()
+    fault(sim)
+    await sim.wait()
+    assert_true(sim)
+    assert sim.column("Health") != "AllHealthy"
+    assert (CRASH_OUTPUT in sim.messages) == (fault is deploy_a_broken_image)
+
+
+@pytest.mark.ci_cases(*map(str, range(8)))
+@pytest.mark.parametrize("seed", range(200))
+async def test_status_is_true_after_any_sequence_of_faults(seed: int) -> None:
+    rng = random.Random(seed)
+    sim = await Observed(rng.choice((1, 3, 3, 5)), seed=seed, nodes=6).start()
+    for fault in rng.choices(FAULTS, k=rng.randint(2, 4)):
+        fault(sim)
+        await sim.wait(rng.choice((1, 5, 20)))
+    await sim.wait()
+    assert_true(sim)
+
+
+@pytest.mark.parametrize("change", [{}, {"replicas": 5}, {"replicas": 1}, {"image": "a:2"}], ids=str)
+async def test_planned_work_raises_nothing(change: dict) -> None:
+    """While a member restarts, the cluster really has less fault tolerance, which only Degraded may say."""
+    sim = await Observed(3, nodes=6).start()
+    sim.edit(**change)
+    for _ in range(60):
+        await sim.wait(1, seconds=1.0)
+        assert sim.column("Status") == "QuorumHealthy"
+        assert sim.column("Health") in ("AllHealthy", "EvenSize", *(["MembersUnhealthy"] if "image" in change else []))
+        assert sim.condition("Stalled")["status"] == "False"
+    assert [sim.column(name) for name in ("Progress", "Health", "Archive")] == ["Idle", "AllHealthy", "UpToDate"]
+    assert not sim.warnings
+
+
+async def test_command_for_full_disks_works_and_an_event_reports_them() -> None:
+    sim = await Observed(3, nodes=3).start()
+    fill_all_disks(sim)
+    await sim.wait(3)
+    assert (sim.column("Status"), sim.warnings) == ("DiskFull", ["DiskFull"])
+    *command, patch = shlex.split(sim.condition("Available")["message"].partition("run: ")[2])
+    assert command == ["kubectl", "-n", NAMESPACE, "patch", f"raft/{NAME}", "--type=merge", "-p"]
+    sim.edit(storage=sim.objects[names.KIND, NAME]["spec"]["storage"] | json.loads(patch)["spec"]["storage"])
+    await sim.wait(10)
+    assert (sim.column("Status"), sim.column("Health")) == ("QuorumHealthy", "AllHealthy")
+
+
+async def test_missing_voter_is_reported_until_another_node_is_available() -> None:
+    sim = await Observed(3, nodes=3).start()
+    lose_a_node_without_a_spare(sim)
+    await sim.wait()
+    assert (sim.column("Health"), "VotersMissing" in sim.warnings) == ("VotersMissing", True)
+    assert "nodes are available" in sim.condition("Degraded")["message"]
+    sim.add_node("another")
+    await sim.wait()
+    assert sim.column("Health") == "AllHealthy"
+
+
+async def test_scale_out_that_cannot_finish_counts_as_missing_voters() -> None:
+    sim = await Observed(3, nodes=3).start()
+    for node in sim.node_names():
+        sim.objects["Node", node]["spec"]["unschedulable"] = True
+    sim.scale(5)
+    await sim.wait(5)
+    assert sim.column("Health") == "AllHealthy"
+    await sim.wait(30, seconds=30.0)
+    assert sim.column("Health") == "VotersMissing"
+
+
+@pytest.mark.parametrize("claim", ["owner", "label"])
+@pytest.mark.parametrize("secret", [names.admin_secret(NAME), names.client_admin(NAME)])
+async def test_advice_never_deletes_an_object_of_another_cluster(secret: str, claim: str) -> None:
+    sim = Sim(3, spec={"auth": {"enabled": True}})
+    meta = {"name": secret, "namespace": NAMESPACE, "annotations": {names.DESIRED_ANNOTATION: "hash"}}
+    meta |= (
+        {"ownerReferences": [names.owner("other", "uid")]} if claim == "owner" else {"labels": names.labels("other")}
+    )
+    before = dict(sim.put({"apiVersion": "v1", "kind": "Secret", "metadata": meta, "data": {"other": "eA=="}}))
+    await sim.run(25)
+    messages = " ".join(condition["message"] for condition in sim.objects[names.KIND, NAME]["status"]["conditions"])
+    assert f"Secret/{secret} belongs to RaftCluster other, so do not delete it" in messages
+    assert "kubectl delete" not in messages
+    assert sim.objects["Secret", secret] == before
+
+
+async def test_newer_cluster_leaves_the_secret_name_to_its_neighbor_while_that_secret_is_missing() -> None:
+    sim, newer = Sim(3, spec={"auth": {"enabled": True}}), f"{NAME}-client"
+    sim.now += 10
+    meta = {"name": newer, "namespace": NAMESPACE, "generation": 1}
+    uid = sim.put({"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": {}})["metadata"][
+        "uid"
+    ]
+    world = await read_objects(FakeKube(sim, OperatorView(identity="operator")), NAMESPACE, newer, uid)
+    assert f"RaftCluster {NAME} needs the name Secret/{names.client_admin(NAME)}" in explain_name_conflicts(world)
+
+
+@pytest.mark.parametrize("recreated", [False, True])
+async def test_cluster_of_an_earlier_release_keeps_crash_output_only_from_its_next_update(
+    recreated: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def pods() -> dict[str, bool]:
+        return {pod["metadata"]["uid"]: keeps_crash_output(pod) for pod, _ in sim.running()}
+
+    sim = Sim(3)
+    with monkeypatch.context() as patch:
+        patch.setattr(pod_templates, "build_template", lambda *given: without_crash_output(build_template(*given)))
+        await sim.run(25)
+    before = pods()
+    assert list(before.values()) == [False] * 3
+    if recreated:
+        sim.delete(("StatefulSet", NAME), orphan=True)
+    operator = await sim.run(25)
+    assert pods() == before
+    sim.edit(image="a:2")
+    await sim.run(60, operator)
+    assert list(pods().values()) == [True] * 3
