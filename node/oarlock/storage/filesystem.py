@@ -106,7 +106,9 @@ class FileSystem(Protocol):
         """Returns False if the open file has been deleted, moved away from `path`, or replaced by another file."""
         ...
 
-    def exists(self, path: Path) -> bool: ...
+    def exists(self, path: Path) -> bool:
+        """Raises OSError if the answer is unknown, so that an I/O error is never mistaken for a lost file."""
+        ...
 
     def is_directory(self, path: Path) -> bool: ...
 
@@ -205,7 +207,11 @@ class RealFiles:
             return False
 
     def exists(self, path: Path) -> bool:
-        return os.path.lexists(path)
+        try:
+            os.lstat(path)
+        except (FileNotFoundError, NotADirectoryError):
+            return False
+        return True
 
     def is_directory(self, path: Path) -> bool:
         return path.is_dir()

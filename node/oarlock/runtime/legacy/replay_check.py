@@ -54,11 +54,12 @@ def has_legacy_calls(
 def verified_state(path: Path, machine: StateMachine, entries: Sequence[Entry]) -> StateReport | None:
     """Inspects the state file at `path`, and returns a `StateReport` that describes its contents.
 
-    Returns None if the file is damaged, or if its last applied entry is not in `entries`.
+    Returns None if the file is missing or damaged, or if its last applied entry is not in `entries`. Raises OSError if
+    the file cannot be read, because the caller would otherwise delete it without a comparison.
     """
     try:
         report = inspect(path, _AnyVersion(machine))
-    except (WrongState, OSError):
+    except (WrongState, FileNotFoundError):
         return None
     position = report.position
     is_in_log = any((entry.index, entry.term) == (position.index, position.term) for entry in entries)

@@ -161,7 +161,7 @@ class DurableState:
 def check_file(directory: DataDirectory, record: Checkpoint) -> None:
     """Raises StateDamaged if the recorded file is missing or truncated. LMDB would create it, or crash with SIGBUS."""
     path = directory.state / record.file
-    if not path.exists():
+    if not directory.files.exists(path):
         raise StateDamaged(f"{record.file} is missing")
     if (size := path.stat().st_size) < record.file_bytes:
         raise StateDamaged(f"{record.file} has {size} bytes instead of at least {record.file_bytes}")

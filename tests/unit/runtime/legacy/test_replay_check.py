@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import errno
 import random
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from tests.support.encoding import payload_of
@@ -155,6 +157,18 @@ def test_damaged_state_file_never_prevents_a_start(member: Crashed) -> None:
     for content in damaged:
         next_state(member.directory).write_bytes(content)
         member.start(bank())
+
+
+def test_unreadable_state_file_does_not_skip_the_check(member: Crashed) -> None:
+    member.crash()
+    failure = OSError(errno.EIO, "Input/output error")
+    with (
+        patch("oarlock.machine.integrity.verify.page_problems", side_effect=failure),
+        pytest.raises(OSError, match="Input/output"),
+    ):
+        member.start(bank(factor=2))
+    with pytest.raises(CannotApply, match="does not reproduce"):
+        member.start(bank(factor=2))
 
 
 def test_damaged_snapshot_does_not_cause_retired_calls_to_be_replayed(member: Crashed) -> None:

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
+import itertools
+import mmap
 import os
+import pkgutil
+import random
 import shutil
 from pathlib import Path
-from unittest.mock import Mock, patch
+from unittest.mock import DEFAULT, Mock, patch
 
+import lmdb
 import msgspec
 import pytest
 from tests.support.clean_stops import mark_clean_stop
@@ -26,7 +32,7 @@ from oarlock.runtime.state import files as state_files
 from oarlock.runtime.state.files import copy_state, newest_state, next_state
 from oarlock.storage.checkpoint_record import COPIES, RecordFiles, read_checkpoint
 from oarlock.storage.directory import DataDirectory
-from oarlock.storage.errors import Corrupt
+from oarlock.storage.errors import Corrupt, WalFailed
 from oarlock.storage.errors import OutOfSpace as NoSpace
 from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.frame import Frame
@@ -397,6 +403,41 @@ def test_damaged_checkpoint_is_deleted_only_if_it_can_be_rebuilt(home: Home, dam
         assert (bool(recovered.damage), recovered.log_base.index) == (True, 6)
         assert figures(recovered) == (False, 0, 7, 9)
         assert path.exists() == (damage != "missing")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("call", ["os.stat", "os.lstat", "lmdb.open"])
+def test_io_error_during_a_start_is_not_taken_for_damage(home: Home, call: str) -> None:
+    """Rule 21: each call fails once, as it does on a file system that has shut down."""
+    crash_after_checkpoint(home, has_snapshot=False)
+    is_lmdb, real = call == "lmdb.open", pkgutil.resolve_name(call)
+    error = lmdb.Error("Input/output error") if is_lmdb else OSError(errno.EIO, "Input/output error")
+    error.code = errno.EIO
+    for failing in itertools.count():
+        calls = Mock(wraps=real, side_effect=itertools.chain([DEFAULT] * failing, [error], itertools.repeat(DEFAULT)))
+        home.close()
+        with patch(call, calls), contextlib.suppress(OSError, WalFailed):
+            assert figures(home.restart()) == (True, 6, 7, 9)
+        if calls.call_count <= failing:
+            break
+    assert failing > 0
+    assert figures(home.restart()) == (True, 6, 7, 9)
+
+
+@pytest.mark.slow
+def test_checkpoint_opens_whatever_a_power_cut_leaves_in_the_unsynced_parts(home: Home) -> None:
+    """Rule 46: neither the rollback, nor the lock file, nor the growth of the file is ever synced."""
+    path = crash_after_checkpoint(home, has_snapshot=False)
+    record, rng = read_checkpoint(path.parent, RealFiles()), random.Random(0)
+    for length in (0, 100, 1 << 14):
+        checkpointed = path.read_bytes()[2 * mmap.PAGESIZE : record.file_bytes]
+        path.write_bytes(rng.randbytes(2 * mmap.PAGESIZE) + checkpointed + rng.randbytes(length))
+        path.with_name(f"{path.name}-lock").write_bytes(rng.randbytes(length))
+        recovered = home.restart()
+        assert (recovered.reused_state, recovered.environment.state_hash) == (True, record.state_hash)
+        for index in (7, 8, 9):
+            replay(recovered.environment, entries(index, index))
+        recovered.close()
 
 
 def test_state_is_kept_if_both_copies_of_its_record_are_damaged(home: Home) -> None:
