@@ -84,13 +84,13 @@ class ScriptedCluster:
             member.start()
         self.assemble()
 
-    def assemble(self) -> None:
-        """Bootstraps the cluster if there is none, and adds members until all of them are voters."""
+    def assemble(self, until: Callable[[], object] | None = None) -> None:
+        """Bootstraps the cluster if there is none, and adds members until all of them are voters, or `until` holds."""
         deadline = self.now + 60
-        while not all(map(self._is_ready, self.members)):
+        while not (until() if until else all(map(self._is_ready, self.members))):
             assert self.now < deadline, "the cluster did not form"
             self._admin.round()
-            self.sleep(0.2)
+            self.world.run(MAX_EVENTS, 0.2, lambda: bool(until and until()))
 
     def _is_ready(self, member: Process) -> bool:
         configuration = self._admin.configuration(committed=True)

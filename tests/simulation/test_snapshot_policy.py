@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import AbstractContextManager
 from itertools import product
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from tests.simulation.infrastructure.process import Process
@@ -12,8 +14,10 @@ from tests.simulation.scripted import ScriptedCluster, running_cluster
 from tests.support.settings import override
 
 from oarlock.kv import get
+from oarlock.machine.errors import StateOutOfSpace
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.settings import RetainSnapshots
+from oarlock.runtime.status import state_of
 
 LIFETIME = 3.0
 VALUE = b"v" * 3000
@@ -221,3 +225,84 @@ def test_snapshot_is_installed_without_space_for_a_second_copy(
         write(cluster, "c", 1)
         restart(cluster, member)
         cluster.until(lambda: has(member, "a0") and has(member, "c0"))
+
+
+def falls_behind(cluster: ScriptedCluster, *, is_new: bool, **settings: Any) -> tuple[Process, int]:
+    """Returns a stopped member that needs a snapshot, and the approximate size of that snapshot."""
+    member = cluster.followers[0]
+    cluster.on(member, lambda node: node.take_snapshot())
+    member.kill()
+    if is_new:
+        member.swap_disk(None)
+    member.settings.update(settings)
+    for prefix in "ab":
+        write(cluster, prefix, 30)
+        for one in cluster.members:
+            if one is not member:
+                size = cluster.on(one, lambda node: node.take_snapshot()).size_bytes
+    return member, size
+
+
+def start_on_volume(
+    cluster: ScriptedCluster, member: Process, volume_bytes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Starts the member, and waits until it has the snapshot. Only the states and snapshots use the volume's space."""
+
+    def free_bytes(_: object) -> int:
+        paths = [*member.disk.root.glob("state/*.mdb"), *member.disk.root.glob("snapshots/*/state.mdb")]
+        return max(0, volume_bytes - sum({path.stat().st_ino: path.stat().st_size for path in paths}.values()))
+
+    known = member.disk.snapshot_files()
+    monkeypatch.setattr(member.disk, "free_bytes", free_bytes)
+    member.start()
+    cluster.assemble(until=lambda: set(member.disk.snapshot_files()) - set(known))
+    cluster.until(lambda: driver(member).data.snapshots.fetcher.task is None)
+
+
+@pytest.mark.parametrize("cuts", [0, 2])
+@pytest.mark.parametrize("policy", [RetainSnapshots.AUTO, RetainSnapshots.NEVER])
+@pytest.mark.parametrize("is_new", [True, False], ids=["new", "returning"])
+def test_installation_leaves_space_for_the_log(
+    is_new: bool, policy: RetainSnapshots, cuts: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Rule 18: a copy of the snapshot would just fit, and would fill the volume."""
+    with started(retain_snapshots=RetainSnapshots.AUTO, paced_copy_bytes=0) as cluster:
+        member, size = falls_behind(cluster, is_new=is_new, retain_snapshots=policy)
+        start_on_volume(cluster, member, 2 * size + 12_000, monkeypatch)
+        for _ in range(cuts):
+            member.kill(power=True)
+            member.start()
+            cluster.until(lambda: member.node is not None and member.node.driver is not None)
+        cluster.until(lambda: has(member, "b29"))
+        cluster.sleep(3)
+        assert files(member) == []
+        assert not driver(member).replica.reports.low_on_space
+        assert driver(member).data.log_tail.writer.inspect(lambda wal: wal.format_version) == 2
+        if policy is RetainSnapshots.NEVER:
+            assert member.node.status().snapshot_failure is None
+        else:
+            assert "expand the volume" in member.node.status().snapshot_failure
+            monkeypatch.undo()
+            cluster.until(lambda: files(member) and member.node.status().snapshot_failure is None)
+        member.kill(power=True)
+        member.start()
+        cluster.until(lambda: has(member, "a0"))
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_member_that_can_neither_copy_nor_link_reports_the_missing_space(
+    is_interrupted: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with started(paced_copy_bytes=0) as cluster:
+        member, size = falls_behind(cluster, is_new=False)
+        monkeypatch.setattr("oarlock.runtime.state.disk_space.OPTIONAL_SNAPSHOTS_SINCE", 99)
+        start_on_volume(cluster, member, size * 3 // 2, monkeypatch)
+        cluster.sleep(2)
+        if is_interrupted:  # The simulated volume does not limit the kernel's copy.
+            monkeypatch.setattr("oarlock.runtime.state.files.copy_state", Mock(side_effect=StateOutOfSpace("full")))
+            member.kill(power=True)
+            member.start()
+            cluster.sleep(2)
+        assert re.search(r"needs \d+ bytes, but only \d+ bytes are free; expand the volume", state_of(member.node)[1])
+        monkeypatch.undo()
+        cluster.until(lambda: has(member, "b29"))

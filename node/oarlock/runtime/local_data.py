@@ -176,10 +176,14 @@ class LocalData:
         context.wake()
 
     async def _install(self, meta: SnapshotMeta) -> None:
-        may_link = not self.snapshots.retains and meta.index > self.state.environment.applied.index
-        inventory = self.snapshots.inventory
         await install(
-            self._context, self._replacer, inventory, meta, may_link=may_link, on_installed=self._on_installed
+            self._context,
+            self._replacer,
+            self.snapshots.inventory,
+            self.snapshots.retention,
+            meta,
+            may_link=self.state.checkpoints.is_supported and meta.index > self.state.environment.applied.index,
+            on_installed=self._on_installed,
         )
 
     def _on_installed(self, meta: SnapshotMeta) -> None:

@@ -141,6 +141,7 @@ class Node:
         self.driver: Driver | None = None
         self.stop_requested = False  # The member is about to stop, but still serves requests.
         self.stopping = False
+        self.start_delay = ""  # the lack of space for which the start is waiting
         self.drain = ClientDrain(self.loop, self.notify_changed)
         self.changed = asyncio.Event()  # set and replaced whenever the leader, the configuration or the state changes
         self.on_applied: list[Callable[[], None]] = []  # called after entries have been applied
@@ -373,20 +374,24 @@ class Node:
         while True:
             task = asyncio.ensure_future(work())
             try:
-                return await asyncio.shield(task)
+                result = await asyncio.shield(task)
             except (storage_errors.OutOfSpace, machine_errors.StateOutOfSpace, OSError) as e:
                 if isinstance(e, OSError) and not machine_errors.out_of_space(e):
                     raise
                 log.error("start_delayed", why=str(e))
                 await asyncio.to_thread(self.directory.ballast.release)
+                self.start_delay = str(e)
                 if storage_errors.is_full_disk(e):
                     await self._discard_oldest_quarantine()
                 await asyncio.sleep(NO_SPACE_SECONDS)
             except asyncio.CancelledError:
-                (result,) = await asyncio.gather(task, return_exceptions=True)
-                if isinstance(result, StartupState):
-                    result.close()
+                (unused,) = await asyncio.gather(task, return_exceptions=True)
+                if isinstance(unused, StartupState):
+                    unused.close()
                 raise
+            else:
+                self.start_delay = ""
+                return result
 
     async def _discard_oldest_quarantine(self) -> None:
         with contextlib.suppress(OSError):
@@ -429,6 +434,7 @@ class Node:
             self.host.nonce,
             settings.tuning.ballast_bytes,
             settings.tuning.backlog_bytes,
+            settings.tuning.low_space_bytes,
         )
         return await asyncio.to_thread(recover_with_jump, self.directory, recover_once, self.host.wall_ms)
 

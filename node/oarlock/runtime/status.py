@@ -250,7 +250,7 @@ def state_of(node: Node) -> tuple[State, str]:
         return "Stale", node.participation.stale
     driver = node.driver
     if driver is None:
-        return "Replaying", node.machine.hold or "reading the snapshot and the log"
+        return "Replaying", node.machine.hold or node.start_delay or "reading the snapshot and the log"
     if node.cluster_id is None:
         return "Idle", "waiting to be bootstrapped or added to a cluster"
     if driver.state.integrity.is_out_of_service:  # The state Corrupt would make the operator replace this member.
@@ -260,7 +260,8 @@ def state_of(node: Node) -> tuple[State, str]:
     core = driver.core
     applied = driver.environment.applied.index
     if applied < driver.replay_target:
-        return "Replaying", f"applied {applied} of {driver.replay_target} entries that were committed before startup"
+        progress = f"applied {applied} of {driver.replay_target} entries that were committed before startup"
+        return "Replaying", "; ".join(filter(None, (progress, driver.state.applying_blocked)))
     if driver.state.applying_blocked:
         return "Lagging", f"a committed entry cannot be applied yet: {driver.state.applying_blocked}"
     if core.awaited_snapshot is not None:
@@ -270,6 +271,8 @@ def state_of(node: Node) -> tuple[State, str]:
         )
     configuration = core.placed.configuration
     if not any(m.id == core.node_id for m in (*configuration.voters, *configuration.outgoing)):
+        if driver.data.log_tail.disk_full:
+            return "Lagging", "not a voter yet, and the disk is full; expand the volume"
         return "Lagging", "not a voter yet; catching up as a learner"
     if core.role is not Role.LEADER:
         age = contact_age(node, node.host.monotonic())

@@ -303,10 +303,14 @@ class SnapshotStore:
         self._remove_unpublished(names)
 
     def delete_links_to(self, state: Path) -> None:
-        """Deletes a snapshot that has become the checkpointed state file (rule 18, snapshot installation)."""
+        """Deletes a snapshot that has become the checkpointed state file (rule 18, snapshot installation).
+
+        The older snapshots are deleted first, because the log no longer continues from them.
+        """
         if state.stat().st_nlink > 1:
             paths = [(meta, self.path(meta)) for meta in self.metas()]
             if linked := [meta for meta, path in paths if path.exists() and path.samefile(state)]:
+                self.delete([meta for meta, _ in paths if meta.index < linked[0].index])
                 self.delete(linked)
 
     def _unpublish(self, names: Sequence[str]) -> None:

@@ -118,7 +118,9 @@ def start(disk: SimulatedFiles) -> crash_recovery.StartupState:
 
 @pytest.fixture(autouse=True)
 def _without_lmdb(monkeypatch: pytest.MonkeyPatch) -> None:
-    def nothing(directory: object, machine: object, opened: OpenedLog, durable_state: object) -> Any:
+    def nothing(
+        directory: object, machine: object, opened: OpenedLog, durable_state: object, prefers_link: object
+    ) -> Any:
         applied = SimpleNamespace(index=opened.base_index)
         environment = SimpleNamespace(applied=applied, path=HOME / "state/state-1.mdb", close=lambda: None)
         return crash_recovery._OpenedState(opened, environment, False)

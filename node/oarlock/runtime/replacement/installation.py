@@ -3,6 +3,7 @@
 Invariants:
 * The snapshot stays published and unchanged until a durable checkpoint names the new state file.
 * No entry is applied to a state file that is still a hard link to a published snapshot.
+* The log has format 2 before the member gives up its snapshots (rule 47, snapshot policy).
 """
 
 from __future__ import annotations
@@ -17,7 +18,8 @@ from oarlock.runtime.context import Context
 from oarlock.runtime.errors import stopping
 from oarlock.runtime.replacement.replacer import Replacer, StateSource
 from oarlock.runtime.snapshots.inventory import Inventory
-from oarlock.runtime.state.disk_space import installation_copy_fits
+from oarlock.runtime.snapshots.retention import Retention
+from oarlock.runtime.state.disk_space import should_link
 from oarlock.storage.errors import WalFailed
 
 
@@ -29,6 +31,7 @@ async def install(
     context: Context,
     replacer: Replacer,
     inventory: Inventory,
+    retention: Retention,
     meta: SnapshotMeta,
     *,
     may_link: bool,
@@ -36,17 +39,16 @@ async def install(
 ) -> None:
     """Replaces the state with a verified snapshot.
 
-    With `may_link`, a large snapshot itself becomes the state if a copy would not fit. After a lack of space, the call
-    can be repeated. After any other error, the member must halt.
+    With `may_link`, the snapshot itself becomes the state if `should_link` says so. After a lack of space, the call can
+    be repeated. After any other error, the member must halt.
     """
-    tuning = context.settings.tuning
-    if may_link and meta.size_bytes > tuning.paced_copy_bytes:
+    low_space_bytes = context.settings.tuning.low_space_bytes
+    if may_link and should_link(meta, await inventory.thread.run(context.directory.free_bytes), low_space_bytes):
+        await retention.raise_format()
         async with inventory.lock:  # No client may open the file.
-            free_bytes = await inventory.thread.run(context.directory.free_bytes)
-            if not installation_copy_fits(free_bytes, meta.size_bytes, tuning.low_space_bytes):
-                with suppress(NoHardLinks):
-                    await replacer.replace(LinkedInstallation(context, inventory, meta, on_installed))
-                    return
+            with suppress(NoHardLinks):
+                await replacer.replace(LinkedInstallation(context, inventory, meta, on_installed))
+                return
     await replacer.replace(Installation(context, inventory, meta, on_installed))
 
 
@@ -64,7 +66,7 @@ class Installation(StateSource):
 
 
 class LinkedInstallation(Installation):
-    """Uses the snapshot's own file, and gives the snapshot up. The caller must hold the inventory's lock."""
+    """Uses the snapshot's own file, and gives the snapshots up. The caller must hold the inventory's lock."""
 
     async def fill(self, path: Path) -> None:
         try:
@@ -75,6 +77,8 @@ class LinkedInstallation(Installation):
     async def recorded(self, new: Environment) -> None:
         self._inventory.use(self._meta)
         try:
+            # The older snapshots go first. The log no longer continues from them, so none of them may be left alone.
+            await self._inventory.delete([meta for meta in self._inventory.metas if meta.index < self._meta.index])
             await self._inventory.delete([self._meta])
         except OSError as error:  # The next start deletes it.
             self._context.fail(WalFailed(f"cannot delete the snapshot that has become the state: {error}"))

@@ -14,14 +14,14 @@ from pathlib import Path
 from typing import TypeVar, TypeVarTuple, Unpack
 
 from oarlock.base.event_logging import log
-from oarlock.machine.errors import StateDamaged, StateOutOfSpace, convert_space_errors
+from oarlock.machine.errors import StateDamaged, convert_space_errors
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.context import Context
 from oarlock.runtime.errors import stopping, thread_failure_as_os_error
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.snapshots.compressor import Compressor
 from oarlock.runtime.snapshots.paced_sync import PACED_STEP_BYTES, write_back, write_paced
-from oarlock.runtime.state.files import copy_snapshot
+from oarlock.runtime.state.files import copy_snapshot, require_space_for_copy
 from oarlock.runtime.state.state_file import StateFile
 from oarlock.storage.snapshots import SnapshotStore
 
@@ -139,10 +139,7 @@ class Inventory:
                     raise stopping()
                 yield chunk
 
-        if (free := context.host.files.free_bytes(path.parent)) < meta.size_bytes:
-            raise StateOutOfSpace(
-                f"installing the snapshot needs {meta.size_bytes} bytes, but only {free} bytes are free"
-            )
+        require_space_for_copy(meta, context.host.files.free_bytes(path.parent))
         try:
             with convert_space_errors:
                 write_paced(path, chunks(), context.host)

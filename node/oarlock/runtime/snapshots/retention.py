@@ -2,19 +2,22 @@
 
 Invariants:
 * A member stops retaining snapshots only after its log durably has format 2.
-* The format is raised only for a verified state, whose durable checkpoint has cluster version 5. The format therefore
-  proves these conditions after a restart.
+* The format is raised only for a verified state of cluster version 5, which is a durable checkpoint or a received
+  snapshot from which the log restarts. The format therefore proves these conditions after a restart.
 """
 
 from __future__ import annotations
 
 from oarlock.base.event_logging import log
 from oarlock.cluster.versions import OPTIONAL_SNAPSHOTS_SINCE
+from oarlock.machine.errors import StateOutOfSpace
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.context import Context
 from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.settings import NodeSettings, RetainSnapshots
+from oarlock.runtime.state.disk_space import space_for_optional_copy
 from oarlock.runtime.state.state_file import StateFile
+from oarlock.storage.errors import OutOfSpace
 
 
 def should_retain(
@@ -65,8 +68,26 @@ class Retention:
         return self.retains and is_small and settings.retain_snapshots != RetainSnapshots.NEVER
 
     async def raise_format(self) -> None:
-        await self._log_tail.writer.call(lambda wal: wal.raise_format())
+        """Raises StateOutOfSpace. Does not wait behind writes that lack space, because the next step may free some."""
+        try:
+            await self._log_tail.writer.call(lambda wal: wal.raise_format(), frees_space=True)
+        except OutOfSpace as error:
+            raise StateOutOfSpace(str(error)) from error
         self.is_format_raised = True
+
+    def why_first_snapshot_waits(self, state_bytes: int, free_bytes: int) -> str:
+        """Returns why a member without any snapshot should not take the one that it wants to retain, or "".
+
+        In log format 2, the checkpoint lets the member truncate its log, so a snapshot is not worth a full disk.
+        """
+        needed_bytes = space_for_optional_copy(state_bytes, self._context.settings.tuning.low_space_bytes)
+        has_checkpoint = self._state.checkpoints.durable is not None
+        if not (self.retains and self.is_format_raised and has_checkpoint and free_bytes < needed_bytes):
+            return ""
+        return (
+            f"retaining a snapshot needs {needed_bytes} bytes, but only {free_bytes} bytes are free; expand the volume,"
+            " or set --retain-snapshots to never"
+        )
 
     def is_dispensable(self, meta: SnapshotMeta) -> bool:
         """Returns whether the member can restart without this snapshot and without any older one."""

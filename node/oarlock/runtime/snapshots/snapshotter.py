@@ -155,7 +155,11 @@ class Snapshotter:
     def _start_step(self, step: Step, metas: list[SnapshotMeta], situation: Situation) -> None:
         match step:
             case Step.TAKE:
-                self._start()
+                is_optional = not metas and not situation.is_needed_by_peer
+                if is_optional and (why := self.retention.why_first_snapshot_waits(situation.copy, situation.free)):
+                    self._report_failure(why)
+                else:
+                    self._start()
             case Step.OFFER if self.newest is not None:
                 self.offer(self.newest)
             case Step.PRUNE | Step.PRUNE_AND_TAKE:
@@ -371,9 +375,7 @@ class Snapshotter:
                 inventory.use(meta)
                 self._last_taken = meta, lineage
         except Exception as e:
-            self._record_result(_describe(e))
-            self.pause(RETRY_SECONDS)
-            log.warning("snapshot_failed", why=_describe(e))
+            self._report_failure(_describe(e))
             with suppress(OSError):
                 await inventory.thread.run(self._store.discard_local)
             raise
@@ -408,6 +410,11 @@ class Snapshotter:
             if self._context.now() > deadline:
                 raise RequestError("disk_slow", "the log did not become durable in time for the snapshot")
             await asyncio.sleep(0.01)
+
+    def _report_failure(self, why: str) -> None:
+        self._record_result(why)
+        self.pause(RETRY_SECONDS)
+        log.warning("snapshot_failed", why=why)
 
     def _record_result(self, failure: str | None) -> None:
         self.failure = failure

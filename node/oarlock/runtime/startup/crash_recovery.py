@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from oarlock.base.event_logging import log
-from oarlock.cluster.versions import OPTIONAL_SNAPSHOTS_SINCE
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import DAMAGE_ERRORS, CannotApply, StateDamaged, StateOutOfSpace
 from oarlock.machine.file import meta_page
@@ -30,14 +29,21 @@ from oarlock.runtime.legacy import replay_check
 from oarlock.runtime.startup.opened_log import Base, OpenedLog, continues_from, discard_states, newest_in_log, open_log
 from oarlock.runtime.startup.start_choice import Evidence, Start, choose_start
 from oarlock.runtime.state import result_check
-from oarlock.runtime.state.disk_space import ballast_fits
+from oarlock.runtime.state.disk_space import ballast_fits, should_link
 from oarlock.runtime.state.durable_state import (
     DurableState,
     check_file,
     is_live_copy,
     open_checkpoint,
 )
-from oarlock.runtime.state.files import copy_snapshot, drop_states, newest_state, next_state, state_after
+from oarlock.runtime.state.files import (
+    copy_snapshot,
+    drop_states,
+    newest_state,
+    next_state,
+    require_space_for_copy,
+    state_after,
+)
 from oarlock.runtime.state.scrubber import check_at_startup
 from oarlock.runtime.state.space_reserve import reserve_space
 from oarlock.storage import integrity_record
@@ -99,6 +105,7 @@ def recover(
     new_nonce: Callable[[], bytes] = random_nonce,
     ballast_bytes: int = 0,
     memory_bytes: int = MEMORY_BYTES,
+    low_space_bytes: int = 0,
 ) -> StartupState:
     """Opens the log, the snapshots and the state, and reserves the ballast before the member accepts any write.
 
@@ -110,11 +117,17 @@ def recover(
     differs from the state that the member had before it stopped.
     """
     opened = open_log(directory, segment_bytes, new_nonce, memory_bytes)
+
+    def prefers_link(meta: SnapshotMeta) -> bool:
+        # A running member also has a current and a prepared log segment, and its ballast.
+        pending_bytes = 2 * segment_bytes + ballast_bytes - directory.ballast.reserved_bytes()
+        return should_link(meta, directory.free_bytes() - pending_bytes, low_space_bytes)
+
     with contextlib.ExitStack() as cleanup:
         cleanup.callback(opened.wal.close)
         durable_state = DurableState(directory)
         cleanup.callback(durable_state.close)
-        state = _open_state(directory, machine, opened, durable_state)
+        state = _open_state(directory, machine, opened, durable_state, prefers_link)
         opened, environment, reused, damage, is_repaired, is_linked = state
         cleanup.callback(environment.close)
         wal, log, store, base, snapshot, entries, _ = opened
@@ -130,11 +143,11 @@ def recover(
             # The snapshot was published, but the process exited before its marker was durable. Without the marker, the
             # next append would leave a gap in the log, or follow entries that conflict with the snapshot.
             wal.append([Frame(hard_state, (), snapshot)])
+        if is_linked:
+            wal.raise_format()
         if durable_state.record is None:
             durable_state.checkpoint()
         if is_linked:
-            if durable_state.record is None:  # Without checkpoints, the member must keep the snapshot.
-                raise StateOutOfSpace("not enough space to copy the received snapshot; expand the volume")
             store.delete_links_to(environment.path)
             base, snapshot = durable_state.record, None
         with contextlib.suppress(OSError, *DAMAGE_ERRORS):  # Housekeeping tries again, and reports the failure.
@@ -175,7 +188,11 @@ def _replays_calls(machine: StateMachine, base: Base | None, entries: Sequence[E
 
 
 def _open_state(
-    directory: DataDirectory, machine: StateMachine, opened: OpenedLog, durable_state: DurableState
+    directory: DataDirectory,
+    machine: StateMachine,
+    opened: OpenedLog,
+    durable_state: DurableState,
+    prefers_link: Callable[[SnapshotMeta], bool],
 ) -> _OpenedState:
     """Carries out the steps that `choose_start` selects, until one of them yields a state."""
     record = opened.base if isinstance(opened.base, Checkpoint) else None
@@ -205,7 +222,8 @@ def _open_state(
                     log.warning(
                         "checkpoint_not_used", why=why, effect="the state is rebuilt from a snapshot and the log"
                     )
-                return _rebuild(directory, machine, rebuildable, durable_state, is_repair=bool(evidence.damage))
+                state = _rebuild(directory, machine, rebuildable, durable_state, prefers_link)
+                return state._replace(is_repaired=bool(evidence.damage))
             case Start.PLACEHOLDER if record is not None:
                 return _open_placeholder(directory, machine, opened, record, durable_state, evidence.damage)
             case Start.REFUSE:
@@ -294,7 +312,11 @@ def _open_placeholder(
 
 
 def _rebuild(
-    directory: DataDirectory, machine: StateMachine, opened: OpenedLog, durable_state: DurableState, *, is_repair: bool
+    directory: DataDirectory,
+    machine: StateMachine,
+    opened: OpenedLog,
+    durable_state: DurableState,
+    prefers_link: Callable[[SnapshotMeta], bool],
 ) -> _OpenedState:
     """Builds a new state file from the snapshot of `opened`, or an empty one."""
     store, snapshot, entries = opened.store, opened.snapshot, opened.entries
@@ -305,33 +327,41 @@ def _rebuild(
         if not is_reproduced:
             _reject_retired_calls(machine, store, entries)
     directory.forget_clean_stop()
-    new_path, is_linked = next_state(directory), False
+    new_path = next_state(directory)
     is_comparable = record is not None and record.index >= opened.base_index and not replays_calls
     discard_states(directory, durable_state, record if is_comparable else None)  # The copy may need the space.
     if snapshot is not None:
+        if _is_installation(directory, opened, snapshot) and prefers_link(snapshot):
+            if (linked := _open_link(store.path(snapshot), new_path, machine, durable_state)) is not None:
+                return _OpenedState(opened, linked, False, is_linked=True)
+            drop_states(directory)
         try:
             copy_snapshot(store, snapshot, new_path)
-        except StateOutOfSpace:
-            if not (is_linked := _link_received_snapshot(opened, snapshot, new_path)):
-                raise
-    environment = _open_unrecorded(new_path, machine, durable_state)
-    return _OpenedState(opened, environment, False, is_repaired=is_repair, is_linked=is_linked)
+        except StateOutOfSpace:  # The space is not checked in advance, because a reflink needs none.
+            require_space_for_copy(snapshot, directory.free_bytes())
+            raise
+    return _OpenedState(opened, _open_unrecorded(new_path, machine, durable_state), False)
 
 
-def _link_received_snapshot(opened: OpenedLog, snapshot: SnapshotMeta, path: Path) -> bool:
-    """Completes an installation without space for a copy, like a running member (rule 18, snapshot installation).
+def _is_installation(directory: DataDirectory, opened: OpenedLog, snapshot: SnapshotMeta) -> bool:
+    """Returns whether the snapshot came from a peer, and no entry will be applied to it before its checkpoint."""
+    restarts_log = snapshot == opened.log.marker or not continues_from(snapshot, opened.log)
+    is_restored = result_check.is_sole_voter(directory.identity.node_id, snapshot.placed.configuration)
+    is_compared = any(mark.index > snapshot.index for mark in directory.repair.marks)
+    return restarts_log and not is_restored and not is_compared
 
-    Returns whether `path` is now a hard link to the snapshot. That requires a member that may run without snapshots.
-    """
-    is_received = snapshot == opened.log.marker or not continues_from(snapshot, opened.log)
-    is_format_raised = opened.wal.format_version >= RAISED_FORMAT_VERSION
-    if not (is_received and is_format_raised and snapshot.cluster_version >= OPTIONAL_SNAPSHOTS_SINCE):
-        return False
+
+def _open_link(snapshot: Path, path: Path, machine: StateMachine, durable_state: DurableState) -> Environment | None:
+    """Opens `path` as a hard link to the snapshot's file. Returns None if the member needs a copy instead."""
     try:
-        path.hardlink_to(opened.store.path(snapshot))
+        path.hardlink_to(snapshot)
     except OSError:  # The snapshot is compressed, or the file system has no hard links.
-        return False
-    return True
+        return None
+    environment = _open_unrecorded(path, machine, durable_state)
+    if durable_state.environment is None:  # Without checkpoints, the member must keep the snapshot.
+        environment.close()
+        return None
+    return environment
 
 
 def _open_unrecorded(path: Path, machine: StateMachine, durable_state: DurableState) -> Environment:

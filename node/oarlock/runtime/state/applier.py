@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 import lmdb
 
+from oarlock.base.event_logging import log
 from oarlock.machine.apply import ApplyJob, SliceExceeded
 from oarlock.machine.command import Result
 from oarlock.machine.environment import Environment
@@ -407,6 +408,8 @@ class Applier:
             except StateOutOfSpace as e:
                 if self._closed:
                     raise
+                if not self.out_of_space:
+                    log.error("installation_delayed", index=meta.index, why=str(e))
                 self.out_of_space = str(e)
                 await asyncio.sleep(NO_SPACE_SECONDS)
             else:

@@ -72,6 +72,10 @@ class Checkpointer:
         return self._state.record
 
     @property
+    def is_supported(self) -> bool:
+        return self._state.environment is not None
+
+    @property
     def is_running(self) -> bool:
         return bool(self._tasks)
 

@@ -16,6 +16,9 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
+from oarlock.cluster.versions import OPTIONAL_SNAPSHOTS_SINCE
+from oarlock.raft.types import SnapshotMeta
+
 SLACK_BYTES = 1 << 20  # added to a snapshot's size for directory entries, its meta file and concurrent writes
 STATE_SHARE = 8  # See `state_budget`.
 STATE_SHARE_WITHOUT_SNAPSHOTS = 4
@@ -47,9 +50,21 @@ def ballast_fits(free_bytes: int, ballast_bytes: int, segment_bytes: int, copy_b
     return free_bytes >= ballast_bytes + segment_bytes + copy_bytes + SLACK_BYTES
 
 
-def installation_copy_fits(free_bytes: int, snapshot_bytes: int, low_space_bytes: int) -> bool:
-    """Returns whether a copy of a received snapshot leaves a margin for the log, which grows during the copy."""
-    return free_bytes >= snapshot_bytes * 5 // 4 + low_space_bytes
+def space_for_optional_copy(size_bytes: int, low_space_bytes: int) -> int:
+    """Returns the free space below which a member does without a second copy of its state, if it can.
+
+    The result includes a margin for the log, which grows during the copy. It is 0 for an insignificant copy.
+    """
+    return size_bytes * 5 // 4 + low_space_bytes if size_bytes > low_space_bytes // 4 else 0
+
+
+def should_link(meta: SnapshotMeta, free_bytes: int, low_space_bytes: int) -> bool:
+    """Returns whether a received snapshot should itself become the state file (rule 18, snapshot installation).
+
+    A running member and a start use this same rule. The member must also be able to take checkpoints.
+    """
+    is_short = max(free_bytes, 0) < space_for_optional_copy(meta.size_bytes, low_space_bytes)
+    return is_short and meta.cluster_version >= OPTIONAL_SNAPSHOTS_SINCE
 
 
 def state_budget(free_bytes: int, own_bytes: int, low_space_bytes: int, *, retains: bool = True) -> int:

@@ -77,6 +77,15 @@ def _number(path: Path) -> int:
     return int(path.stem.removeprefix("state-"))
 
 
+def require_space_for_copy(meta: SnapshotMeta, free_bytes: int) -> None:
+    """Raises StateOutOfSpace if a copy of the snapshot would fill the disk and then fail."""
+    if free_bytes < meta.size_bytes:
+        raise StateOutOfSpace(
+            f"a copy of the snapshot needs {meta.size_bytes} bytes, but only {free_bytes} bytes are free; expand the"
+            " volume"
+        )
+
+
 def copy_snapshot(store: SnapshotStore, meta: SnapshotMeta, destination: Path) -> None:
     """Creates a state file from a verified snapshot. Raises the same errors as `copy_state`."""
     if store.is_compressed(meta):

@@ -28,6 +28,7 @@ from oarlock.machine.file import meta_page
 from oarlock.raft.types import Entry, HardState, SnapshotMeta
 from oarlock.runtime.startup import crash_recovery
 from oarlock.runtime.startup.crash_recovery import StartupState, recover
+from oarlock.runtime.state import disk_space, result_check
 from oarlock.runtime.state import files as state_files
 from oarlock.runtime.state.files import copy_state, newest_state, next_state
 from oarlock.storage.checkpoint_record import COPIES, RecordFiles, read_checkpoint
@@ -37,6 +38,7 @@ from oarlock.storage.errors import OutOfSpace as NoSpace
 from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.frame import Frame
 from oarlock.storage.identity import BootstrapRecord, RestoreRecord
+from oarlock.storage.repair_record import StateMark
 from oarlock.storage.snapshots import SnapshotStore
 from oarlock.storage.wal import Wal
 
@@ -562,24 +564,16 @@ def test_state_copy_does_not_fall_back_after_an_io_error(tmp_path: Path, monkeyp
     assert [p.name for p in tmp_path.iterdir()] == ["source"]
 
 
-def interrupt_installation(
-    home: Home, monkeypatch: pytest.MonkeyPatch, *, has_marker: bool = True, is_format_raised: bool = True
-) -> SnapshotMeta:
-    """Leaves a received snapshot on a disk that has no space for a copy."""
-
-    def full(*_: object) -> None:
-        raise StateOutOfSpace("the disk is full")
-
+def interrupt_installation(home: Home, monkeypatch: pytest.MonkeyPatch, *, has_marker: bool = True) -> SnapshotMeta:
+    """Leaves a received snapshot and an older one. A copy would fit, but would leave no space for the log."""
     home.log(Frame(HardState(1, "", 3), entries(1, 3)))
-    recovered = home.restart()
-    if is_format_raised:
-        recovered.wal.raise_format()
-    recovered.close()
+    home.snapshot(entries(1, 2))
+    home.restart().close()
     meta = home.snapshot(entries(1, 9))
     if has_marker:
         home.log(Frame(HardState(1, "", 9), (), meta))
-    monkeypatch.setattr(crash_recovery, "OPTIONAL_SNAPSHOTS_SINCE", meta.cluster_version)
-    monkeypatch.setattr(state_files, "copy_state", full)
+    monkeypatch.setattr(disk_space, "OPTIONAL_SNAPSHOTS_SINCE", meta.cluster_version)
+    monkeypatch.setattr(DataDirectory, "free_bytes", lambda _: meta.size_bytes + SEGMENT)
     return meta
 
 
@@ -597,18 +591,30 @@ def test_installation_is_completed_without_space_for_a_copy(
         assert SnapshotStore(home.open().snapshots, RealFiles()).verify(meta)
     recovered = home.restart()
     assert (recovered.snapshot, recovered.store.metas(), recovered.log_base.index) == (None, [], 9)
-    assert recovered.environment.path.stat().st_nlink == 1
+    assert (recovered.environment.path.stat().st_nlink, recovered.wal.format_version) == (1, 2)
     recovered.close()
     assert figures(home.restart()) == (True, 9, 0, 0)
 
 
-@pytest.mark.parametrize("lacks", ["log format 2", "checkpoints"])
-def test_member_that_needs_its_snapshot_waits_for_space(
-    home: Home, monkeypatch: pytest.MonkeyPatch, lacks: str
+@pytest.mark.slow
+@pytest.mark.parametrize("why", ["old cluster version", "no checkpoints", "no hard links", "restored", "repair"])
+def test_member_that_needs_its_snapshot_copies_it_or_waits_for_space(
+    home: Home, monkeypatch: pytest.MonkeyPatch, why: str
 ) -> None:
-    meta = interrupt_installation(home, monkeypatch, is_format_raised=lacks != "log format 2")
-    if lacks == "checkpoints":
+    meta = interrupt_installation(home, monkeypatch)
+    if why == "old cluster version":
+        monkeypatch.setattr(disk_space, "OPTIONAL_SNAPSHOTS_SINCE", meta.cluster_version + 1)
+    elif why == "no checkpoints":
         monkeypatch.setattr(meta_page, "capture", Mock(side_effect=meta_page.UnknownLayout("a different LMDB")))
-    with pytest.raises(StateOutOfSpace):
+    elif why == "no hard links":
+        monkeypatch.setattr(Path, "hardlink_to", Mock(side_effect=PermissionError))
+    elif why == "restored":
+        monkeypatch.setattr(result_check, "is_sole_voter", lambda *_: True)
+    else:  # The comparison applies entries before the first checkpoint.
+        home.log(Frame(HardState(1, "", 10), entries(10, 10)))
+        result_check.add_mark(home.open(), StateMark(10, 1, "0" * 32))
+    with patch.object(state_files, "copy_state", side_effect=StateOutOfSpace), pytest.raises(StateOutOfSpace):
         home.restart()
-    assert SnapshotStore(home.open().snapshots, RealFiles()).verify(meta)
+    with contextlib.closing(home.restart()) as recovered:
+        assert (recovered.snapshot, recovered.wal.format_version) == (meta, 1)
+        assert recovered.store.verify(meta)
