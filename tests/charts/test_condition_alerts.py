@@ -31,7 +31,7 @@ async def test_exported_conditions_fire_their_alerts(tmp_path: Path) -> None:
     for alert, sim in faults.items():
         operator = sim.reconciler()
         await wait_for_result(sim, operator, 60)
-        collector = operator._metrics.conditions
+        collector = operator._context.metrics.conditions
         await UnservedUsersReconciler(FakeKube(sim), "", sim.wall, 0.0, collector).reconcile(woken=True)
         (family,) = collector.collect()
         series = {}

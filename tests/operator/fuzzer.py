@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 
 import structlog
 from tests.operator import oracles
-from tests.operator.fake.cluster import NAME, Crash, Oracle
+from tests.operator.fake.cluster import NAME, Crash, FakeKube, Oracle
 from tests.operator.fake.faults import CALM, Chaos, FaultRates
 
 from oarlock.cluster.quorum_size import quorum
@@ -124,13 +124,16 @@ class Scenario:
         """A new operator; `alone`: it holds the Lease before it does anything."""
         self.hired += 1
         image = "oarlock/node:test" if self.hired % 3 else "oarlock/node:0.3.0"
-        operator = self.sim.reconciler(f"operator-{self.hired}", image)
+
+        def add_cache(direct: FakeKube) -> CachingClient:
+            if not alone:
+                direct.operator_view.identity = ""
+            cache = _FrozenCache(self.sim, direct.operator_view)
+            return CachingClient(direct, cache, NamespaceAccess(lambda: self.sim.now))
+
+        operator = self.sim.reconciler(f"operator-{self.hired}", image, wrap_kube=add_cache)
         if not alone:
             operator._lease = _NoLease()  # type: ignore[assignment]  # it has the same calls
-            operator._kube.operator_view.identity = ""  # type: ignore[attr-defined]  # it is a FakeKube
-        direct = operator._kube
-        cache = _FrozenCache(self.sim, direct.operator_view)  # type: ignore[attr-defined]  # it is a FakeKube
-        operator._kube = CachingClient(direct, cache, NamespaceAccess(lambda: self.sim.now))
         self.operators.append(operator)
 
     async def reconcile(self, operator: Reconciler) -> None:

@@ -24,7 +24,7 @@ from ..api.base import Manifest
 from ..api.status import FinalBackupStatus, RestoreStatus
 from ..backoff import Backoff
 from ..controller import events
-from ..k8s.caching_client import poll, require_direct_reads
+from ..k8s.caching_client import DirectReadsNeeded, poll, require_direct_reads
 from ..k8s.client import Kube, KubeError
 from ..metrics import Metrics
 from ..resources.common import covers
@@ -193,6 +193,8 @@ class BackupReconciler:
         """
         try:
             yield
+        except DirectReadsNeeded:
+            raise
         except Exception as error:
             log.exception("reconcile_crashed", uid=uid)
             self._crashes[uid] = f"The operator hit an unexpected {type(error).__name__}. Its log has the traceback."

@@ -1,7 +1,7 @@
 """Reconciles a RaftCluster, and performs the reads and writes that the pure packages leave to their caller.
 
-Start with `Reconciler.reconcile`. It observes the cluster with `read_objects` and `query_members`, and calls
-`diagnose`, `plan_children` and `plan`. It then writes the child objects, performs at most one action, and writes the
+Start with `Reconciler.reconcile`. It gets the cluster's state and diagnosis from an `Observer`, and calls
+`plan_children` and `plan`. It then writes the child objects, performs at most one action, and writes the
 status. `AuthReconciler` handles the cluster's tokens and RaftUsers. `UnservedUsersReconciler` has its own loop for
 RaftUsers that no available cluster serves.
 

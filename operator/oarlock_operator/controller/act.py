@@ -70,6 +70,7 @@ from ..resources import certificates
 from ..resources.admin_secret import TOKEN, build_copy, build_secret, with_tokens
 from ..state.observed import Cluster, ObservedState, SnapshotAttempt
 from . import quorum_recovery
+from .deadline import Deadline
 from .eviction import remove_pod
 
 
@@ -167,8 +168,10 @@ async def perform_action(action: Action, world: ObservedState, kube: Kube, membe
             recovery_field = {} if recovery is None else {"recovery": recovery}
             await _record_intent(world.cluster, kube, action.resource_version, names.RECOVERY_MANAGER, **recovery_field)
             return action.why
-        case Recover() | Unfreeze():
-            return await quorum_recovery.perform(action, world, kube, members)
+        case Recover():
+            return await quorum_recovery.recover_cluster(action, world, kube, members)
+        case Unfreeze():
+            return await quorum_recovery.unfreeze_members(action, world, members)
         case Reset(lost=str()):
             return await quorum_recovery.quarantine_member(action, world, members)
         case RemovePod(pod=removed):
@@ -230,16 +233,28 @@ async def _drain(action: StartDrain | EndDrain, world: ObservedState, members: M
     return f"{verb} the drain of {', '.join(action.pods)}: {action.why}"
 
 
-async def try_snapshot(action: TakeSnapshot, world: ObservedState, members: MemberClient) -> SnapshotAttempt:
-    """Requests a snapshot. If the request fails, the result contains the error so that the status can report it."""
+async def try_snapshot(
+    action: TakeSnapshot, world: ObservedState, members: MemberClient, deadline: Deadline
+) -> SnapshotAttempt:
+    """Requests a snapshot. If the request fails, the result contains the error so that the status can report it.
+
+    A large state takes longer than a reconcile may wait. The request therefore ends early enough before `deadline` to
+    ask the member whether it is still taking the snapshot.
+    """
+    endpoint = world.endpoint(action.pod)
     try:
-        response = await members.snapshot(world.endpoint(action.pod))
+        async with deadline.earlier_by(2 * world.timing.read_seconds).enforce():
+            return SnapshotAttempt(action.node_id, action.request, (await members.snapshot(endpoint)).index)
+    except TimeoutError:
+        failure = "the member did not respond in time"
     except MemberError as error:
-        with suppress(MemberError):  # A large state takes longer than a reconcile may wait.
-            if error.code == "unreachable" and (await members.status(world.endpoint(action.pod))).taking_snapshot:
-                return SnapshotAttempt(action.node_id, action.request, is_in_progress=True)
-        return SnapshotAttempt(action.node_id, action.request, failure=error.why)
-    return SnapshotAttempt(action.node_id, action.request, response.index)
+        if error.code != "unreachable":
+            return SnapshotAttempt(action.node_id, action.request, failure=error.why)
+        failure = error.why
+    with suppress(MemberError):
+        if (await members.status(endpoint)).taking_snapshot:
+            return SnapshotAttempt(action.node_id, action.request, is_in_progress=True)
+    return SnapshotAttempt(action.node_id, action.request, failure=failure)
 
 
 async def _record_intent(cluster: Cluster, kube: Kube, resource_version: str, manager: str, **fields: Model) -> None:

@@ -11,9 +11,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
+from itertools import islice
 from secrets import token_hex
 
 import structlog
@@ -98,7 +99,8 @@ class AuthReconciler:
             log.warning("tokens_not_read", cluster=cluster.name, why=str(error))
             self._unread_since = self._monotonic() if since is None else since
             if self._monotonic() - self._unread_since >= reconcile_errors.LASTING_SECONDS:
-                self.error = f"The existing client tokens cannot be read, so no token is issued or revoked: {error}."
+                why = reconcile_errors.explain("Reading them", error)
+                self.error = f"The existing client tokens cannot be read, so no token is issued or revoked. {why}"
             return None
         observed_auth = replace(
             observed_auth, tokens={token_info.name: token_info for token_info in tokens}, admin=admin
@@ -135,29 +137,34 @@ class AuthReconciler:
                 self._record_failure(user, error)
             raise
 
+    def has_outdated_statuses(self, world: ObservedState, now: datetime) -> bool:
+        """Returns True if `write_statuses` would write something."""
+        return any(self._build_changed_statuses(world, now))
+
     async def write_statuses(self, world: ObservedState, now: datetime) -> None:
         """Writes the RaftUser statuses that changed. Never raises, so a failed write cannot fail the reconcile."""
-        access, written = world.access, 0
-        for user in (access.users or ()) if access is not None else ():
-            assert access is not None
+        for manifest in islice(self._build_changed_statuses(world, now), MAX_STATUS_WRITES):
             try:
-                desired = user_status.build_status(world, access, user, now)
+                await self._kube.apply(manifest, manager=names.STATUS_MANAGER, subresource="status")
+            except KubeError as error:
+                if error.status not in (404, 409, 422):  # The RaftUser was deleted or recreated.
+                    log.warning("users_not_told", cluster=world.cluster.name, why=str(error))
+                    return
+
+    def _build_changed_statuses(self, world: ObservedState, now: datetime) -> Iterator[Manifest]:
+        if world.access is None:
+            return
+        for user in world.access.users or ():
+            try:
+                desired = user_status.build_status(world, world.access, user, now)
             except Exception as error:
                 log.exception("reconcile_crashed", user="/".join(user.key))
                 self._record_failure(user, error)
                 desired = user_status.build_from_condition(
                     user, user_status.report_failure(self._list_recent_failures()[user.key]), now
                 )
-            if user.deleting or desired == user.status or written == MAX_STATUS_WRITES:
-                continue
-            written += 1
-            try:
-                manifest = user_status.build_manifest(user, desired)
-                await self._kube.apply(manifest, manager=names.STATUS_MANAGER, subresource="status")
-            except KubeError as error:
-                if error.status not in (404, 409, 422):  # The RaftUser was deleted or recreated.
-                    log.warning("users_not_told", cluster=world.cluster.name, why=str(error))
-                    return
+            if not user.deleting and desired != user.status:
+                yield user_status.build_manifest(user, desired)
 
     async def _perform(self, action: ReconcileAuth, world: ObservedState, endpoint: Endpoint) -> str:
         match action.step:
@@ -245,10 +252,7 @@ class AuthReconciler:
             return None
 
     def _record_failure(self, user: User, error: Exception) -> None:
-        why = str(error)
-        if not isinstance(error, KubeError | MemberError):
-            why = f"Issuing the token failed: {reconcile_errors.describe(error)}"
-        self._failures[user.key] = self._monotonic(), why.rstrip(". ") + "."
+        self._failures[user.key] = self._monotonic(), reconcile_errors.explain("Issuing the token", error)
 
     def _list_recent_failures(self) -> dict[Key, str]:
         """Returns the error of each RaftUser whose last step failed less than `RETRY_SECONDS` ago."""

@@ -9,7 +9,6 @@ Invariants:
 
 from __future__ import annotations
 
-import asyncio
 import re
 import secrets
 from collections.abc import Mapping
@@ -43,22 +42,13 @@ from .eviction import ActionDeferred
 
 T = TypeVar("T")
 
-MAX_SECONDS = 90.0  # limits one attempt, so that the reconcile does not appear to hang
 HARMLESS_CODES = ("idle", "removed")  # the error codes of members that have no vote and no data to recover
 
 
-async def perform(action: Recover | Unfreeze, world: ObservedState, kube: Kube, members: MemberClient) -> str:
-    """Performs the action and returns a description for the log. Raises ActionDeferred or KubeError."""
-    try:
-        async with asyncio.timeout(MAX_SECONDS):
-            if isinstance(action, Recover):
-                return await recover_cluster(action, world, kube, members)
-            return await unfreeze_members(action, world, members)
-    except TimeoutError:
-        why = (
-            "The members did not respond in time, possibly because they are replaying their logs. The operator retries."
-        )
-        raise ActionDeferred(Wait("RecoveryBlocked", why)) from None
+def explain_timeout(action: Recover | Unfreeze, world: ObservedState) -> Wait:
+    """Returns what the operator waits for after the reconcile's deadline has interrupted this action."""
+    why = "The members did not respond in time, possibly because they are replaying their logs. The operator retries."
+    return Wait("RecoveryBlocked", f"{why} {_explain_cancellation(world)}" if isinstance(action, Recover) else why)
 
 
 async def run_steps(steps: RecoverySteps[T], world: ObservedState, members: MemberClient) -> T:

@@ -1,48 +1,42 @@
-"""Runs one reconcile of one cluster: observe, diagnose, ensure the children, plan, act, and write the status.
+"""Runs one reconcile of one cluster: observe, plan, write the children, act, and write the status.
 
-The members are queried in every reconcile. The Kubernetes objects are read from the API server after a watch event and
-before any write. They are also polled every 30 s, which costs requests only for objects that have changed
-(`k8s/caching_client.py`). In between, a reconcile reuses the objects of the previous reconcile.
+Invariants:
+
+* Only a `DIRECT` observation leads to a write (`observer.py`). If a cheaper observation shows that a write is needed,
+  the reconcile observes and plans once more.
+* Every write ends early enough for the status to be written (`deadline.py`).
 """
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
-from datetime import datetime
 
 import structlog
 
-from ..admin_client import MemberClient, MemberError
+from ..admin_client import MemberError
 from ..api.status import OperationStatus, Status
 from ..backoff import LONGEST_SECONDS, Backoff
-from ..diagnosis.diagnose import Diagnosis, diagnose
-from ..diagnosis.tls_migration import needs_certificate
-from ..k8s.caching_client import has_used_cache, poll, require_direct_reads
-from ..k8s.client import Kube, KubeError
+from ..diagnosis.diagnose import Diagnosis
+from ..k8s.client import KubeError
 from ..k8s.cluster_lease import ClusterLease
 from ..k8s.status_writes import apply_status
-from ..metrics import ACTION_LABELS, Metrics
+from ..metrics import ACTION_LABELS
 from ..planner import action_descriptions, children, operation_record, plan
-from ..planner.actions import Action, Decision, ReconcileAuth, TakeSnapshot, Wait, WriteOperation
+from ..planner.actions import Action, Decision, ReconcileAuth, Recover, TakeSnapshot, Unfreeze, Wait, WriteOperation
 from ..planner.drain import DrainTimer
 from ..planner.rules.auth import list_revocations
-from ..state.archiver import ObservedArchiver
-from ..state.observed import ObservedState
+from ..state.observed import Cluster, ObservedState
 from ..status import cluster_status, stall_detection
-from . import act, events, observe, reconcile_errors
+from . import act, events, quorum_recovery, reconcile_errors
 from .auth import AuthReconciler
+from .context import ClusterKey, OperatorContext
+from .deadline import AFTER_ACTION, AFTER_EVENTS, AFTER_REVOCATIONS, AFTER_USER_STATUSES, Deadline
 from .eviction import ActionDeferred
-from .namespace_limits import choose_defaults
-from .pod_admission_check import find_template_rejection
-from .rollout_limiter import RolloutLimiter
+from .observer import Freshness, Observation, ObserveArchiver, Observer
 
 log = structlog.get_logger(__name__)
 
-TIMEOUT_SECONDS = 60.0
-REREAD_SECONDS = 30.0
 QUIET_SECONDS = 5.0  # the interval for polling the members of an idle cluster
 BUSY_SECONDS = 1.0  # the initial interval during a change; the interval grows while the outcome stays the same
 QUIET_REASONS = ("Idle", "Deleting", "EvictionRefused", "WaitingForOtherClusters", "RotatingToken")
@@ -53,49 +47,26 @@ def _is_rolling_update(operation: OperationStatus | None) -> bool:
     return operation is not None and operation.type == "RollingUpdate"
 
 
-@dataclass(slots=True)
-class _CachedObjects:
-    """The objects as read from the API server, and the time of the read in monotonic seconds."""
+@dataclass(frozen=True, slots=True)
+class _Plan:
+    """What one reconcile intends to do, and the observation that this is based on."""
 
     world: ObservedState
-    at: float
+    diagnosis: Diagnosis
+    freshness: Freshness
+    steps: list[children.ChildStep]
+    decision: Decision
 
 
 class Reconciler:
-    """Reconciles one RaftCluster. The reconciler's in-memory state is safe to lose.
-
-    `monotonic` returns the monotonic time in seconds, and `wall` returns the wall-clock time. `observe_archiver`
-    is an `archiver.observe.ArchiverObserver`.
-    """
+    """Reconciles one RaftCluster. The reconciler's in-memory state is safe to lose."""
 
     def __init__(
-        self,
-        namespace: str,
-        name: str,
-        uid: str,
-        *,
-        kube: Kube,
-        members: MemberClient,
-        lease: ClusterLease,
-        metrics: Metrics,
-        default_image: str,
-        observe_archiver: Callable[[ObservedState, bool], Awaitable[ObservedArchiver | None]],
-        monotonic: Callable[[], float],
-        wall: Callable[[], datetime],
-        operator_namespace: str = "",
-        rollout_limiter: RolloutLimiter | None = None,
-        watch_namespace: str = "",
-        keeps_repositories: bool = False,
+        self, context: OperatorContext, cluster: ClusterKey, lease: ClusterLease, observe_archiver: ObserveArchiver
     ):
-        self._namespace, self._name, self._uid = namespace, name, uid
-        self._kube, self._members, self._lease, self._metrics = kube, members, lease, metrics
-        self._default_image, self._operator_namespace = default_image, operator_namespace
-        self._keeps_repositories = keeps_repositories
-        self._observe_archiver = observe_archiver
-        self._monotonic, self._wall = monotonic, wall
-        self._rollout_limiter = rollout_limiter if rollout_limiter is not None else RolloutLimiter(1)
-        self._auth = AuthReconciler(kube, members, watch_namespace, monotonic)
-        self._cached: _CachedObjects | None = None
+        self._context, self._cluster, self._lease = context, cluster, lease
+        self._auth = AuthReconciler(context.kube, context.members, context.watch_namespace, context.monotonic)
+        self._observer = Observer(context, cluster, self._auth, observe_archiver)
         self._acquisitions = 0  # identifies the tenure of the Lease that the observations and timers belong to
         self._backoff = Backoff()
         self._drain_timer = DrainTimer()
@@ -104,214 +75,191 @@ class Reconciler:
         self._reported: Exception | None = None  # the last exception that `_write` has already reported in the status
         # the last status as written, and as the API server stored it
         self._last_status: tuple[Status, Status] | None = None
-        metrics.initialize_cluster(namespace, name)
+        context.metrics.initialize_cluster(*cluster.labels)
 
     async def reconcile(self, *, woken: bool) -> float | None:
         """Runs one reconcile. Returns the seconds until the next reconcile, or None if the cluster does not exist.
 
         An exception is reported in the status before it is raised. The caller retries with backoff.
         """
-        began = self._monotonic()
+        began, deadline = self._context.monotonic(), Deadline.of_new_reconcile()
         try:
-            async with asyncio.timeout(TIMEOUT_SECONDS):
-                delay = await self._observe_and_act(woken)
+            async with deadline.enforce():
+                delay = await self._observe_and_act(woken, deadline)
         except Exception as error:
             await self._report_error(error, began)
             raise
         finally:
-            self._metrics.duration.labels(self._namespace, self._name).observe(self._monotonic() - began)
+            self._context.metrics.duration.labels(*self._cluster.labels).observe(self._context.monotonic() - began)
         self._failing_since = None
         return delay
 
-    async def _report_error(self, error: Exception, began: float) -> None:
-        self._cached = None
-        self._metrics.failures.labels(self._namespace, self._name).inc()
-        self._metrics.reconciles.labels(self._namespace, self._name, "error").inc()
-        if self._failing_since is None:
-            self._failing_since = began
-        if error is self._reported:
-            return
-        if isinstance(error, KubeError):
-            brief = began - self._failing_since < reconcile_errors.LASTING_SECONDS
-            if brief or not (self._lease.held or error.status == 403):  # Another operator may have taken over.
-                return
-        self._metrics.set_available(self._namespace, self._name, None)
-        conditions = await reconcile_errors.report(
-            self._kube, self._namespace, self._name, self._uid, error, self._wall()
-        )
-        self._metrics.set_cluster_conditions(self._namespace, self._name, conditions)
-
-    async def _observe_and_act(self, woken: bool) -> float | None:
-        if not await self._lease.ensure():
-            self._metrics.reconciles.labels(self._namespace, self._name, "standby").inc()
-            # The Lease holder reports these metrics.
-            self._metrics.set_cluster_conditions(self._namespace, self._name, ())
-            self._metrics.set_available(self._namespace, self._name, None)
-            self._cached = None  # This reconcile may have consumed a watch event.
-            return QUIET_SECONDS
-        if self._acquisitions != self._lease.acquisitions:  # Another operator may have acted in between.
-            self._acquisitions, self._cached = self._lease.acquisitions, None
-            self._drain_timer, self._progress = DrainTimer(), stall_detection.ProgressTracker()
-        if woken or self._cached is None:
-            return await self._reconcile_as_holder(fresh=True)
-        if self._monotonic() - self._cached.at > REREAD_SECONDS:
-            return await poll(lambda: self._reconcile_as_holder(fresh=True), self._auth.repeat_batch)
-        return await self._reconcile_as_holder(fresh=False)
-
-    async def _reconcile_as_holder(self, *, fresh: bool) -> float | None:
-        while True:
-            if fresh:
-                objects = await observe.read_objects(self._kube, self._namespace, self._name, self._uid)
-                if objects is None:
-                    self._rollout_limiter.release(self._uid)
-                    return None
-                self._cached = _CachedObjects(objects, self._monotonic())
-                self._metrics.seen.labels(self._namespace, self._name).set(self._wall().timestamp())
-            assert self._cached is not None
-            archiver = await self._observe_archiver(self._cached.world, fresh)
-            self._cached.world = replace(self._cached.world, archiver=archiver)
-            world = await observe.query_members(self._members, self._cached.world)
-            if fresh:
-                # The Kubernetes objects showed no need for a certificate, but the members report https URLs.
-                if needs_certificate(world) and not needs_certificate(self._cached.world):
-                    self._cached.world = read = await observe.read_certificates(self._kube, self._cached.world)
-                    world = replace(world, children=read.children)
-                surroundings = await observe.read_surroundings(self._kube, world)
-                self._cached.world = replace(self._cached.world, surroundings=surroundings)
-                world = replace(world, surroundings=surroundings)
-            world = self._add_operator_state(world)
-            diagnosis = diagnose(world)
-            if fresh:
-                world = replace(world, new_defaults=await choose_defaults(self._kube, world))
-                access = await self._auth.observe(world, diagnosis)
-                refused = await find_template_rejection(self._kube, world)
-                self._cached.world = replace(self._cached.world, access=access, refused=refused)
-                # Another cluster may have started a rolling update during these requests.
-                world = self._add_operator_state(replace(world, access=access, refused=refused))
-            steps = children.plan_children(world, diagnosis)
-            world = replace(world, children_differ=bool(steps))
-            decision = operation_record.with_operation_record(world, diagnosis, plan.plan(world, diagnosis))
-            self._progress.observe(world, diagnosis, decision, self._monotonic())
-            if (fresh and not has_used_cache()) or (
-                not steps and isinstance(decision, Wait) and not self._status_differs(world, diagnosis, decision)
-            ):
-                break
-            require_direct_reads()
-            fresh = True  # A write is needed, so read the objects again first.
-        if isinstance(decision, WriteOperation) and _is_rolling_update(decision.operation):
-            self._rollout_limiter.hold(self._uid)
-        if fresh and self._lease.held:
-            await self._auth.write_statuses(world, self._wall())
-        return await self._write(world, diagnosis, steps, decision)
-
     async def close(self) -> None:
         """Releases the `RolloutLimiter` slot and the Lease, so that another operator can take over immediately."""
-        self._rollout_limiter.release(self._uid)
+        self._context.rollout_limiter.release(self._cluster.uid)
         await self._lease.release()
 
-    def _add_operator_state(self, world: ObservedState) -> ObservedState:
-        """Holds a `RolloutLimiter` slot while the cluster is in a rolling update, and releases the slot otherwise.
+    async def _observe_and_act(self, woken: bool, deadline: Deadline) -> float | None:
+        if not await self._lease.ensure():
+            self._count_reconcile("standby")
+            self._clear_health_metrics()  # The Lease holder reports them.
+            self._observer.forget()  # This reconcile may have consumed a watch event.
+            return QUIET_SECONDS
+        if self._acquisitions != self._lease.acquisitions:  # Another operator may have acted in between.
+            self._acquisitions = self._lease.acquisitions
+            self._observer.forget()
+            self._drain_timer, self._progress = DrainTimer(), stall_detection.ProgressTracker()
+        planned = self._plan(await self._observer.observe(woken=woken))
+        if planned is not None and planned.freshness is not Freshness.DIRECT and self._needs_write(planned):
+            planned = self._plan(await self._observer.observe_again(planned.freshness))
+        if planned is None:
+            self._context.rollout_limiter.release(self._cluster.uid)
+            return None
+        if isinstance(planned.decision, WriteOperation) and _is_rolling_update(planned.decision.operation):
+            self._context.rollout_limiter.hold(self._cluster.uid)
+        if planned.freshness is Freshness.DIRECT and self._lease.held:
+            with suppress(TimeoutError):  # A later reconcile writes the remaining statuses.
+                async with deadline.earlier_by(AFTER_USER_STATUSES).enforce():
+                    await self._auth.write_statuses(planned.world, self._context.wall())
+        return await self._write(planned, deadline)
 
-        Returns `world` with the current time and the operator's settings filled in. Its field `may_roll` is True if the
-        limiter allows this cluster to start or continue a rolling update.
+    def _plan(self, observation: Observation | None) -> _Plan | None:
+        """Returns None if the cluster does not exist.
+
+        The cluster holds a `RolloutLimiter` slot during a rolling update. This method does not await anything, so a
+        slot that the plan relies on is still free when the caller takes it.
         """
+        if observation is None:
+            return None
+        world, diagnosis, limiter = observation.world, observation.diagnosis, self._context.rollout_limiter
         if _is_rolling_update(world.cluster.status.operation) and not world.cluster.spec.hibernated:
-            self._rollout_limiter.hold(self._uid)
+            limiter.hold(self._cluster.uid)
         else:
-            self._rollout_limiter.release(self._uid)
-        return replace(
-            world,
-            now=self._wall().timestamp(),
-            default_image=self._default_image,
-            keeps_repositories=self._keeps_repositories,
-            operator_namespace=self._operator_namespace,
-            draining_seconds=self._drain_timer.seconds,
-            may_roll=self._rollout_limiter.has_slot(self._uid),
-        )
+            limiter.release(self._cluster.uid)
+        world = replace(world, draining_seconds=self._drain_timer.seconds, may_roll=limiter.has_slot(self._cluster.uid))
+        steps = children.plan_children(world, diagnosis)
+        world = replace(world, children_differ=bool(steps))
+        decision = operation_record.with_operation_record(world, diagnosis, plan.plan(world, diagnosis))
+        self._progress.observe(world, diagnosis, decision, self._context.monotonic())
+        return _Plan(world, diagnosis, observation.freshness, steps, decision)
 
-    async def _write(
-        self, world: ObservedState, diagnosis: Diagnosis, steps: list[children.ChildStep], decision: Decision
-    ) -> float:
+    def _needs_write(self, planned: _Plan) -> bool:
+        world = planned.world
+        if planned.steps or not isinstance(planned.decision, Wait):
+            return True
+        if self._build_status(planned, "") != self._find_previous_status(world.cluster.status):
+            return True
+        # Reused RaftUsers were already checked when they were read.
+        return planned.freshness is Freshness.CACHED and self._auth.has_outdated_statuses(world, self._context.wall())
+
+    async def _write(self, planned: _Plan, deadline: Deadline) -> float:
         """Writes the children, performs at most one action, and writes the status. Returns the next delay in seconds.
 
         If the action cannot run, pending token revocations are performed instead.
         The operator checks that it still holds the Lease before it writes a child, acts, or writes the status.
         """
+        world, steps, decision, now = planned.world, planned.steps, planned.decision, self._context.monotonic
         error, activity, completed_steps, acted, refused = "", "Creating the child objects", [], False, False
         required = [step for step in steps if not children.is_optional(step)]
-        self._drain_timer = DrainTimer() if required else self._drain_timer.after(decision, self._monotonic())
+        self._drain_timer = DrainTimer() if required else self._drain_timer.after(decision, now())
+        action_deadline = deadline.earlier_by(AFTER_ACTION)
         try:
             for step in steps:
                 self._check_lease()
                 try:
-                    completed_steps.append(await act.perform_child_step(step, world, self._kube))
-                    log.info("object_applied", cluster=self._name, what=completed_steps[-1])
+                    async with action_deadline.enforce():
+                        completed_steps.append(await act.perform_child_step(step, world, self._context.kube))
+                    log.info("object_applied", cluster=self._cluster.name, what=completed_steps[-1])
                 except KubeError as failed:
                     if step in required:
                         raise
-                    error = f"{activity} failed: {failed}."
+                    error = reconcile_errors.explain(activity, failed)
             if not isinstance(decision, Wait) and not required:  # Actions assume that the children match the spec.
                 self._check_lease()
                 activity = action_descriptions.describe_activity(decision)
-                if isinstance(decision, TakeSnapshot):
-                    world = replace(world, snapshot_attempt=await act.try_snapshot(decision, world, self._members))
-                    completed_steps.append(f"{decision.node_id}: {decision.why}")
-                elif isinstance(decision, ReconcileAuth):
-                    completed_steps.append(await self._auth.perform(decision, world, diagnosis))
-                else:
-                    completed_steps.append(await act.perform_action(decision, world, self._kube, self._members))
+                planned, description = await self._act(decision, planned, action_deadline)
+                completed_steps.append(description)
                 acted = True
-                await self._record_action(world, decision, completed_steps[-1])
+                await self._record_action(world, decision, description, deadline)
         except ActionDeferred as later:
-            decision, refused = later.wait, True
-        except (KubeError, MemberError) as failed:
-            error = f"{activity} failed: {failed}."
+            planned, refused = replace(planned, decision=later.wait), True
+        except (KubeError, MemberError, TimeoutError) as failed:
+            error = reconcile_errors.explain(activity, failed)
         except Exception as failed:  # The cluster was observed, so the rest of the status is still correct.
-            with contextlib.suppress(Exception):  # If this fails, `_report_error` writes the original error.
-                await self._write_status(
-                    world, diagnosis, decision, f"{activity} failed: {reconcile_errors.describe(failed)}."
-                )
+            with suppress(Exception):  # If this fails, `_report_error` writes the original error.
+                await self._write_status(planned, reconcile_errors.explain(activity, failed), deadline)
                 self._reported = failed
             raise
         if completed_steps and not isinstance(decision, TakeSnapshot):
             applied = [step.manifest for step in steps if isinstance(step, children.Apply)]
-            self._progress.wrote(", ".join(completed_steps), hash(repr((completed_steps, applied))), self._monotonic())
-        elif not error and stall_detection.is_idle(world, diagnosis, decision):
+            self._progress.wrote(", ".join(completed_steps), hash(repr((completed_steps, applied))), now())
+        elif not error and stall_detection.is_idle(planned.world, planned.diagnosis, planned.decision):
             self._progress.forget()
         if error:
-            self._metrics.failures.labels(self._namespace, self._name).inc()
-            log.warning("reconcile_failed", cluster=self._name, why=error)
-        self._metrics.reconciles.labels(self._namespace, self._name, "error" if error else "ok").inc()
+            log.warning("reconcile_failed", cluster=self._cluster.name, why=error)
+        self._count_reconcile("error" if error else "ok")
         if world.cluster.deleting:
-            self._metrics.set_cluster_conditions(self._namespace, self._name, ())
-            self._metrics.set_available(self._namespace, self._name, None)
+            self._clear_health_metrics()
         else:
-            await self._write_status(world, diagnosis, decision, error)
+            await self._write_status(planned, error, deadline)
         if not acted and (required or refused or error):
-            await self._revoke_tokens(world, diagnosis)
+            await self._revoke_tokens(planned, deadline)
         if steps or acted or error:
-            self._cached = None  # The cached objects predate these writes.
+            self._observer.forget()  # The observed objects predate these writes.
         delay = self._choose_delay(
-            decision, completed_steps, error, required=bool(required), acted=acted, refused=refused
+            planned.decision, completed_steps, error, required=bool(required), acted=acted, refused=refused
         )
         return max(delay, self._progress.delay_seconds()) if completed_steps else delay
 
-    async def _revoke_tokens(self, world: ObservedState, diagnosis: Diagnosis) -> None:
+    async def _act(
+        self, action: Action | TakeSnapshot | ReconcileAuth, planned: _Plan, deadline: Deadline
+    ) -> tuple[_Plan, str]:
+        """Performs the action. Returns the plan with the result of a snapshot added, and a description for the log.
+
+        Raises KubeError, MemberError, TimeoutError or ActionDeferred.
+        """
+        world, kube, members = planned.world, self._context.kube, self._context.members
+        try:
+            async with deadline.enforce():
+                if isinstance(action, TakeSnapshot):
+                    world = replace(world, snapshot_attempt=await act.try_snapshot(action, world, members, deadline))
+                    return replace(planned, world=world), f"{action.node_id}: {action.why}"
+                if isinstance(action, ReconcileAuth):
+                    return planned, await self._auth.perform(action, world, planned.diagnosis)
+                return planned, await act.perform_action(action, world, kube, members)
+        except TimeoutError:
+            if isinstance(action, Recover | Unfreeze):
+                raise ActionDeferred(quorum_recovery.explain_timeout(action, world)) from None
+            raise
+
+    async def _revoke_tokens(self, planned: _Plan, deadline: Deadline) -> None:
         """Revokes tokens in place of an action that could not run, because that action may be blocked indefinitely."""
         try:
-            for revocation in list_revocations(world, diagnosis):
+            for revocation in list_revocations(planned.world, planned.diagnosis):
                 self._check_lease()
-                self._cached = None
-                await self._record_action(world, revocation, await self._auth.perform(revocation, world, diagnosis))
-        except (KubeError, MemberError) as failed:
-            log.warning("reconcile_failed", cluster=self._name, why=f"Revoking a token failed: {failed}.")
+                self._observer.forget()
+                _, description = await self._act(revocation, planned, deadline.earlier_by(AFTER_REVOCATIONS))
+                await self._record_action(planned.world, revocation, description, deadline)
+        except (KubeError, MemberError, TimeoutError) as failed:
+            why = reconcile_errors.explain("Revoking a token", failed)
+            log.warning("reconcile_failed", cluster=self._cluster.name, why=why)
 
     async def _record_action(
-        self, world: ObservedState, action: Action | TakeSnapshot | ReconcileAuth, description: str
+        self, world: ObservedState, action: Action | TakeSnapshot | ReconcileAuth, description: str, deadline: Deadline
     ) -> None:
-        self._metrics.actions.labels(self._namespace, self._name, ACTION_LABELS[type(action)]).inc()
-        log.info("action_done", cluster=self._name, what=description)
-        await events.post(self._kube, world.cluster, events.describe_action(action), self._wall())
+        self._context.metrics.actions.labels(*self._cluster.labels, ACTION_LABELS[type(action)]).inc()
+        log.info("action_done", cluster=self._cluster.name, what=description)
+        await self._post_events(world.cluster, events.describe_action(action), deadline)
+
+    async def _post_events(
+        self, cluster: Cluster, changes: list[cluster_status.StatusChange], deadline: Deadline
+    ) -> None:
+        try:
+            async with deadline.earlier_by(AFTER_EVENTS).enforce():
+                await events.post(self._context.kube, cluster, changes, self._context.wall())
+        except TimeoutError:
+            reasons = ", ".join(change.reason for change in changes)
+            log.warning("event_not_posted", cluster=cluster.name, reason=reasons, why="the reconcile ran out of time")
 
     def _choose_delay(
         self, decision: Decision, completed_steps: list[str], error: str, *, required: bool, acted: bool, refused: bool
@@ -338,12 +286,11 @@ class Reconciler:
         if not self._lease.held:
             raise KubeError(0, "the operator lost the cluster's Lease during the reconcile")
 
-    def _status_differs(self, world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> bool:
-        return self._build_status(world, diagnosis, decision, "") != self._find_previous_status(world.cluster.status)
-
-    def _build_status(self, world: ObservedState, diagnosis: Diagnosis, decision: Decision, error: str) -> Status:
-        stall = self._progress.stall(self._monotonic())
-        return cluster_status.build_status(world, diagnosis, decision, error or self._auth.error, self._wall(), stall)
+    def _build_status(self, planned: _Plan, error: str) -> Status:
+        stall, now = self._progress.stall(self._context.monotonic()), self._context.wall()
+        return cluster_status.build_status(
+            planned.world, planned.diagnosis, planned.decision, error or self._auth.error, now, stall
+        )
 
     def _find_previous_status(self, live: Status) -> Status:
         """Returns the previous status. The reconciler writes a new status only if it differs from this one.
@@ -356,29 +303,51 @@ class Reconciler:
         status = cluster_status.without_recorded_intents(live)
         return self._last_status[0] if self._last_status is not None and self._last_status[1] == status else status
 
-    async def _write_status(self, world: ObservedState, diagnosis: Diagnosis, decision: Decision, error: str) -> None:
-        now = self._wall()
-        spec = world.cluster.spec
-        self._metrics.desired_members.labels(self._namespace, self._name).set(0 if spec.hibernated else spec.replicas)
-        live = world.cluster.status
-        desired, before = self._build_status(world, diagnosis, decision, error), self._find_previous_status(live)
-        self._metrics.set_available(self._namespace, self._name, cluster_status.is_serving(desired, world.cluster))
-        self._metrics.set_cluster_conditions(self._namespace, self._name, desired.conditions)
-        if desired == before:
+    async def _write_status(self, planned: _Plan, error: str, deadline: Deadline) -> None:
+        cluster, metrics, labels = planned.world.cluster, self._context.metrics, self._cluster.labels
+        metrics.desired_members.labels(*labels).set(0 if cluster.spec.hibernated else cluster.spec.replicas)
+        desired, before = self._build_status(planned, error), self._find_previous_status(cluster.status)
+        metrics.set_available(*labels, cluster_status.is_serving(desired, cluster))
+        metrics.set_cluster_conditions(*labels, desired.conditions)
+        # The status depends on the time, so it may have changed since `_needs_write`. The next reconcile then writes.
+        if desired == before or planned.freshness is not Freshness.DIRECT:
             return
-        require_direct_reads()
         self._check_lease()
         changes = cluster_status.list_status_changes(before, desired)
         for change in changes:
             if change.kind is not None:
-                self._metrics.membership.labels(self._namespace, self._name, change.kind).inc()
-        await events.post(self._kube, world.cluster, changes, now)
-        manifest = cluster_status.build_manifest(world, desired)
-        stored = await apply_status(self._kube, manifest)
+                metrics.membership.labels(*labels, change.kind).inc()
+        await self._post_events(cluster, changes, deadline)
+        stored = await apply_status(self._context.kube, cluster_status.build_manifest(planned.world, desired))
         self._last_status = (
             desired,
             cluster_status.without_recorded_intents(Status.model_validate(stored.get("status", {}))),
         )
-        if self._cached is not None:
-            cluster = replace(self._cached.world.cluster, status=cluster_status.with_recorded_intents(desired, live))
-            self._cached.world = replace(self._cached.world, cluster=cluster)
+        self._observer.record_status(cluster_status.with_recorded_intents(desired, cluster.status))
+
+    async def _report_error(self, error: Exception, began: float) -> None:
+        context, cluster = self._context, self._cluster
+        self._observer.forget()
+        self._count_reconcile("error")
+        if self._failing_since is None:
+            self._failing_since = began
+        if error is self._reported:
+            return
+        if isinstance(error, KubeError):
+            brief = began - self._failing_since < reconcile_errors.LASTING_SECONDS
+            if brief or not (self._lease.held or error.status == 403):  # Another operator may have taken over.
+                return
+        context.metrics.set_available(*cluster.labels, None)
+        conditions = await reconcile_errors.report(
+            context.kube, cluster.namespace, cluster.name, cluster.uid, error, context.wall()
+        )
+        context.metrics.set_cluster_conditions(*cluster.labels, conditions)
+
+    def _count_reconcile(self, result: str) -> None:
+        self._context.metrics.reconciles.labels(*self._cluster.labels, result).inc()
+        if result == "error":
+            self._context.metrics.failures.labels(*self._cluster.labels).inc()
+
+    def _clear_health_metrics(self) -> None:
+        self._context.metrics.set_cluster_conditions(*self._cluster.labels, ())
+        self._context.metrics.set_available(*self._cluster.labels, None)

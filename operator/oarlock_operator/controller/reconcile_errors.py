@@ -1,6 +1,6 @@
-"""Reports a reconcile that failed before it could write the status.
+"""Explains the failures of a reconcile, and reports a reconcile that failed before it could write the status.
 
-The report is built only from the error and the raw RaftCluster. The cluster is not interpreted, because doing so
+That report is built only from the error and the raw RaftCluster. The cluster is not interpreted, because doing so
 may be what caused the failure. The report repeats the rest of the status, and uses the usual field manager. With a
 separate manager, an older operator could not remove the conditions that it does not know.
 """
@@ -13,6 +13,7 @@ import structlog
 from pydantic import ValidationError
 
 from .. import names
+from ..admin_client import MemberError
 from ..api.base import Manifest
 from ..api.spec import Spec
 from ..api.status import Condition, Status
@@ -30,21 +31,59 @@ UNKNOWN = "The operator cannot examine the cluster. The cluster may still serve 
 KEPT_FIELDS = frozenset(field.alias for name, field in Status.model_fields.items() if name not in INTENT_FIELDS)
 
 
+def explain(activity: str, error: Exception) -> str:
+    """Returns sentences that say what failed, why, and what to do. `activity` is the subject of the first sentence."""
+    return f"{activity} failed: {describe(error)}. {_suggest_remedy(error)}"
+
+
 def describe(error: Exception) -> str:
     """Returns the cause of a failure as a phrase that can follow "failed:"."""
-    if isinstance(error, KubeError):
-        return f"a request to the API server was not successful ({error})"
-    if isinstance(error, TimeoutError):
-        return "it timed out"
-    text = " ".join(f"{type(error).__name__}: {error}".split())[:LONGEST_ERROR].rstrip(":")
-    return f"the operator hit an unexpected error ({text}); its log has the traceback"
+    match error:
+        case KubeError(status=0):
+            return f"the API server did not respond ({_shorten(error.why)})"
+        case KubeError():
+            return f"the API server rejected a request ({error})"
+        case MemberError(status=0):  # The message already describes the cause.
+            return _shorten(error.why)
+        case MemberError():
+            return f"the member rejected a request ({_shorten(error.why)})"
+        case TimeoutError():
+            return "it timed out"
+    return f"the operator hit an unexpected error ({_shorten(f'{type(error).__name__}: {error}')})"
+
+
+def _suggest_remedy(error: Exception) -> str:
+    match error:
+        case KubeError(status=0):
+            return "Check that the API server is healthy and that the operator can reach it."
+        case KubeError(status=401):
+            return "Check the operator's credentials for the API server."
+        case KubeError(status=403):
+            return "Check the operator's RBAC permissions, and the namespace's quotas and admission policies."
+        case KubeError(status=404 | 409):
+            return "If this persists, check whether another controller changes or deletes the object."
+        case KubeError(status=status) if status == 429 or status >= 500:
+            return "Check the health of the API server and of its admission webhooks."
+        case KubeError():
+            return "Correct the spec, or the admission policy that rejects it."
+        case MemberError(code="unreachable"):
+            return f"Check the members' Pods, and that NetworkPolicies let the operator reach port {names.PEER_PORT}."
+        case MemberError():
+            return "If this persists, check the members' logs."
+        case TimeoutError():
+            return "Check whether the API server or the members are overloaded or unreachable."
+    return "Report this error together with the traceback from the operator's log."
+
+
+def _shorten(text: str) -> str:
+    return " ".join(text.split())[:LONGEST_ERROR].rstrip(":.")
 
 
 def build_conditions(raw: Manifest, error: Exception, now: datetime) -> list[Condition]:
     """Returns the conditions of a RaftCluster that cannot be reconciled."""
     before = [Condition.model_validate(condition) for condition in (raw.get("status") or {}).get("conditions") or ()]
     generation = raw["metadata"]["generation"]
-    failed = f"The reconcile failed: {describe(error)}. The operator retries at least every 30 seconds."
+    failed = f"{explain('The reconcile', error)} The operator retries at least every 30 seconds."
     outcome = kstatus.Pending(REASON, failed, kstatus.DEFAULT_GRACE_SECONDS)
     if why := _explain_invalid_spec(raw, error):
         outcome = kstatus.Pending("InvalidSpec", why, 0.0)
@@ -92,5 +131,5 @@ async def report(kube: Kube, namespace: str, name: str, uid: str, error: Excepti
             manifest = {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "status": body}
             await kube.apply(manifest, manager=names.STATUS_MANAGER, subresource="status")
     except KubeError as failed:
-        log.warning("reconcile_failed", cluster=name, why=f"Writing the error to the status failed: {failed}")
+        log.warning("reconcile_failed", cluster=name, why=explain("Writing the error to the status", failed))
     return conditions

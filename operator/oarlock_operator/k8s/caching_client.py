@@ -1,13 +1,14 @@
 """Lets a periodic reconcile find out without API requests that it has nothing to do.
 
-Reads come from the cache only inside `poll`. If a reconcile has used a cached result and then needs to write, it starts
-again with direct reads. See safety rule 44 (one operator per cluster).
+Reads come from the cache only inside `cached_reads`. Once such a block has received a cached result, this client
+rejects its writes. See safety rule 44 (one operator per cluster).
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TypeVar
@@ -23,8 +24,8 @@ MAX_CONCURRENT_READS = 16
 _Result = TypeVar("_Result")
 
 
-class _DirectReadsNeeded(BaseException):
-    """Abandons an attempt of `poll`. Like a cancellation, it is not a failure that `except Exception` should report."""
+class DirectReadsNeeded(Exception):
+    """A write was not sent, because it may be based on a cached result."""
 
 
 @dataclass(slots=True)
@@ -35,28 +36,36 @@ class _PollState:
 _poll_state: ContextVar[_PollState | None] = ContextVar("cached reads", default=None)
 
 
-async def poll(attempt: Callable[[], Awaitable[_Result]], before_repeat: Callable[[], None] = lambda: None) -> _Result:
-    """Runs `attempt` with cached reads. An attempt that needs to write is abandoned and repeated with direct reads."""
+@contextmanager
+def cached_reads() -> Iterator[None]:
+    """Lets the reads in this block, and in the tasks that the block starts, use the cache."""
     token = _poll_state.set(_PollState())
     try:
-        return await attempt()
-    except _DirectReadsNeeded:
-        before_repeat()
+        yield
     finally:
         _poll_state.reset(token)
+
+
+async def poll(attempt: Callable[[], Awaitable[_Result]]) -> _Result:
+    """Runs `attempt` with cached reads. An attempt that needs to write is abandoned and repeated with direct reads.
+
+    This is for reconciles that alternate between reading and writing. They must not catch DirectReadsNeeded.
+    """
+    with suppress(DirectReadsNeeded), cached_reads():
+        return await attempt()
     return await attempt()
 
 
 def has_used_cache() -> bool:
-    """Returns True if the current attempt of `poll` has received a cached result."""
+    """Returns True if the current block of `cached_reads` has received a cached result."""
     state = _poll_state.get()
     return state is not None and state.used_cache
 
 
 def require_direct_reads() -> None:
-    """Abandons the current attempt of `poll` if it has used the cache. Call this before any side effect."""
+    """Raises DirectReadsNeeded if the current block has used the cache. Call this before any side effect."""
     if has_used_cache():
-        raise _DirectReadsNeeded
+        raise DirectReadsNeeded("a write needs direct reads, but a read has used the cache")
 
 
 class CachingClient:

@@ -22,11 +22,13 @@ from typing import Any, Protocol
 
 import structlog
 
-from ..k8s.client import KubeError
+from ..controller import deadline, reconcile_errors
+from ..k8s.client import REQUEST_TIMEOUT_SECONDS, KubeError
 
 log = structlog.get_logger(__name__)
 
-RECONCILE_SECONDS = 90.0  # longer than a cluster reconciler's own timeout, so that it has time to report that timeout
+# A cluster's reconciler needs two more requests to report its own timeout.
+RECONCILE_SECONDS = deadline.TIMEOUT_SECONDS + 3 * REQUEST_TIMEOUT_SECONDS
 STALE_SECONDS = 180.0
 FIRST_RETRY_SECONDS, LAST_RETRY_SECONDS = 1.0, 30.0
 
@@ -76,7 +78,7 @@ class Loop:
                         return
                     retry = FIRST_RETRY_SECONDS
                 except (KubeError, TimeoutError) as error:
-                    log.warning("reconcile_failed", uid=self.uid, why=str(error) or type(error).__name__)
+                    log.warning("reconcile_failed", uid=self.uid, why=reconcile_errors.explain("The reconcile", error))
                     delay, retry = retry * self._rng.uniform(0.5, 1.0), min(2 * retry, LAST_RETRY_SECONDS)
                     self._has_changes = True
                 except Exception:

@@ -23,6 +23,7 @@ from ..api.base import Manifest
 from ..archiver.observe import ArchiverObserver, fetch_status_over_http
 from ..backups.observe import fetch_progress_over_http
 from ..backups.reconcile import BackupReconciler
+from ..controller.context import ClusterKey, OperatorContext
 from ..controller.reconcile import Reconciler
 from ..controller.rollout_limiter import RolloutLimiter
 from ..controller.unserved_users import UnservedUsersReconciler
@@ -198,35 +199,32 @@ async def operate(settings: Settings) -> None:
         metadata = {"name": settings.leader_lease, "namespace": settings.namespace}
         election = Election(Lease(election_client, metadata, settings.identity, time.monotonic))
 
+    context = OperatorContext(
+        kube=kube,
+        members=members,
+        metrics=metrics,
+        rollout_limiter=rollout_limiter,
+        monotonic=time.monotonic,
+        wall=lambda: datetime.now(UTC),
+        default_image=settings.node_image,
+        keeps_repositories=settings.keeps_repositories,
+        operator_namespace=settings.namespace,
+        watch_namespace=settings.watch_namespace,
+    )
+
     def make(namespace: str, name: str, uid: str) -> Reconciler:
-        return Reconciler(
+        lease = ClusterLease(
+            lease_client,
             namespace,
             name,
             uid,
-            kube=kube,
-            members=members,
-            lease=ClusterLease(
-                lease_client,
-                namespace,
-                name,
-                uid,
-                settings.identity,
-                time.monotonic,
-                leadership=election.lease if election else None,
-                in_background=True,
-            ),
-            metrics=metrics,
-            default_image=settings.node_image,
-            keeps_repositories=settings.keeps_repositories,
-            observe_archiver=ArchiverObserver(
-                kube, settings.image, partial(fetch_status_over_http, http), time.monotonic
-            ),
-            monotonic=time.monotonic,
-            wall=lambda: datetime.now(UTC),
-            operator_namespace=settings.namespace,
-            rollout_limiter=rollout_limiter,
-            watch_namespace=settings.watch_namespace,
+            settings.identity,
+            time.monotonic,
+            leadership=election.lease if election else None,
+            in_background=True,
         )
+        archiver = ArchiverObserver(kube, settings.image, partial(fetch_status_over_http, http), time.monotonic)
+        return Reconciler(context, ClusterKey(namespace, name, uid), lease, archiver)
 
     loops = Loops(
         make, monotonic=time.monotonic, rng=random.Random(), on_count=metrics.clusters.set, on_gone=metrics.forget

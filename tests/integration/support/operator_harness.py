@@ -179,7 +179,7 @@ class Town(Sim):
 
     def done(self) -> set[str]:
         """The kinds of acts that the operator did."""
-        samples = (sample for metric in self.operator._metrics.actions.collect() for sample in metric.samples)
+        samples = (sample for metric in self.operator._context.metrics.actions.collect() for sample in metric.samples)
         return {one.labels["action"] for one in samples if one.name.endswith("_total") and one.value}
 
 

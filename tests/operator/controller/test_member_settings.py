@@ -18,7 +18,7 @@ from oarlock_operator import names
 from oarlock_operator.admin_client import MemberClient
 from oarlock_operator.api.spec import USAGE, Spec
 from oarlock_operator.backups.recorded_spec import rebuild_spec, record_spec
-from oarlock_operator.controller.reconcile import TIMEOUT_SECONDS
+from oarlock_operator.controller.deadline import AFTER_ACTION, TIMEOUT_SECONDS
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner.actions import Configure, StartDrain
 from oarlock_operator.planner.drain import with_drain
@@ -66,7 +66,7 @@ def test_operator_assumes_the_defaults_of_serve() -> None:
 
 
 def test_longest_timeouts_fit_into_a_reconcile() -> None:
-    assert 3 * SLOWEST.read_seconds + SLOWEST.change_seconds < TIMEOUT_SECONDS
+    assert 3 * SLOWEST.read_seconds + SLOWEST.change_seconds < TIMEOUT_SECONDS - AFTER_ACTION
 
 
 @pytest.mark.parametrize(("timing", "expected"), [(Timing(), [3, 20]), (SLOWEST, [5, 35])])

@@ -64,7 +64,7 @@ async def test_bootstrap_intent_is_not_written_if_the_resource_version_changed()
     reconciler = sim.reconciler()
     await sim.run(3, reconciler)
     assert "bootstrap" not in sim.objects[(names.KIND, NAME)]["status"]
-    members, notes = reconciler._members, 0
+    members, notes = reconciler._context.members, 0
     real = members.status
 
     async def status_then_edit(endpoint: Endpoint) -> StatusResponse:
@@ -454,7 +454,7 @@ async def test_oracles_detect_injected_violations() -> None:
     """Each thing that the model forbids is noticed when it is done."""
     sim = Sim(3)
     reconciler = await sim.run()
-    kube, members = reconciler._kube, reconciler._members
+    kube, members = reconciler._context.kube, reconciler._context.members
     assert isinstance(kube, FakeKube)
     kube.operator_view.cluster["status"]["operation"] = {"type": "ScaleIn"}  # else that is what is noticed first
     sts = await kube.get("apps/v1", "StatefulSet", "default", NAME)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -18,6 +19,7 @@ from oarlock_operator.admin_client import MemberClient
 from oarlock_operator.api.spec import Snapshots
 from oarlock_operator.api.status import LastSnapshot, MemberStatus, OperationStatus, Status
 from oarlock_operator.controller.act import try_snapshot
+from oarlock_operator.controller.deadline import Deadline
 from oarlock_operator.diagnosis import snapshots
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner.actions import IDLE, TakeSnapshot, Wait
@@ -261,9 +263,13 @@ def test_old_failure_ends_only_if_the_member_needs_no_snapshots(retains: bool) -
     assert bool(list(snapshots.describe_failures(found))) is retains
 
 
-async def test_snapshot_that_outlasts_its_request_is_neither_a_failure_nor_repeated() -> None:
-    def respond(request: httpx.Request) -> httpx.Response:
+@pytest.mark.parametrize("request_timeout_seconds", [0, 3600], ids=["request timeout", "deadline of the reconcile"])
+async def test_snapshot_that_outlasts_its_request_is_neither_a_failure_nor_repeated(
+    request_timeout_seconds: int,
+) -> None:
+    async def respond(request: httpx.Request) -> httpx.Response:
         if request.method == "POST":
+            await asyncio.sleep(request_timeout_seconds)
             raise httpx.ReadTimeout("")
         return httpx.Response(
             200, content=member_status(1, configuration(range(3)), 0, taking_snapshot=True).model_dump_json()
@@ -271,7 +277,10 @@ async def test_snapshot_that_outlasts_its_request_is_neither_a_failure_nor_repea
 
     found = asked(request="a")
     async with httpx.AsyncClient(transport=httpx.MockTransport(respond)) as http:
-        attempt = await try_snapshot(plan(found, diagnose(found)), found, MemberClient(http))
+        action = plan(found, diagnose(found))
+        deadline = Deadline(asyncio.get_running_loop().time() + 2 * found.timing.read_seconds + 0.1)
+        async with deadline.enforce():
+            attempt = await try_snapshot(action, found, MemberClient(http), deadline)
     known = status_of(replace(found, snapshot_attempt=attempt)).members
     copying = asked(request="a", known=known, reported={"taking_snapshot": True})
     assert (victim(copying), list(snapshots.describe_failures(copying))) == (None, [])

@@ -323,7 +323,7 @@ async def test_two_operators_agree_on_one_token() -> None:
     both = [sim.reconciler("one"), sim.reconciler("two")]
     for one in both:
         one._lease = Alone()  # type: ignore[assignment]  # it has the same calls
-        one._kube.operator_view.identity = ""  # type: ignore[attr-defined]  # it is a FakeKube
+        one._context.kube.operator_view.identity = ""  # type: ignore[attr-defined]  # it is a FakeKube
     for name in ("web", "jobs"):
         sim.add_user(name, read=["a/"])
     for _ in range(15):

@@ -29,10 +29,11 @@ from oarlock.wire.archive_models import ArchiverStatus
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberClient
 from oarlock_operator.api.base import Manifest
+from oarlock_operator.controller.context import ClusterKey, OperatorContext
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.controller.rollout_limiter import RolloutLimiter
 from oarlock_operator.diagnosis.copies import scope_of_pod
-from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.k8s.client import Kube, KubeError
 from oarlock_operator.k8s.cluster_lease import ClusterLease
 from oarlock_operator.label_selectors import selects
 from oarlock_operator.metrics import Metrics
@@ -468,26 +469,23 @@ class Sim:
         turns: RolloutLimiter | None = None,
         members: MemberClient | None = None,
         keeps_repositories: bool = False,
+        wrap_kube: Callable[[FakeKube], Kube] = lambda kube: kube,
     ) -> Reconciler:
         operator_view = oracles.OperatorView(identity=identity)
         kube = FakeKube(self, operator_view)
         uid = self.objects[(names.KIND, NAME)]["metadata"]["uid"]
         lease = ClusterLease(kube, NAMESPACE, NAME, uid, identity, lambda: self.now)
-        return Reconciler(
-            NAMESPACE,
-            NAME,
-            uid,
-            kube=kube,
+        context = OperatorContext(
+            kube=wrap_kube(kube),
             members=members or FakeMembers(self, operator_view),  # type: ignore[arg-type]  # it has the same calls
-            lease=lease,
             metrics=Metrics(),
-            default_image=image,
-            keeps_repositories=keeps_repositories,
-            observe_archiver=archiver_observer(self),
+            rollout_limiter=turns or RolloutLimiter(1),
             monotonic=lambda: self.now,
             wall=self.wall,
-            rollout_limiter=turns,
+            default_image=image,
+            keeps_repositories=keeps_repositories,
         )
+        return Reconciler(context, ClusterKey(NAMESPACE, NAME, uid), lease, archiver_observer(self))
 
     async def run(self, passes: int = 30, reconciler: Reconciler | None = None) -> Reconciler:
         """Passes, with the world settling before each, as if every event woke the loop."""

@@ -18,7 +18,9 @@ from tests.operator.oracles import OperatorView
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.backups.reconcile import BackupReconciler
+from oarlock_operator.controller.context import ClusterKey, OperatorContext
 from oarlock_operator.controller.reconcile import Reconciler
+from oarlock_operator.controller.rollout_limiter import RolloutLimiter
 from oarlock_operator.controller.unserved_users import UnservedUsersReconciler
 from oarlock_operator.k8s.caching_client import CachingClient
 from oarlock_operator.k8s.cluster_lease import ClusterLease
@@ -62,20 +64,12 @@ class RunningOperator:
         async def fetch_progress(ip: str) -> None:
             raise AssertionError("no Job runs")
 
+        context = OperatorContext(
+            connect(view), FakeMembers(sim, view), metrics, RolloutLimiter(1), clock, sim.wall, "oarlock/node:test"
+        )
+        lease = ClusterLease(FakeKube(sim), NAMESPACE, NAME, uid, view.identity, clock, in_background=True)
         reconcilers = (
-            Reconciler(
-                NAMESPACE,
-                NAME,
-                uid,
-                kube=connect(view),
-                members=FakeMembers(sim, view),
-                lease=ClusterLease(FakeKube(sim), NAMESPACE, NAME, uid, view.identity, clock, in_background=True),
-                metrics=metrics,
-                default_image="oarlock/node:test",
-                observe_archiver=archiver_observer(sim),
-                monotonic=clock,
-                wall=sim.wall,
-            ),
+            Reconciler(context, ClusterKey(NAMESPACE, NAME, uid), lease, archiver_observer(sim)),
             BackupReconciler(
                 NAMESPACE, kube=connect(), image="a:1", metrics=metrics, wall=sim.wall, fetch_progress=fetch_progress
             ),

@@ -9,6 +9,7 @@ from tests.operator.fake.running_operator import RunningOperator, run_in_virtual
 
 from oarlock_operator import names
 from oarlock_operator.controller.auth import MAX_SECRET_READS
+from oarlock_operator.k8s.client import KubeError
 
 POLL_SECONDS = 36  # The objects are polled in the first reconcile after 30 seconds.
 
@@ -84,6 +85,35 @@ def test_failures_without_a_watch_event_are_found_by_polling_the_members() -> No
         await operator.expect_within(POLL_SECONDS, lambda: sim.lets_in("user-0"))
         sim.cut_off.add("demo-2")  # The Pod of an isolated member stays Ready.
         await operator.expect_within(6, lambda: condition_text(sim, "Degraded").startswith("True"))
+
+    run_in_virtual_time(sim, test())
+
+
+def test_differences_that_a_poll_finds_are_written_after_direct_reads() -> None:
+    sim = production_cluster(users=1)
+
+    async def test() -> None:
+        operator = RunningOperator(sim)
+        await operator.run(70)
+        status = sim.objects[names.USER_KIND, "user-0"]["status"]
+        status["conditions"][0]["message"] = "Outdated."
+        sim.asked.clear()
+        await operator.expect_within(
+            POLL_SECONDS, lambda: "Outdated." not in str(sim.objects[names.USER_KIND, "user-0"]["status"])
+        )
+        assert sim.asked.index(("get", names.KIND, NAME)) < sim.asked.index(("apply", names.USER_KIND, "user-0"))
+
+        rejected = []
+
+        async def reject_finalizer_patch(verb: str, kind: str, name: str) -> None:
+            if (verb, kind) == ("apply", names.KIND):
+                rejected.append(name)
+                raise KubeError(409, "conflict")
+
+        # The loop of the backups removes this finalizer. It catches the unexpected errors of that step.
+        sim.objects[names.KIND, NAME]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
+        sim.before = reject_finalizer_patch
+        await operator.expect_within(POLL_SECONDS, lambda: rejected)
 
     run_in_virtual_time(sim, test())
 

@@ -15,7 +15,7 @@ from tests.support import releases
 
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
-from oarlock_operator.controller import reconcile
+from oarlock_operator.controller import observer
 from oarlock_operator.planner import pod_templates
 from oarlock_operator.resources.statefulset import Template
 
@@ -48,7 +48,7 @@ async def created_by_the_release(template: Template) -> Sim:
     sim = Sim(3, spec={"image": "a:1"})
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(pod_templates, "render_spec", lambda _: template)
-        patch.setattr(reconcile, "choose_defaults", no_defaults)
+        patch.setattr(observer, "choose_defaults", no_defaults)
         patch.setattr(names, "UNPRUNED", {})
         await (await sim.run(30)).close()
     return sim

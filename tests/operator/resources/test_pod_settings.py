@@ -101,10 +101,10 @@ async def test_full_quota_is_accepted_if_the_new_pods_fit_in_place_of_the_old_po
     """Three pods with a CPU each, in a quota of so many; at 3, the new ones ask for as much, else for two."""
     sim = Sim(3, spec={"resources": {"requests": {"cpu": "1"}}})
     reconciler = await sim.run(30)
-    assert reconciler._cached is not None
+    assert reconciler._observer._reusable is not None
     cpu = "1" if limit == "3" else "2000m"
     spec = Spec.model_validate({"resources": {"requests": {"cpu": cpu}}, "pod": {"labels": {"a": "b"}}})
-    seen = reconciler._cached.world
+    seen = reconciler._observer._reusable
     want = statefulset.build_template(seen.cluster.with_spec(resources=spec.resources, pod=spec.pod), "image")
     message = f"exceeded quota: all, requested: requests.cpu={cpu},pods=1, used: requests.cpu=3,pods=3, limited: "
     assert pod_admission_check._fits_quota(f"{message}requests.cpu={limit},pods=3", seen, want) is not refused

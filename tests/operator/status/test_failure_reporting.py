@@ -15,7 +15,7 @@ from tests.operator.planner.support import condition_of
 
 from oarlock_operator import names
 from oarlock_operator.api.status import OperationStatus, OperationType
-from oarlock_operator.controller import act, observe, reconcile
+from oarlock_operator.controller import act, deadline, observe, observer
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.metrics import ACTION_LABELS
@@ -66,7 +66,7 @@ def bug(*_: object, **__: object) -> None:
     [
         (observe, "parse_cluster"),
         (observe, "query_members"),
-        (reconcile, "diagnose"),
+        (observer, "diagnose"),
         (children, "plan_children"),
         (plan, "plan"),
         (conditions, "report_degraded"),
@@ -113,7 +113,7 @@ async def test_a_rejection_backs_off_although_its_text_changes(monkeypatch: pyte
 
 async def test_a_reconcile_that_times_out_appears_in_the_status(monkeypatch: pytest.MonkeyPatch) -> None:
     sim, operator = await running()
-    monkeypatch.setattr(reconcile, "TIMEOUT_SECONDS", 0.01)
+    monkeypatch.setattr(deadline, "TIMEOUT_SECONDS", 0.01)
     monkeypatch.setattr(observe, "query_members", lambda *_: asyncio.Event().wait())
     with pytest.raises(TimeoutError):
         await operator.reconcile(woken=True)

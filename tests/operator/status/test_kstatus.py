@@ -250,7 +250,7 @@ async def test_condition_series_follow_a_cluster_and_its_user() -> None:
     sim, collector = AuthSim(1), ConditionCollector()
     sim.add_user("web")
     operator = await sim.run(4, await installed(sim))
-    metrics, users = operator._metrics, UnservedUsersReconciler(FakeKube(sim), "", sim.wall, 0.0, collector)
+    metrics, users = operator._context.metrics, UnservedUsersReconciler(FakeKube(sim), "", sim.wall, 0.0, collector)
     await users.reconcile(woken=True)
     assert exported(metrics.conditions) == stored(sim.objects[names.KIND, NAME])
     assert exported(collector) == [("web", "Ready", "True", "TokenIssued")]
