@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from mmap import PAGESIZE
 
 import pytest
 from tests.simulation.damage_support import KEY, condition, driver, flip, get, is_rejected, put, restart, started
 from tests.simulation.scripted import ScriptedCluster, running_cluster
+from tests.support.disk.page_damage import Damage, pages_of
 
 from oarlock import Machine, Table, command, query
 from oarlock.kv.encoding import escape
@@ -135,3 +137,22 @@ def test_command_that_needs_a_damaged_row_fails_alone(content: bytes) -> None:
         cluster.until(lambda: all(call.response is not None for call in calls))
         assert [is_rejected(call) for call in calls] == [False, True, True, False]
         assert cluster.call(member, "GET", "/v1/queries/read?name=page6").json["result"] == "x"
+
+
+def test_commands_and_queries_that_need_a_damaged_page_fail_alone() -> None:
+    with damaged_pages(b"damaged-text") as cluster:
+        member, names = cluster.leader, [f"row{number:02}" for number in range(40)]
+        for name in names:
+            assert cluster.call(member, "POST", "/v1/commands/write", {"name": name, "text": "v" * 900}).status == 200
+        cluster.on(member, lambda node: node.driver.state.checkpoints.take())
+        path = driver(member).environment.path
+        member.kill()
+        leaf = [page for page in pages_of(path.read_bytes()) if page[:2] == ("rows", "leaf")][-5]
+        Damage(leaf, "zeroed", ((leaf.number * PAGESIZE, bytes(PAGESIZE)),)).write_to(path)
+        restart(cluster, member)
+        wait_until_damaged(cluster)
+        reads = [cluster.call(member, "GET", f"/v1/queries/read?name={name}") for name in names]
+        writes = [cluster.call(member, "POST", "/v1/commands/append", {"name": name, "text": "x"}) for name in names]
+        for calls in (reads, writes):
+            assert all(call.status == 200 or is_rejected(call) for call in calls)
+            assert 0 < sum(map(is_rejected, calls)) < len(names) / 2

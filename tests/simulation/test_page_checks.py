@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from mmap import PAGESIZE
 from typing import Any
 
 import pytest
@@ -11,7 +12,9 @@ from tests.simulation.damage_support import (
     assert_repaired,
     condition,
     driver,
+    flip,
     get,
+    hold_repairs,
     is_rejected,
     logged,
     put,
@@ -20,7 +23,7 @@ from tests.simulation.damage_support import (
 )
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.scripted import ScriptedCluster
-from tests.support.disk.page_damage import hide_key
+from tests.support.disk.page_damage import Damage, hide_key, pages_of
 
 from oarlock.machine.integrity.verify import Check, Verdict
 from oarlock.runtime.state import scrubber
@@ -66,11 +69,72 @@ def test_small_file_is_checked_before_the_first_read() -> None:
         assert get(cluster, member, LAST_KEY).status == 200
 
 
-def test_damage_found_at_the_start_leaves_the_only_copy_readable() -> None:
+def fill_several_leaves(cluster: ScriptedCluster) -> None:
+    put(cluster, "flipped", b"flipped value")
+    for number in range(40):
+        put(cluster, f"long{number:02}" + "x" * 500)
+
+
+def assert_only_hidden_key_fails(cluster: ScriptedCluster, member: Process) -> None:
+    """Also reads the hidden key repeatedly until the member serves."""
+    while condition(member) != "damaged" or not member.node.ready:
+        assert get(cluster, member, f"{LAST_KEY}?consistency=stale").status == 503
+        cluster.sleep(0.1)
+        assert cluster.now < 1000
+    assert is_rejected(get(cluster, member, LAST_KEY))
+    assert is_rejected(cluster.call(member, "GET", "/v1/kv?prefix=z"))
+    assert is_rejected(cluster.call(member, "PUT", f"/v1/kv/{LAST_KEY}", b"x"))
+    assert get(cluster, member).status == 200
+    put(cluster, "filler1")
+
+
+@pytest.mark.parametrize("finder", ["page check", "checksum"])
+def test_only_copy_refuses_the_hidden_key_and_serves_others_even_after_a_restart(finder: str) -> None:
     with started(1) as cluster:
-        restart_with_hidden_key(cluster, member := cluster.leader)
-        cluster.until(lambda: condition(member) == "damaged" and member.node.ready)
-        assert get(cluster, member).status == 200
+        fill_several_leaves(cluster)
+        member = cluster.leader
+        if finder == "page check":
+            restart_with_hidden_key(cluster, member)
+        else:
+            write_last_key(cluster, member)
+            hide_key(flip(member, b"flipped value"), LAST_KEY.encode())
+            held = hold_repairs(member)
+            assert is_rejected(get(cluster, member, "flipped"))
+            cluster.sleep(10)
+            assert is_rejected(get(cluster, member, LAST_KEY))
+            held.clear()
+        assert_only_hidden_key_fails(cluster, member)
+        member.kill()
+        restart(cluster, member)
+        assert_only_hidden_key_fails(cluster, member)
+
+
+def test_damaged_member_finds_further_damage() -> None:
+    with started(1, page_check_seconds=5.0) as cluster:
+        fill_several_leaves(cluster)
+        write_last_key(cluster, member := cluster.leader)
+        path = flip(member, b"flipped value")
+        assert is_rejected(get(cluster, member, "flipped"))
+        cluster.until(lambda: condition(member) == "damaged")
+        hide_key(path, LAST_KEY.encode())
+        cluster.sleep(7)
+        assert_only_hidden_key_fails(cluster, member)
+
+
+@pytest.mark.parametrize("tree", ["free list", "main", "keys"])
+def test_only_copy_with_a_damaged_root_keeps_running_and_gives_no_wrong_result(tree: str) -> None:
+    with started(1, page_check_seconds=5.0) as cluster:
+        write_last_key(cluster, member := cluster.leader)
+        cluster.sleep(10)
+        path = driver(member).environment.path
+        root = next(page for page in pages_of(path.read_bytes()) if page.tree == tree)
+        Damage(root, "number", ((root.number * PAGESIZE + 4, b"\1"),)).write_to(path)
+        cluster.until(lambda: condition(member) == "damaged")
+        cluster.sleep(10)
+        read = get(cluster, member, "account?consistency=stale")
+        assert read.status == 200 if tree == "free list" else is_rejected(read)
+        assert is_rejected(cluster.call(member, "PUT", "/v1/kv/account", b"x"))
+        assert not driver(member).halted
 
 
 def test_large_file_is_checked_right_after_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -129,3 +193,16 @@ def test_repeated_checks_do_not_add_up_their_growth() -> None:
     limit = scrubber.max_file_bytes(1600, 1600, 10)
     assert limit == scrubber.max_file_bytes(limit, 1600, 10) == 1740
     assert scrubber.max_file_bytes(3000, 1600, 10) == 3000
+
+
+def test_repair_notices_a_wrong_result_whose_replay_needs_the_damaged_page() -> None:
+    with started(1, snapshots=True) as cluster:
+        write_last_key(cluster, member := cluster.leader)
+        hide_key(damaged := driver(member).environment.path, LAST_KEY.encode())
+        create = {"if": [{"key": LAST_KEY, "exists": False}], "then": [{"put": "account", "value": "wrong"}]}
+        assert cluster.call(member, "POST", "/v1/txn", create).json["succeeded"]
+        member.kill()
+        restart(cluster, member)
+        cluster.until(lambda: logged(cluster, "revision_jumped"))
+        assert_repaired(cluster, member, damaged)
+        assert member.node.status().storage.repair_alarm

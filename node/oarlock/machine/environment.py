@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import lmdb
 
@@ -46,6 +46,7 @@ from oarlock.machine.errors import (
     convert_host_errors,
     convert_space_errors,
 )
+from oarlock.machine.fence import NO_FENCE, Fence, FencedEnvironment
 from oarlock.machine.file import meta_page
 from oarlock.machine.file.compact_copy import write_compact_copy
 from oarlock.machine.file.map_size import map_bytes
@@ -93,7 +94,8 @@ class Environment:
         self._pins = [env.begin()] if pinned else []  # This comes first, because opening a tree can write.
         self.machine = machine
         self._own = own = OwnTrees(*(_open_tree(env, name) for name in _OWN_TREES))
-        self._env = env
+        self._env = self._for_reads = self._for_writes = env  # see `set_fence`
+        self.fence = NO_FENCE
         self._page_bytes = env.stat()["psize"]
         with env.begin(write=True) as txn:
             if not applied_metadata.check(txn, own.state, machine.name):
@@ -282,7 +284,7 @@ class Environment:
         else:
             self._before_pending = self._committed
             with convert_space_errors:
-                txn = self._env.begin(write=True)
+                txn = self._for_writes.begin(write=True)
         shared = pending if share else None
         try:
             self._job = ApplyJob(
@@ -305,7 +307,15 @@ class Environment:
 
     def reader(self, view_type: type[Trees] = Trees) -> Reader:
         """Returns a view of the applied state, for one loop iteration (rule 25, short read transactions)."""
-        return Reader(self._env, self.pending, self._named, view_type, self.on_damage)
+        return Reader(self._for_reads, self.pending, self._named, view_type, self.on_damage)
+
+    def set_fence(self, fence: Fence, *, only_reads: bool = False) -> None:
+        """Makes later reads, jobs and maintenance raise RecordDamaged instead of using what `fence` encloses."""
+        fenced = cast("lmdb.Environment", FencedEnvironment(self._env, fence, self._named.with_own))
+        self._for_reads = self.pending.view_source = self._env if fence == NO_FENCE else fenced
+        self._for_writes = self._env if only_reads else self._for_reads
+        self.fence, self.shared = fence, None
+        self.pending.must_commit |= bool(self.pending.entries)  # The next job must not inherit the previous fence.
 
     def is_readable(self) -> bool:
         """Returns False, and reports the damage, if a lost shared transaction cannot be applied again.
@@ -367,9 +377,8 @@ class Environment:
         Closing the environment also closes the view. Raises StateOutOfSpace, like `flush`.
         """
         self.flush()
-        reader = ThreadReader(
-            Trees(begin_reading(self._env), self._named), self._own, self._committed, self._thread_readers.discard
-        )
+        trees = Trees(begin_reading(self._for_reads), self._named)
+        reader = ThreadReader(trees, self._own, self._committed, self._thread_readers.discard)
         self._thread_readers.add(reader)
         return reader
 
@@ -387,7 +396,7 @@ class Environment:
             self._page_loads += 1
         try:
             check_open()
-            with begin_reading(self._env) as txn:
+            with begin_reading(self._for_reads) as txn:
                 interruptible(check_open, read, PinnedTrees(txn, self._named))
         except Exception:
             return False
@@ -424,7 +433,7 @@ class Environment:
                 return False
         self.flush()
         deadline = clock() + budget_seconds
-        with convert_space_errors, self._env.begin(write=True) as txn:
+        with convert_space_errors, self._for_writes.begin(write=True) as txn:
             trees = Trees(txn, self._named)
             self.machine.maintain(trees, lambda: clock() >= deadline, limits)
             return self.machine.maintenance_due(trees, limits)

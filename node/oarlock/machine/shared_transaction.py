@@ -44,7 +44,7 @@ class SharedTransaction:
         self.entries: list[Entry] = []
         self.must_commit = False  # whether the transaction must commit before the next job starts
         self.readers = 0
-        self._env, self._replay = env, replay
+        self.view_source, self._replay = env, replay
         self._txn: Transaction | None = None
         self._view: Transaction | None = None
         self._commands = self._bytes = 0
@@ -92,7 +92,7 @@ class SharedTransaction:
         """
         if self._view is None:
             self.restore()
-            self._view = self._env.begin(None, self._txn)
+            self._view = self.view_source.begin(None, self._txn)
         self.readers += 1
         view: Transaction = weakref.proxy(self._view)
         return view

@@ -207,6 +207,7 @@ class LocalData:
         self.note_can_serve()
         if integrity.damaged:
             self.repair.start()
+            self.scrubber.locate()
         loop.call_soon(self.scrubber.save)
         loop.call_soon(self._callbacks.integrity_changed)  # The request that found the damage is still running.
 

@@ -105,6 +105,7 @@ async def enter(phase, leader, member, monkeypatch) -> None:
         driver = member.node.driver
         monkeypatch.setattr(driver.data.repair, "start", lambda: None)
         driver.state.integrity.stall(StateDamaged("a test"))
+        await eventually(lambda: not driver.state.integrity.is_locating)
         driver.state.integrity.set_repairable(phase is Phase.REPAIRING)
     await member.reach(phase)
 

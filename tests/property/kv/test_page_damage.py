@@ -1,5 +1,7 @@
 """Rule 50 (record checks): a damaged page changes no result, or gives an error, or is found by the page check.
 
+Once the damaged pages are fenced (rule 51, damage never spreads), only right results and errors remain.
+
 Each trial runs in a forked process, because LMDB can crash on a damaged page.
 """
 
@@ -11,7 +13,7 @@ import random
 import resource
 import signal
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from itertools import product
 from mmap import PAGESIZE
@@ -20,14 +22,14 @@ from typing import NamedTuple
 
 import lmdb
 import pytest
-from tests.property.kv.test_bit_flips import COMMANDS, READS, fill
-from tests.support.disk.page_damage import Damage, damages_of
+from tests.property.kv.damaged_store import COMMANDS, READS, fill
+from tests.support.disk.page_damage import Damage, damages_of, nodes_of, pages_of
 from tests.support.record_damage import overwrite, raw_records, scrub
 from tests.support.state_machine_driver import WALL_MS, Driver, apply, never
 
 from oarlock import Machine, Table, command
 from oarlock.base import system
-from oarlock.kv import KvMachine, encode_put, list_page
+from oarlock.kv import KvMachine, encode_compact, encode_put, get, list_page
 from oarlock.kv.commands import Enter, GrantLease, encode
 from oarlock.kv.reads import history
 from oarlock.kv.reads.key_count import stored_key_count
@@ -37,6 +39,7 @@ from oarlock.machine import (
     Batch,
     Command,
     Environment,
+    RecordDamaged,
     StateMachine,
     Trees,
     encode_batch,
@@ -44,7 +47,9 @@ from oarlock.machine import (
     state_records,
 )
 from oarlock.machine.errors import DAMAGE_ERRORS, WrongState
+from oarlock.machine.fence import NO_FENCE, TOTAL_FENCE, Fence
 from oarlock.machine.file.meta_page import UnknownLayout
+from oarlock.machine.integrity import damaged_ranges
 from oarlock.machine.integrity.verify import Check, run_check
 from oarlock.machine.records import RecordTree
 from oarlock.machine.state_records import FORMAT_KEY, MACHINE_KEY, STATE
@@ -102,6 +107,8 @@ def key_value_store(directory: Path) -> Store:
             if lease in (38, 39, 128):
                 versions.append(driver.path.read_bytes())
         reads = [*READS, stored_key_count, partial(list_page, prefix=b"n/", keys_only=True), *record_reads(environment)]
+        reads += [partial(list_page, prefix=b"n/%02d" % number, count_only=True) for number in range(6)]
+        reads += [partial(get, key=b"n/%03d" % number) for number in range(52)]
         return Store(KvMachine(), environment.state_hash, [*versions, driver.path.read_bytes()], reads, COMMANDS)
 
 
@@ -199,6 +206,36 @@ def trial(path: Path, store: Store, expected: list[object], damage: Damage, *, i
         yield "found after writes"
 
 
+def fence_of(environment: Environment) -> Fence:
+    """Locates the damage as the scrubber does."""
+    try:
+        check = Check(os.fsencode(environment.path), environment.first_pages(), records=False, locates=True)
+    except DAMAGE_ERRORS:
+        return TOTAL_FENCE
+    return run_check(check, environment.machine).fence
+
+
+def fenced_trial(path: Path, store: Store, expected: list[object], damage: Damage) -> Iterator[str]:
+    """Yields each way in which the fence has failed to contain damage that the page check finds."""
+    path.write_bytes(store.versions[-1])
+    environment = Environment.open(path, store.machine)
+    damage.write_to(path)
+    if not is_found(environment, with_records=False):
+        return
+    environment.set_fence(fence := fence_of(environment))
+    if fence == NO_FENCE:
+        yield "not located"
+    if fence.is_total:
+        yield "total"
+    for number, (actual, wanted) in enumerate(zip(observe(environment, store), expected, strict=False)):
+        is_pin = number == len(store.reads)  # A checkpoint ignores the fence, and gives no result to a client.
+        if actual not in (wanted, ERROR) and not is_pin:
+            yield f"wrong result {number}"
+    # A page with a transaction ID from the future has intact content, and becomes valid when that ID is reached.
+    if fence_of(environment) != fence and damage.what != "transaction":
+        yield "different after writes"
+
+
 def in_child(events: Iterator[str]) -> set[str]:
     """Returns the events. A fatal signal or an endless loop adds the event `crash`."""
     reading, writing = os.pipe()
@@ -238,19 +275,27 @@ def store(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
     return request.param(tmp_path_factory.mktemp("store"))
 
 
-def run_trials(path: Path, store: Store, trials: list[tuple[Damage, bool]]) -> set[str]:
-    """Checks the events of each trial, and returns all of them."""
+def run_trials(path: Path, store: Store, trials: list[tuple[Damage, bool]], fenced: set[str]) -> set[str]:
+    """Checks the events of each trial, and returns all of them. An event in `fenced` repeats it with a fence."""
     path.write_bytes(store.versions[-1])
     with closing(Environment.open(path, store.machine)) as environment:
         expected = list(observe(environment, store))
         assert ERROR not in expected
         assert not is_found(environment, with_records=True)
-    failures, all_events = [], set[str]()
+        assert fence_of(environment) == NO_FENCE
+    failures, all_events, repeated = [], set[str](), set[Damage]()
     for damage, is_running in trials:
         events = in_child(trial(path, store, expected, damage, is_running=is_running))
         all_events |= events
         if not is_acceptable(damage, events):
             failures.append(f"{damage}, {'running' if is_running else 'stopped'}: {sorted(events)}")
+        if events & fenced:
+            repeated.add(damage)
+    for damage in sorted(repeated):
+        events = in_child(fenced_trial(path, store, expected, damage))
+        # A checkpoint reads the meta page and the main tree despite a total fence, so LMDB can still crash.
+        if events - ({"total", "crash"} if "total" in events else set()):
+            failures.append(f"{damage}, fenced: {sorted(events)}")
     assert not failures, "\n".join(failures)
     return all_events
 
@@ -265,7 +310,7 @@ def trials_of(store: Store, rng: random.Random) -> list[tuple[Damage, bool]]:
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", range(4))
 def test_every_damage_to_every_kind_of_page_of_every_tree(tmp_path: Path, store: Store, seed: int) -> None:
-    run_trials(tmp_path / "state", store, trials_of(store, random.Random(seed)))
+    run_trials(tmp_path / "state", store, trials_of(store, random.Random(seed)), {"found"})
 
 
 @pytest.mark.parametrize("store", [key_value_store], ids=["keys"], indirect=True)
@@ -282,4 +327,41 @@ def test_damaged_page_gives_right_results_or_errors_or_is_found(tmp_path: Path, 
     added = [
         (damage, True) for damage, is_running in trials if is_running and (damage.page.tree, damage.what) in central
     ]
-    assert run_trials(tmp_path / "state", store, [*chosen, *added]) >= {"wrong", "error", "found"}
+    assert run_trials(tmp_path / "state", store, [*chosen, *added], {"wrong", "crash"}) >= {"wrong", "error", "found"}
+
+
+@pytest.mark.parametrize("leaves", [(0,), (9,), (-1,), (3, 8, 13)], ids=str)
+def test_damaged_leaves_leave_most_keys_usable(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, leaves: tuple[int, ...]
+) -> None:
+    monkeypatch.setattr(damaged_ranges, "MAX_RANGES", 2)
+    keys = [b"%04d" % number + b"x" * 100 for number in range(600)]
+    with closing(Driver(tmp_path / "state", KvMachine())) as driver:
+        environment = driver.environment
+        driver.commands(*(encode_put(key, key) for key in keys))
+        file = driver.path.read_bytes()
+        pages, hidden = [page for page in pages_of(file) if page[:2] == ("keys", "leaf")], set()
+        for page in (pages[leaf] for leaf in leaves):
+            hidden |= {node.key[: len(keys[0])] for node in nodes_of(file, page.number)}
+            Damage(page, "zeroed", ((page.number * PAGESIZE, bytes(PAGESIZE)),)).write_to(driver.path)
+        environment.set_fence(fence := fence_of(environment))
+        assert len(fence.ranges["keys"]) == min(2, len(leaves))
+        readable, written = [], []
+        for key in keys:
+            with suppress(RecordDamaged), environment.reader() as trees:
+                assert get(trees, key).value == key
+                readable.append(key)
+        for key in keys[::5]:
+            with suppress(RecordDamaged):
+                driver.commands(encode_put(key, b"new"))
+                written.append(key)
+        assert hidden.isdisjoint(readable + written)
+        assert min(len(readable), 5 * len(written)) > len(keys) * (0.8 if len(leaves) == 1 else 0.4)
+        with pytest.raises(RecordDamaged), environment.reader() as trees:
+            list_page(trees, count_only=True)
+        with pytest.raises(RecordDamaged), environment.thread_reader() as reader:
+            get(reader.trees, min(hidden))
+        driver.commands(encode_compact(environment.revision))
+        with pytest.raises(RecordDamaged):  # A deletion could make LMDB rebalance the damaged page.
+            driver.maintain()
+        assert fence_of(environment) == fence

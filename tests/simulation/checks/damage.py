@@ -22,6 +22,7 @@ from tests.simulation.infrastructure.scheduler import World
 from oarlock.machine import Trees
 from oarlock.machine.checksums import SPLIT, WHOLE
 from oarlock.machine.environment import Environment
+from oarlock.machine.fence import NO_FENCE
 from oarlock.machine.integrity.verify import Check, run_check
 from oarlock.machine.tree_handles import with_own_trees
 
@@ -57,6 +58,8 @@ class Damage:
         """Flips a bit of a random record, also in the pages of the checkpoint. The state must be flushed."""
         rng, state = self._world.rng, process.state
         assert state is not None
+        if state.fence != NO_FENCE:  # Its records cannot be listed.
+            return False
         records = [record for record in records_of(state) if record.data[:3] in (WHOLE, SPLIT)]
         if not records:
             return False

@@ -116,18 +116,20 @@ class _PageVerifier(_Verifier):
         return None if value is None else value[:dsize]
 
 
-class _WorkingFileVerifier(_PageVerifier):
+class WorkingFileVerifier(_PageVerifier):
     """Checks a member's state file, which, unlike a compact copy, has a free list and may have restored meta pages."""
 
     meta_pages = b""
     free_list_only = False
+    reads_extents = False  # whether the headers of overflow pages are read even in an open file
 
     def _accept_extent(self, ctx: Any, buf: bytes, offset: int, size: int) -> bool:
-        return not self.meta_pages and super()._accept_extent(ctx, buf, offset, size)  # See `_bigdata`.
+        is_read = self.reads_extents or not self.meta_pages  # See `_bigdata`.
+        return is_read and super()._accept_extent(ctx, buf, offset, size)
 
     def _bigdata(self, ctx: Any, pgno: int, i: int, buf: bytes, doff: int, dsize: int, want_bytes: bool) -> Any:
         """In an open file, counts the pages of a value without reading them, so that the transaction stays short."""
-        if self.meta_pages and not want_bytes and doff + _EXTENT.size <= self.psize:
+        if self.meta_pages and not (want_bytes or self.reads_extents) and doff + _EXTENT.size <= self.psize:
             first, _, count = _EXTENT.unpack_from(buf, doff)
             if dsize <= count * self.psize - self.hdrsz and first + count <= self.next_pgno:
                 for page in range(first, first + count):
@@ -165,9 +167,9 @@ def page_problems(path: Path, meta_pages: bytes | None = None, *, free_list_only
     two pages as they were at the start of a read transaction, which must stay open during the check.
     """
     with path.open("rb") as file:
-        kind = _PageVerifier if meta_pages is None else _WorkingFileVerifier
+        kind = _PageVerifier if meta_pages is None else WorkingFileVerifier
         verifier = kind(file, path.stat().st_size)  # type: ignore[no-untyped-call]
-        if isinstance(verifier, _WorkingFileVerifier) and meta_pages:
+        if isinstance(verifier, WorkingFileVerifier) and meta_pages:
             verifier.meta_pages, verifier.free_list_only = meta_pages, free_list_only
         problems: list[str] = verifier.verify()  # type: ignore[no-untyped-call]
     return problems

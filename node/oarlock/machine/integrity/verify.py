@@ -34,7 +34,9 @@ from oarlock.machine.errors import (
     convert_space_errors,
     damage_reason,
 )
+from oarlock.machine.fence import NO_FENCE, Fence
 from oarlock.machine.file.read_ahead import bounded_read_ahead
+from oarlock.machine.integrity.damaged_ranges import find_fence
 from oarlock.machine.integrity.page_check import page_problems
 from oarlock.machine.interface import ContentSummary, Inspector, StateSummary, Tree, Trees
 from oarlock.machine.tree_check import check_trees
@@ -74,13 +76,15 @@ class StateReport(NamedTuple):
 class Check(msgspec.Struct, frozen=True):
     """A request to verify one of a member's files. For `meta_pages`, see `page_problems`.
 
-    `records` must be False while the file can change, because they are read without a lock.
+    `records` must be False while the file can change, because they are read without a lock. With `locates`, the pages
+    of an open file are checked, and the verdict has a `fence`.
     """
 
     path: bytes
     meta_pages: bytes | None = None
     records: bool = True
     free_list_only: bool = False
+    locates: bool = False
 
 
 class Verdict(msgspec.Struct, frozen=True):
@@ -94,6 +98,7 @@ class Verdict(msgspec.Struct, frozen=True):
     why: str = ""
     index: int = 0
     state_hash: str = ""
+    fence: Fence = NO_FENCE
 
 
 def verdict_of(error: Exception, describe_damage: Callable[[Exception], str] = damage_reason) -> Verdict:
@@ -109,6 +114,9 @@ def run_check(check: Check, machine: Inspector) -> Verdict:
     """Verifies a file. Unlike `inspect`, this accepts an empty state and runs no code of a custom state machine."""
     path = Path(os.fsdecode(check.path))
     try:
+        if check.locates:
+            fence = find_fence(path, check.meta_pages or b"")
+            return Verdict("intact") if fence == NO_FENCE else Verdict("damaged", "a page is damaged", fence=fence)
         _check_pages(path, check.meta_pages, free_list_only=check.free_list_only)
         if not check.records:
             return Verdict("intact")

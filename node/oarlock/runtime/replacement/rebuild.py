@@ -13,6 +13,7 @@ from pathlib import Path
 
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateDamaged
+from oarlock.machine.fence import NO_FENCE
 from oarlock.raft.types import NodeId
 from oarlock.runtime.clients.client_lifecycle import STREAM_END_SECONDS
 from oarlock.runtime.context import Context
@@ -85,8 +86,18 @@ class Rebuild(StateSource):
 
     async def _wait_until_applied(self, index: int) -> None:
         """Waits until the damaged state has applied the entry at `index`, or cannot continue."""
-        while self._replica.applied_index < index:
-            if self._state.integrity.is_stalled or self._state.applying_blocked or self._context.halted:
+        state = self._state
+        await self._wait_for_applier(index)
+        is_fenced = state.environment.fence != NO_FENCE and not state.integrity.is_locating
+        is_stalled = state.applier.is_stalled and self._replica.applied_index < index
+        if is_fenced and is_stalled and not state.integrity.is_unusable:
+            with state.applying_across_fence():
+                await self._wait_for_applier(index)
+
+    async def _wait_for_applier(self, index: int) -> None:
+        state = self._state
+        while self._replica.applied_index < index and not self._context.halted:
+            if (state.applier.is_stalled and not state.integrity.is_locating) or state.applying_blocked:
                 return
             await asyncio.sleep(POLL_SECONDS)
 

@@ -128,6 +128,15 @@ class Applier:
             while isinstance(self._queue[0], list):
                 self._queue.popleft()
 
+    @property
+    def is_stalled(self) -> bool:
+        return self._is_stalled
+
+    def retry(self) -> None:
+        """Ends a stall, and tries the next entry again."""
+        self._is_stalled = False
+        self.resume()
+
     def marker_durable(self) -> None:
         """Allows the next queued snapshot to replace the state.
 

@@ -2,6 +2,7 @@
 
 A damaged member keeps voting and acknowledging entries. What else it does depends on the flags of `Integrity`:
 
+    locating                    It neither reads nor changes its state, until it knows which pages are damaged.
     repairable                  It serves no client, and avoids leading, until the state is replaced.
     not repairable              It serves every request that does not touch the damage.
     not repairable, stalled     It cannot apply the next entry, so it serves only stale reads.
@@ -23,6 +24,7 @@ class Integrity:
         self._metrics, self._on_change = metrics, on_change
         self.damaged = ""  # why the current state is damaged; the text can name a key, so it is only for the log
         self.is_repairable = self.is_stalled = self.is_unusable = False
+        self.is_locating = False  # A state counts as repairable while this is set.
         self.has_diverged = False  # whether the other members have shown that the damage changed results
 
     @property
@@ -48,9 +50,13 @@ class Integrity:
     def report(self, error: BaseException) -> None:
         """Records that the current state is damaged, which starts a repair."""
         if not self.damaged:
-            self.damaged, self.is_repairable = damage_reason(error) or type(error).__name__, True
+            self.damaged = damage_reason(error) or type(error).__name__
             log.error("state_damaged", why=self.damaged, remedy="check this host's disk and memory")
-            self._on_change()
+            self.start_locating()
+
+    def start_locating(self) -> None:
+        self.is_locating = self.is_repairable = True
+        self._on_change()
 
     def stall(self, error: BaseException, *, is_unusable: bool = False) -> None:
         """Reports damage that prevents applying entries. An unusable state must not be read either."""
@@ -60,7 +66,7 @@ class Integrity:
             self._on_change()
 
     def set_repairable(self, is_repairable: bool) -> None:
-        if self.damaged and is_repairable != self.is_repairable:
+        if self.damaged and not self.is_locating and is_repairable != self.is_repairable:
             self.is_repairable = is_repairable
             if not is_repairable:
                 log.error(
@@ -74,7 +80,7 @@ class Integrity:
         """Forgets earlier damage, because the state at the applied index `index` is verified."""
         if self.damaged:
             self.damaged, self.is_repairable, self.is_stalled, self.is_unusable = "", False, False, False
-            self.has_diverged = False
+            self.has_diverged = self.is_locating = False
             self._metrics.state_repairs += 1
             log.warning("state_repaired", index=index)
             self._on_change()

@@ -5,6 +5,9 @@ then reads the records in short steps on the event loop. The position is stored,
 
 Reads cannot detect all damage to a page (safety rule 50, record checks). The page check therefore also runs on its own,
 at each start and then often, even during a pass. Only one page check runs at a time.
+
+However damage is found, a page check then locates the damaged pages, and the state is not used until it has finished.
+Its result is not stored, because a start finds it again.
 """
 
 from __future__ import annotations
@@ -19,6 +22,7 @@ from msgspec.structs import replace
 from oarlock.base.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import DAMAGE_ERRORS, StateDamaged
+from oarlock.machine.fence import TOTAL_FENCE, Fence
 from oarlock.machine.integrity.scrub import Scrub
 from oarlock.machine.integrity.verify import Check, run_check
 from oarlock.runtime.clients.cold_reads import FaultBudget
@@ -42,6 +46,7 @@ MAX_PAGE_CHECK_SHARE = 0.01  # of the elapsed time, which limits both the CPU ti
 PIN_INTERVALS = 4
 PIN_SHARE = 1 / 16
 POLL_SECONDS = 0.1
+LOCATE_RETRY_SECONDS = 5.0
 SAVE_SECONDS = 5.0  # the interval at which the position is stored
 
 
@@ -99,6 +104,7 @@ class Scrubber:
         self._saving: asyncio.Task[None] | None = None
         self._saved_at = self._not_before = context.now()
         self._page_check: asyncio.Task[None] | None = None
+        self._locating: asyncio.Task[None] | None = None
         self._page_lock = asyncio.Lock()
         self._page_pause = context.settings.tuning.page_check_seconds
         self._pages_due_at = context.now() + (self._page_pause if _is_checked_at_startup(state.environment) else 0)
@@ -132,11 +138,16 @@ class Scrubber:
             return
         if self._is_pass_due:
             self._pass = context.loop.create_task(self._run_pass(self._state.environment))
-        elif context.now() >= self._pages_due_at and not integrity.damaged and not self._page_lock.locked():
+        elif context.now() >= self._pages_due_at and not self._page_lock.locked():
             self._page_check = context.loop.create_task(self._run_page_check(self._state.environment))
 
+    def locate(self) -> None:
+        """Starts to locate the damaged pages, if the state is waiting for that."""
+        if self._state.integrity.is_locating and (self._locating is None or self._locating.done()):
+            self._locating = self._context.loop.create_task(self._run_locating())
+
     async def close(self) -> None:
-        checks = [task for task in (self._pass, self._page_check) if task is not None]
+        checks = [task for task in (self._pass, self._page_check, self._locating) if task is not None]
         for task in checks:
             task.cancel()
         await asyncio.gather(*filter(None, (*checks, self._saving)), return_exceptions=True)
@@ -268,7 +279,8 @@ class Scrubber:
         if not self._may_continue(environment):
             return False
         with environment.thread_reader() as pin:  # LMDB must not reuse the pages that the child is reading.
-            check = Check(os.fsencode(environment.path), environment.first_pages(), False, free_list_only)
+            locates = bool(self._state.integrity.damaged) and not free_list_only
+            check = Check(os.fsencode(environment.path), environment.first_pages(), False, free_list_only, locates)
             interval = context.settings.tuning.checkpoint_bytes
             limit = max_file_bytes(environment.write_position[1], environment.page_usage().copy, interval)
             task = asyncio.ensure_future(context.host.verify(check, context.machine, False))
@@ -280,6 +292,9 @@ class Scrubber:
             finally:
                 task.cancel()
             verdict = task.result()
+            is_news = locates and verdict.kind != "unchecked" and verdict.fence != environment.fence
+            if is_news and self._may_continue(environment) and self._state.integrity.damaged:
+                self._state.integrity.start_locating()
             if verdict.kind == "damaged" and not pin.closed:
                 raise StateDamaged(verdict.why)
             return verdict.kind == "intact"
@@ -304,6 +319,37 @@ class Scrubber:
         finally:
             environment.handles.report_writes_to(None)
         return False
+
+    # -- locating damage --------------------------------------------------------------------------------------------
+
+    async def _run_locating(self) -> None:
+        state = self._state
+        while state.integrity.is_locating and not self._context.halted:
+            environment = state.environment
+            if environment.is_applying:
+                await asyncio.sleep(POLL_SECONDS)
+                continue
+            try:
+                fence = await self._find_fence(environment)
+            except Exception as error:
+                log.warning("scrub_failed", why=repr(error))
+                await asyncio.sleep(LOCATE_RETRY_SECONDS)
+                continue
+            if environment is state.environment and state.integrity.is_locating:
+                state.end_locating(fence)
+
+    async def _find_fence(self, environment: Environment) -> Fence:
+        """Needs no read transaction, because nothing writes to a state while its damage is being located."""
+        context = self._context
+        try:
+            environment.flush()
+            check = Check(os.fsencode(environment.path), environment.first_pages(), records=False, locates=True)
+        except (FileNotFoundError, *DAMAGE_ERRORS):
+            return TOTAL_FENCE
+        verdict = await context.host.verify(check, context.machine, True)
+        if verdict.kind == "unchecked":
+            raise OSError(verdict.why)
+        return verdict.fence if await self._is_current_file(environment) else TOTAL_FENCE
 
 
 def store_record(directory: DataDirectory, record: IntegrityRecord) -> None:

@@ -10,7 +10,8 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -20,6 +21,7 @@ from oarlock.base.event_logging import log
 from oarlock.machine.command import Result
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateDamaged
+from oarlock.machine.fence import NO_FENCE, TOTAL_FENCE, Fence
 from oarlock.machine.integrity.verify import Check
 from oarlock.machine.interface import MaintenanceLimits
 from oarlock.raft.types import Entry, SnapshotMeta
@@ -78,7 +80,7 @@ class StateFile:
             on_failure=context.fail,
             on_damage=self.integrity.stall,
             may_share=lambda: not is_read_by_threads and not replica.reports.low_on_space,
-            is_held=self.checkpoints.is_behind,
+            is_held=self._is_held,
         )
         self._observe_reads()
 
@@ -153,6 +155,32 @@ class StateFile:
         if source is not None:
             self.mark_verified(source)
 
+    def end_locating(self, fence: Fence) -> None:
+        """Allows the use of everything outside `fence`, which must describe the current file's last transaction."""
+        self.environment.set_fence(fence)
+        self.integrity.is_locating = False
+        if fence.is_read_only:
+            self.integrity.stall(StateDamaged(self.integrity.damaged))
+        self.applier.resume()
+
+    @contextmanager
+    def applying_across_fence(self) -> Iterator[None]:
+        """Lets a stalled state apply entries to damaged pages, so that a repair can compare the results.
+
+        The results can be wrong, so nothing may read the state from now on.
+        """
+        environment = self.environment
+        environment.set_fence(TOTAL_FENCE, only_reads=True)
+        self.applier.retry()
+        try:
+            yield
+        finally:
+            if environment is self.environment:
+                self.integrity.stall(StateDamaged(self.integrity.damaged), is_unusable=True)
+
+    def _is_held(self) -> bool:
+        return self.integrity.is_locating or self.checkpoints.is_behind()
+
     def _observe_reads(self) -> None:
         self.environment.on_damage = partial(self._on_damaged_read, ref(self.environment))
 
@@ -162,6 +190,8 @@ class StateFile:
         return DamagedState()
 
     def _on_integrity_changed(self) -> None:
+        if self.integrity.is_locating or not self.integrity.damaged:
+            self.environment.set_fence(TOTAL_FENCE if self.integrity.is_locating else NO_FENCE)
         if not self._context.halted:
             if self.integrity.is_stalled:
                 self.applier.stall()

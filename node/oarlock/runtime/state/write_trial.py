@@ -39,7 +39,8 @@ async def passes_trial(context: Context, replica: Replica, state: StateFile, con
     """
     core, term, integrity = replica.core, replica.core.term, state.integrity
     while core.role is Role.LEADER and core.term == term and (integrity.is_repairable or not integrity.is_stalled):
-        if state.environment.applied.index == core.last_index:
+        is_usable = not state.environment.fence.is_total
+        if is_usable and state.environment.applied.index == core.last_index:
             async with state.applier.paused():
                 if (last := state.environment.applied.index) == core.last_index:
                     numbered = enumerate(contents, last + 1)

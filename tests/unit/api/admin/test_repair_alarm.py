@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from tests.support.in_process_member import running_member
+from tests.support.waiting import async_wait_until
 
 from oarlock.machine.errors import StateDamaged
 from oarlock.runtime.state.result_check import raise_alarm
@@ -45,6 +46,7 @@ async def test_damage_is_listed_and_fails_probes_only_during_a_repair(
         client, driver = member.client, member.node.driver
         monkeypatch.setattr(driver.data.repair, "start", lambda: None)
         driver.state.integrity.report(StateDamaged("a flipped bit"))
+        await async_wait_until(lambda: not driver.state.integrity.is_locating)
         driver.state.integrity.set_repairable(is_repairable)
         (listed,) = (await client.post(ALARM, json={})).json()["alarms"]
         assert listed["alarm"] == "CORRUPT"
