@@ -128,6 +128,19 @@ async def test_the_header_and_the_title_show_only_a_current_health(console: Cons
     await expect(page).to_have_title("Status unknown · Locks · Oarlock")
 
 
+async def test_the_title_forgets_the_health_while_the_console_waits_for_a_token(
+    console: Console, secured_store: Served
+) -> None:
+    console.allow_statuses(401)
+    await console.page.clock.install()
+    page = await console.open(secured_store.url, "locks", token=await secured_store.create_token("title", read=["a/"]))
+    await expect(page).to_have_title("Healthy · Locks · Oarlock")
+    (await secured_store.http.delete("/v1/tokens/title")).raise_for_status()
+    await expect(page.get_by_role("dialog", name="Sign in")).to_be_visible()
+    await page.clock.fast_forward(10_000)
+    await expect(page).to_have_title("Checking… · Locks · Oarlock")
+
+
 async def test_a_tab_that_was_hidden_does_not_show_its_old_verdict_as_current(console: Console, store: Served) -> None:
     await console.page.route("**/v1/overview?after=*", lambda _: None)  # The next overview never arrives.
     page = await console.open(store.url)

@@ -7,10 +7,13 @@ import { followOverview } from "../views/overview/feed.js";
 import { TONES } from "../views/overview/model.js";
 import { setTitle } from "./title.js";
 
+const OUTDATED_MS = 10_000; // No request ends while the console waits for a new token, for example.
+
 /** @param {HTMLElement} root */
 export function showHealth(root) {
   const link = h("a", { href: href("overview") });
   replace(root, link);
+  let expiry = 0;
 
   /**
    * @param {import("../lib/widgets.js").Tone} tone
@@ -22,6 +25,8 @@ export function showHealth(root) {
     link.title = text;
     update(link, summary);
     setTitle({ health: document.hidden ? "" : summary });
+    clearTimeout(expiry);
+    if (tone !== "neutral") expiry = setTimeout(forget, OUTDATED_MS);
   }
 
   /** A hidden tab receives no overviews, so neither its title nor its header may keep the last verdict. */
