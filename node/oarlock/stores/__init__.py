@@ -5,6 +5,6 @@ implementation for a path or an `s3://` URL. Only `Bucket` needs the optional pa
 on demand. A member's own data directory belongs to `oarlock.storage` instead.
 
 Invariants:
-* An object appears under its final name only when it is complete and durable, and it is never overwritten.
+* An object appears under its final name only when it is complete and durable. Only `replace` overwrites it.
 * Data is streamed, so a snapshot is never held in memory in full.
 """

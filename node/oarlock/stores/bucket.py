@@ -9,7 +9,7 @@ import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any, Literal
 
 import obstore
 from obstore.exceptions import AlreadyExistsError, BaseError
@@ -18,35 +18,26 @@ from obstore.store import S3Store
 from oarlock.stores.interface import (
     PART_BYTES,
     ChecksumsRejected,
-    NoCredentials,
     ObjectExists,
     StoreError,
 )
-
-if TYPE_CHECKING:
-    from obstore.store import ClientConfig
+from oarlock.stores.s3_client import BucketSettings, create_s3_client
 
 MAX_PARTS = 9_000  # S3 allows at most 10,000.
 PAGE_KEYS = 1000  # the number of keys in a full page of an S3 listing
 ABORT_SECONDS = 20.0  # less than the grace period of the Job's Pod
-IDENTITIES = (
-    ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),
-    ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),  # IAM roles for service accounts
-    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),  # EKS Pod Identity
-)
-
 MAX_ERROR_CHARACTERS = 500
+_CHECKSUMS: dict[str, Any] = {"checksum_algorithm": "SHA256"}
+_NO_RETRIES: dict[str, Any] = {"retry_config": {"max_retries": 0}}
 
 
-@dataclass(frozen=True, slots=True)
-class BucketSettings:
-    bucket: str
-    prefix: str = ""
-    endpoint: str | None = None  # None means Amazon S3.
-    region: str = "us-east-1"
-    checksums: bool = True
-    virtual_hosted_style: bool = False
-    ca_certificate: bytes | None = None  # in PEM format
+@dataclass(slots=True)
+class _Features:
+    """What the store accepts. Subdirectories share this object, so no rejected header is sent again."""
+
+    checksums: bool
+    conditional_writes: bool = True
+    is_confirmed: bool = False  # whether an object has been created with these features
 
 
 class Bucket:
@@ -56,14 +47,19 @@ class Bucket:
         self._bucket = destination.bucket
         self._prefix = "/".join(filter(None, (destination.prefix.strip("/"), directory)))
         self.location = f"s3://{destination.bucket}/{self._prefix}"
-        self._store = create_s3_client(destination, environment)
-        self._writers = [self._store]  # Subdirectories share this list, so they all stop sending rejected checksums.
-        if destination.checksums:
-            self._writers.append(create_s3_client(destination, environment, checksum_algorithm="SHA256"))
+        self._features = _Features(destination.checksums)
+        self._clients = {
+            (checksums, retries): create_s3_client(
+                destination, environment, **(_CHECKSUMS if checksums else {}), **({} if retries else _NO_RETRIES)
+            )
+            for checksums in {False, destination.checksums}
+            for retries in (False, True)
+        }
+        self._store = self._clients[False, True]
 
     @property
     def _writer(self) -> S3Store:
-        return self._writers[-1]
+        return self._clients[self._features.checksums, True]
 
     def below(self, directory: str) -> Bucket:
         """Returns the store for a subdirectory. It shares this store's connections."""
@@ -104,8 +100,8 @@ class Bucket:
 
         Later uploads then omit the checksums.
         """
-        if self._writer is not self._store and _parse_error(error).rejects("checksum"):
-            self._writers.pop()
+        if self._features.checksums and _parse_error(error).rejects("checksum"):
+            self._features.checksums = self._features.is_confirmed = False
             raise ChecksumsRejected(str(self._convert_error(error))) from error
 
     async def create(self, name: str, data: bytes) -> None:
@@ -117,11 +113,15 @@ class Bucket:
             raise ObjectExists(f"{self.location}/{name} already exists")
         try:
             try:
-                await obstore.put_async(self._writer, self._key(name), data, mode="create")
+                await self._put(name, data, "create" if self._features.conditional_writes else "overwrite")
             except BaseError as error:
-                if not _parse_error(error).rejects("if-none-match", "conditional"):
+                if not self._features.conditional_writes or not _parse_error(error).rejects(
+                    "if-none-match", "conditional"
+                ):
                     raise
-                await obstore.put_async(self._writer, self._key(name), data)
+                await self._put(name, data, "overwrite")
+                self._features.conditional_writes = False
+            self._features.is_confirmed = True
         except AlreadyExistsError as error:
             # obstore raises this for every HTTP 409, which S3 also sends for a conflict that stored nothing.
             if await self.size(name) is None:
@@ -130,6 +130,26 @@ class Bucket:
         except (BaseError, OSError) as error:
             self._check_checksums(error)
             raise self._convert_error(error) from error
+
+    async def replace(self, name: str, data: bytes) -> None:
+        try:
+            await self._put(name, data, "overwrite")
+        except (BaseError, OSError) as error:
+            self._check_checksums(error)
+            raise self._convert_error(error) from error
+
+    async def _put(self, name: str, data: bytes, mode: Literal["create", "overwrite"]) -> None:
+        """obstore repeats a request ten times after HTTP 501, so unconfirmed features are first tried without that."""
+        if not self._features.is_confirmed:
+            try:
+                await obstore.put_async(
+                    self._clients[self._features.checksums, False], self._key(name), data, mode=mode
+                )
+                return
+            except BaseError as error:
+                if not _parse_error(error).is_transient:
+                    raise
+        await obstore.put_async(self._writer, self._key(name), data, mode=mode)
 
     async def size(self, name: str) -> int | None:
         """Returns the object's size.
@@ -206,42 +226,6 @@ class Bucket:
         return StoreError(f"{self.location}: {_parse_error(error)}")
 
 
-def create_s3_client(destination: BucketSettings, environment: Mapping[str, str], **settings: Any) -> S3Store:
-    """Returns an S3 client.
-
-    Raises StoreError if there is no complete set of credentials. Without this check, obstore would fall back to the
-    cloud identity of the host.
-    """
-    # The values of a Secret often end in a newline.
-    given = {name: value.strip() for name, value in environment.items() if value.strip()}
-    identity = next((names for names in IDENTITIES if all(name in given for name in names)), None)
-    if identity is None:
-        raise NoCredentials("there are no S3 credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
-    for name in ("AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN"):  # obstore panics if the value is invalid in a header.
-        if not given.get(name, "").isprintable():
-            raise StoreError(f"{name} contains a line break or another control character: correct its value")
-    settings |= {name.lower(): given[name] for name in (*identity, "AWS_SESSION_TOKEN") if name in given}
-    options: ClientConfig = {"allow_http": True, "timeout": "10min", "connect_timeout": "10s"}
-    if destination.ca_certificate is not None:
-        options["root_certificate"] = destination.ca_certificate
-    if destination.endpoint is not None:
-        host = f"://{destination.bucket}." if destination.virtual_hosted_style else "://"
-        settings["endpoint"] = destination.endpoint.replace("://", host, 1)
-    try:
-        return S3Store(
-            destination.bucket,
-            region=destination.region,
-            client_options=options,
-            disable_bulk_delete=True,
-            virtual_hosted_style_request=destination.virtual_hosted_style,
-            **settings,
-        )
-    except (BaseError, ValueError) as error:
-        raise StoreError(
-            f"the settings for the bucket {destination.bucket} are not valid: {_parse_error(error)}"
-        ) from error
-
-
 class _Interruptible:
     """An iterator over chunks that fails as soon as it is interrupted, even while it waits for the next chunk."""
 
@@ -290,6 +274,10 @@ class S3Error:
         404 for an unknown access key ID.
         """
         return self.status == 404 and self.code in ("", "NoSuchKey", "NotFound")
+
+    @property
+    def is_transient(self) -> bool:
+        return self.status in (0, 408, 429, 500, 502, 503, 504)
 
     def rejects(self, *feature: str) -> bool:
         """Returns True if this error suggests that the store does not support a request header.

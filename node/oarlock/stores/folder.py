@@ -28,6 +28,15 @@ class Folder:
         self._path, self.location = path, location
 
     async def write(self, name: str, chunks: AsyncIterator[bytes], size: int) -> None:
+        await self._write(name, chunks, replaces=False)
+
+    async def create(self, name: str, data: bytes) -> None:
+        await self._write(name, _once(data), replaces=False)
+
+    async def replace(self, name: str, data: bytes) -> None:
+        await self._write(name, _once(data), replaces=True)
+
+    async def _write(self, name: str, chunks: AsyncIterator[bytes], *, replaces: bool) -> None:
         try:
             await asyncio.to_thread(_make_directory, self._path)
             # The random part keeps the file of a killed process from blocking the name.
@@ -38,17 +47,11 @@ class Folder:
                     async for chunk in chunks:
                         await asyncio.to_thread(file.write, chunk)
                     await asyncio.to_thread(_sync, file)
-                await asyncio.to_thread(self._publish, partial, name)
+                await asyncio.to_thread(self._publish, partial, name, replaces)
             finally:
                 partial.unlink(missing_ok=True)
         except OSError as error:
             raise self._convert_error(error) from error
-
-    async def create(self, name: str, data: bytes) -> None:
-        async def once() -> AsyncIterator[bytes]:
-            yield data
-
-        await self.write(name, once(), len(data))
 
     async def size(self, name: str) -> int | None:
         try:
@@ -110,8 +113,8 @@ class Folder:
         except OSError as error:
             raise self._convert_error(error) from error
 
-    def _publish(self, partial: Path, name: str) -> None:
-        if (self._path / name).exists():
+    def _publish(self, partial: Path, name: str, replaces: bool) -> None:
+        if not replaces and (self._path / name).exists():
             system.sync_directory(self._path)  # An earlier attempt may have failed after its rename.
             raise ObjectExists(f"{self.location}/{name} already exists")
         partial.rename(self._path / name)
@@ -119,6 +122,10 @@ class Folder:
 
     def _convert_error(self, error: OSError) -> StoreError:
         return StoreError(f"{self.location}: {error.strerror or error}")
+
+
+async def _once(data: bytes) -> AsyncIterator[bytes]:
+    yield data
 
 
 def _sync(file: Any) -> None:

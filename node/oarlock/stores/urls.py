@@ -19,8 +19,6 @@ _PARAMETERS = {  # the pattern of each value, and an example
     "virtual_hosted_style": ("true|false", "true"),
 }
 _VARIABLES = (  # A later variable overrides an earlier one.
-    ("AWS_ENDPOINT_URL", "endpoint"),
-    ("AWS_ENDPOINT_URL_S3", "endpoint"),
     ("AWS_DEFAULT_REGION", "region"),
     ("AWS_REGION", "region"),
 )
@@ -54,7 +52,8 @@ def _open_bucket(
     bucket: str, prefix: str, parameters: Mapping[str, str], environment: Mapping[str, str]
 ) -> BackupStore:
     try:
-        from oarlock.stores.bucket import Bucket, BucketSettings
+        from oarlock.stores.bucket import Bucket
+        from oarlock.stores.s3_client import BucketSettings
     except ModuleNotFoundError:
         raise StoreError("S3 needs the package obstore: install Oarlock with the extra `archive`") from None
     ca_file = environment.get("AWS_CA_BUNDLE")
