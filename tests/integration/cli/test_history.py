@@ -58,6 +58,18 @@ def test_a_binary_key_shows_its_writes_its_deletion_and_its_expiry(shell: Shell)
     assert all(started_at <= datetime.fromisoformat(row[1]).timestamp() <= time.time() for row in rows)
 
 
+def test_a_prefix_shows_the_newest_changes_of_its_present_and_deleted_keys(shell: Shell) -> None:
+    for key in (b"p/\xff", "p/a", "p/b", "p/a", "q"):
+        shell.output("put", key, "v")
+    shell.output("delete", b"p/\xff")
+    expected = [["delete", "base64:cC//"], ["put", "p/a"], ["create", "p/b"], ["create", "p/a"]]
+    rows, notes = history(shell, "--prefix", "p/", "--limit", "4")
+    assert ([row[3:5] for row in rows], "raise --limit" in notes) == (expected, True)
+    assert [row[3:5] for row in history(shell, "--prefix", "p/", "--limit", "1")[0]] == expected[:1]
+    older, _ = history(shell, "--prefix", "p/", "--before", rows[1][0])
+    assert [row[3:5] for row in older] == [*expected[2:], ["create", "base64:cC//"]]
+
+
 def test_history_crosses_pages_and_reports_why_it_ends(shell: Shell) -> None:
     count = PAGE_CHANGES + 5
     post(shell, "/v1/batch", operations=[{"put": "busy", "value": "v"}] * count)

@@ -268,6 +268,20 @@ def test_a_saved_plan_outlives_the_history_but_needs_a_new_confirmation(store: S
     assert (code, "warning: the history" in output, store.content()) == (0, True, {b"a/0000": b"old"})
 
 
+def test_a_rejected_undo_discards_its_plan(tmp_path: Path) -> None:
+    with running(tmp_path, "m1") as members:
+        shell = Shell.of(members).having(TMPDIR=str(tmp_path))
+        revision = shell.output("put", "a/key", "value").strip()
+        shell.output("delete", "a/key")
+        admin = shell.having(OARLOCK_CLIENT_TOKEN=shell.output("auth", "enable").decode().strip())
+        reader = shell.having(
+            OARLOCK_CLIENT_TOKEN=admin.output("token", "create", "r", "--read", "a/").decode().strip()
+        )
+        result = reader.run("undo", "a/", "--revision", revision, "--yes")
+    assert (result.returncode, b"--resume" in result.stderr) == (FAILED, False)
+    assert not list(tmp_path.glob("oarlock-undo-*/*.plan"))
+
+
 def test_an_old_plan_is_resumed_only_on_request(store: Store, tmp_path: Path) -> None:
     keys, revision = store.lose(2)
     later, arguments = {b"a/0001": b"later"}, ("undo", "a/", "--revision", revision, "--yes")

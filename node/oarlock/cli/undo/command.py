@@ -240,6 +240,9 @@ def _write(store: LiveStore, plan: Plan, *, skips_changed: bool) -> None:
         cause = "the history since the plan was made has been compacted" if is_compacted(error) else str(error)
         if plan.header.undone:
             cause = cause.removesuffix(f" {NOT_APPLIED_SENTENCE}")  # That is true only of the last request.
+        elif not skips_changed and _is_rejection(error):  # Otherwise, the next attempt would resume a stale plan.
+            plan.discard()
+            raise
         code = UNKNOWN if error.unknown or plan.header.undone else FAILED
         problem = {**error.problem, "undone": plan.header.undone}
         raise CommandError(f"{cause.rstrip('.')}. {advice()}", code, reason=error.reason, problem=problem) from None
@@ -248,6 +251,16 @@ def _write(store: LiveStore, plan: Plan, *, skips_changed: bool) -> None:
     except (KeyboardInterrupt, SystemExit):
         print_note(advice())
         raise
+
+
+def _is_rejection(error: CallError) -> bool:
+    """After an outage, a conflict or a compaction, the plan is still useful, so these do not count."""
+    return (
+        not error.unknown
+        and error.problem.get("retryable") is False
+        and not is_compacted(error)
+        and error.reason != "conflict"
+    )
 
 
 def _report(plan: Plan, output: Output) -> None:

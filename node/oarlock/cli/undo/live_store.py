@@ -1,4 +1,4 @@
-"""Sends the requests of a diff or an undo to the running cluster. Every method can raise CallError."""
+"""Sends the requests of a diff, an undo or a prefix's history to the cluster. Every method can raise CallError."""
 
 from __future__ import annotations
 
@@ -40,11 +40,14 @@ class LiveStore:
 
     def versions(self, revision: int) -> Iterator[Version]:
         """Yields the keys at a revision, in order. The store is empty at revision 0."""
+        return map(_version, self._items(revision))
+
+    def _items(self, revision: int, **query: str) -> Iterator[Any]:
         for prefix in self.prefixes if revision else ():
-            path = "/v1/kv?" + urlencode({"prefix": prefix, "revision": revision})
+            path = "/v1/kv?" + urlencode({"prefix": prefix, "revision": revision, **query})
             while path:
                 page = self._get(path)
-                yield from map(_version, page["items"])
+                yield from page["items"]
                 path = page.get("next", "")
 
     def is_undone(self, difference: Difference) -> bool:
@@ -71,12 +74,21 @@ class LiveStore:
 
         If `since` is None, the search covers the retained history.
         """
+        return (key for _, key in self._deletions(since, until))
+
+    def last_changes(self, revision: int) -> Iterator[tuple[int, bytes]]:
+        """Yields (revision of the last change, key) for each key that exists or has a retained deletion."""
+        for item in self._items(revision, keys_only="true"):
+            yield item["mod_revision"], bytes_in(item, "key")
+        yield from self._deletions(None, revision)
+
+    def _deletions(self, since: int | None, until: int) -> Iterator[tuple[int, bytes]]:
         bound = {} if since is None else {"since": since}
         for prefix in self.prefixes:
             start = str(until)
             while start:
                 page = self._get("/v1/deleted", prefix=prefix, start=start, **bound)
-                yield from (_bytes_in(entry, "key") for entry in page["entries"])
+                yield from ((entry["delete_revision"], bytes_in(entry, "key")) for entry in page["entries"])
                 start = page.get("next_start", "")
 
     def revert(self, batch: Sequence[Difference], since: int) -> list[Difference]:
@@ -128,8 +140,8 @@ def _json(response: httpx.Response, *, write: bool) -> Any:
 
 def _version(item: Mapping[str, Any]) -> Version:
     lease = int(item.get("lease", "0"), 16)
-    return Version(_bytes_in(item, "key"), _bytes_in(item, "value"), item["mod_revision"], lease)
+    return Version(bytes_in(item, "key"), bytes_in(item, "value"), item["mod_revision"], lease)
 
 
-def _bytes_in(item: Mapping[str, str], name: str) -> bytes:
+def bytes_in(item: Mapping[str, str], name: str) -> bytes:
     return item[name].encode() if name in item else base64.b64decode(item[f"{name}_b64"])

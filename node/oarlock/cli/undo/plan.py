@@ -7,10 +7,7 @@
 from __future__ import annotations
 
 import hashlib
-import os
 import sqlite3
-import stat
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -21,6 +18,7 @@ from typing import Final, Literal, TypeAlias
 import msgspec
 
 from oarlock.cli.output import CommandError
+from oarlock.cli.private_directory import private_directory
 from oarlock.cli.undo.differences import Difference
 
 BATCH_KEYS: Final = 128
@@ -123,7 +121,7 @@ class Plan:
 @contextmanager
 def open_plan(identity: object) -> Iterator[Plan]:
     """Yields the plan that was saved with an equal `identity`, or else an empty plan. Raises CommandError."""
-    path = _private_directory() / f"{hashlib.sha256(ascii(identity).encode()).hexdigest()[:32]}.plan"
+    path = private_directory("undo") / f"{hashlib.sha256(ascii(identity).encode()).hexdigest()[:32]}.plan"
     try:
         with closing(sqlite3.connect(path, timeout=0)) as database:
             database.executescript(_SCHEMA)
@@ -140,18 +138,3 @@ def open_plan(identity: object) -> Iterator[Plan]:
             ) from None
         message = f"the plan {path} cannot be used: {error}. Free some space there, or delete the file if it is damaged"
         raise CommandError(message, reason="file_error") from None
-
-
-def _private_directory() -> Path:
-    """A plan contains values, and a forged plan would be written to the cluster, so no other user may have access."""
-    try:
-        directory = Path(tempfile.gettempdir()) / f"oarlock-undo-{os.geteuid()}"
-        directory.mkdir(mode=0o700, exist_ok=True)
-        status = directory.lstat()
-    except OSError as error:
-        message = f"the plan cannot be saved: {error}. Set TMPDIR to a writable directory"
-        raise CommandError(message, reason="file_error") from None
-    if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.geteuid() or status.st_mode & 0o077:
-        message = f"{directory} is not a private directory of this user: remove it, or set TMPDIR"
-        raise CommandError(message, reason="file_error")
-    return directory

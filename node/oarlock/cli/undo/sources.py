@@ -9,15 +9,17 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
+from oarlock.archive.reading.targets import Target
 from oarlock.archive.scratch import scratch_directory
 from oarlock.base.times import format_time, parse_time, unix_ms
-from oarlock.cli.backup.archive_access import extract_backup
+from oarlock.cli.backup.archive_access import reading
 from oarlock.cli.backup.backup_file import BackupFile, open_backup
 from oarlock.cli.output import USAGE, CommandError, print_note
 from oarlock.cli.progress import counted
 from oarlock.cli.safe_text import text_field
 from oarlock.cli.undo.differences import Difference, Version, compare
 from oarlock.cli.undo.live_store import LiveStore, is_compacted
+from oarlock.cluster.timelines import split_timeline, timeline_name
 from oarlock.errors import CallError
 from oarlock.kv import KvMachine
 from oarlock.kv.reads.query import list_page
@@ -124,20 +126,19 @@ def _describe(revision: int, time_ms: int) -> str:
 
 
 def _open_earlier(stack: ExitStack, store: LiveStore, source: Source) -> tuple[str, Iterator[Version]]:
-    time = source.parsed_time()
+    time, is_own = source.parsed_time(), False
     if source.file is not None:
         backup = stack.enter_context(open_backup(source.file))
         description = f"{_describe(backup.report.head.revision, backup.report.written_ms)} of the backup"
     elif source.archive is not None:
+        from oarlock.archive.reading.extract import extract
+
         path = stack.enter_context(scratch_directory()) / "backup"
-        point = extract_backup(
-            source.archive,
-            path,
-            time=time,
-            revision=source.revision,
-            timeline=source.timeline,
-            identity=source.identity,
-        )
+        target = Target(None if time is None else unix_ms(time), source.revision)
+        with reading(source.archive, source.identity) as reader:
+            point = extract(reader, target, source.timeline, path)
+            clusters = {split_timeline(timeline.name)[0] for timeline in reader.catalog.timelines}
+        is_own = timeline_name(store.cluster_id) in clusters  # The cluster may have been restored since that point.
         backup = stack.enter_context(open_backup(str(path)))
         description = f"revision {point.revision} ({point.time}) of the archive"
     else:
@@ -145,19 +146,19 @@ def _open_earlier(stack: ExitStack, store: LiveStore, source: Source) -> tuple[s
         if time is not None:
             revision, time_ms = revision_at(store.times(), unix_ms(time))
         return _describe(revision, time_ms), _from_history(store, revision)
-    _check_origin(backup, store, source)
+    _check_origin(backup, store, source, is_own=is_own)
     trees, _ = stack.enter_context(opened_state(backup.path, KvMachine()))
     return description, _from_backup(trees, store.prefixes)
 
 
-def _check_origin(backup: BackupFile, store: LiveStore, source: Source) -> None:
+def _check_origin(backup: BackupFile, store: LiveStore, source: Source, *, is_own: bool) -> None:
     """A backup has no cluster ID, but the IDs of its members are unique (safety rule 15, IDs are never reused)."""
     name, report = source.file or "the archive", backup.report
     if report.machine != KvMachine.name:
         message = f"{name} contains the custom state machine {report.machine}, which has no keys"
         raise CommandError(message, reason="bad_backup")
     members = report.placed.configuration.voters + report.placed.configuration.learners
-    if not source.other_cluster and store.member_ids().isdisjoint(member.id for member in members):
+    if not (is_own or source.other_cluster) and store.member_ids().isdisjoint(member.id for member in members):
         raise CommandError(
             f"{name} may come from a different cluster, because it names none of this cluster's members. Check the"
             " endpoint, and add --other-cluster if you mean to use this data",
