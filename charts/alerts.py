@@ -320,7 +320,7 @@ ALERTS = (
         1,
         f"time() - ({bridged(by_archive, 'oarlock_archive_last_gap_timestamp_seconds')} > 0) < 3600",
         f"The archive of cluster {CLUSTER} has a new gap. The points in that gap cannot be restored.",
-        "A gap in an archive ended within the last hour.",
+        "A gap in an archive ended or was found within the last hour.",
     ),
     Alert(
         problems.ARCHIVER_FAILING,

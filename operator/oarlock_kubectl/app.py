@@ -47,6 +47,7 @@ from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgumen
 from oarlock_kubectl.recover import detach, recover
 from oarlock_kubectl.render import find_machine, format_member_rows, render_tree, summarize_cluster, summarize_members
 from oarlock_kubectl.restore.command import restore
+from oarlock_kubectl.take_over import take_over_archive
 from oarlock_operator import names
 
 PIPED_WIDTH = 1_000_000  # wide enough that no line of the tree is wrapped in a pipe or a file
@@ -293,6 +294,7 @@ app.command("detach", cls=OutputCommand)(detach)
 app.command("backup", cls=OutputCommand)(backup)
 app.command("backups", cls=OutputCommand)(backups)
 app.command("restore", cls=OutputCommand)(restore)
+app.command("take-over-archive", cls=OutputCommand)(take_over_archive)
 
 
 @app.command("doctor", cls=OutputCommand)

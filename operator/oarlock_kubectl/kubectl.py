@@ -176,9 +176,16 @@ class Kubectl:
         process.wait()
         raise CommandError(f"kubectl port-forward to {pod} timed out", reason="no_answer")
 
-    def member(self, pod: str, *arguments: str, changes: bool = False, seconds: float = EXEC_SECONDS) -> Any:
+    def member(
+        self,
+        pod: str,
+        *arguments: str,
+        container: str = "oarlock",
+        changes: bool = False,
+        seconds: float = EXEC_SECONDS,
+    ) -> Any:
         """Runs `oarlock` in the Pod and returns its JSON output. Raises CommandError with the command's exit code."""
-        result = self.run("exec", pod, "-c", "oarlock", "--", "oarlock", *arguments, "--json", seconds=seconds)
+        result = self.run("exec", pod, "-c", container, "--", "oarlock", *arguments, "--json", seconds=seconds)
         if result.code:
             raise parse_member_error(result) or kubectl_error(result, UNKNOWN if changes else FAILED)
         try:

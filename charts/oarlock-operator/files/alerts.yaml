@@ -237,7 +237,7 @@ groups:
         annotations:
           summary: "The archive of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has a new gap. The points in that gap cannot be restored."
           runbook_url: docs/runbook.md#oarlockarchivegap
-          description: "The archiver has missed a part of the log, and has continued from a new base. Find out why the archiver was stopped or slow. The points in the gap cannot be recovered."
+          description: "A part of the archived log was missed, deleted or damaged, and the archiver has continued from a new base. Find out whether the archiver was stopped or slow, or the store has lost objects."
       - alert: OarlockArchiverFailing
         expr: |-
           (max by (namespace, cluster) (oarlock_operator_condition{type="Archiving",status!="True",reason!~"Hibernated|WaitingForCluster|Disabled"})

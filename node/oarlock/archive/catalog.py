@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from oarlock.archive.names import TIME, BaseName, ChunkName, parse_name
+from oarlock.archive.names import TIME, BaseName, ChunkName, Name, Receipt, parse_annotation, parse_name
 from oarlock.base.times import format_time
 from oarlock.stores.interface import PARTIAL
 
 WRONG_TIME_MS = 60_000
+MIN_OBJECT_BYTES = 16  # No Zstandard frame with a base or a chunk is shorter.
+_TIMELINE = re.compile(r"[A-Za-z0-9-]+(\.\d+)?")  # A copy such as TIMELINE.bak is not a timeline.
 
 
 class Point(NamedTuple):
@@ -33,7 +36,7 @@ class Segment:
     bases: list[BaseName] = field(default_factory=list)
     chunks: list[ChunkName] = field(default_factory=list)
 
-    def point_of(self, name: BaseName | ChunkName) -> Point:
+    def point_of(self, name: Name) -> Point:
         return Point(self.timeline, name.last, name.revision, name.time_ms)
 
     @property
@@ -42,7 +45,7 @@ class Segment:
 
     @property
     def end(self) -> Point:
-        names: list[BaseName | ChunkName] = [*self.bases, *self.chunks]
+        names: list[Name] = [*self.bases, *self.chunks]
         # Writes may lie between a base and its time, so only a chunk proves that the log is complete up to a time.
         newest = max(((chunk.last, chunk.time_ms) for chunk in self.chunks), default=(0, 0))
         return Point(self.timeline, self.last, max(name.revision for name in names), max(self.start.time_ms, newest[1]))
@@ -53,22 +56,42 @@ class Segment:
         return is_reached and any(base.time_ms <= time_ms for base in self.bases)
 
     def overlaps(self, since_ms: int, until_ms: int | None) -> bool:
-        names: list[BaseName | ChunkName] = [*self.bases, *self.chunks]
+        names: list[Name] = [*self.bases, *self.chunks]
         has_started = until_ms is None or any(base.time_ms <= until_ms for base in self.bases)
         return has_started and any(name.time_ms >= since_ms for name in names)
 
 
-class Timeline(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Timeline:
     name: str
-    segments: list[Segment]  # There is at least one.
-    note_path: str  # the newest note, or ""
+    segments: list[Segment]  # There is at least one. They omit the damaged objects.
+    note_path: str = ""  # the newest note
+    damaged: Sequence[Name] = ()  # the objects that have a damage mark, or an impossible size
+    receipts: Mapping[Name, Sequence[Receipt]] = field(default_factory=dict)  # The keys have no size.
+    marked: Sequence[Name] = ()  # the names in the damage marks, without a size
+
+    def receipts_of(self, name: Name) -> Sequence[Receipt]:
+        return self.receipts.get(name._replace(size=0), ())
+
+    def readable_with(self, key: str) -> Timeline | None:
+        """Omits the objects that are encrypted to another or an unknown key. `key` is a fingerprint."""
+        objects = self.objects
+        names = [one for one in objects if not one.encrypted or any(key == its.key for its in self.receipts_of(one))]
+        if len(names) == len(objects):
+            return self
+        return Timeline(self.name, _segments(self.name, names)) if names else None
+
+    @property
+    def newest_base_path(self) -> str:
+        """The path within the archive, or an empty string if there is no base."""
+        return f"{self.name}/{ranges[-1].bases[-1].path}" if (ranges := self.ranges) else ""
 
     @property
     def ranges(self) -> list[Segment]:
         return [segment for segment in self.segments if segment.bases]
 
     @property
-    def objects(self) -> list[BaseName | ChunkName]:
+    def objects(self) -> list[Name]:
         return [name for segment in self.segments for names in (segment.bases, segment.chunks) for name in names]
 
     @property
@@ -99,37 +122,70 @@ class Timeline(NamedTuple):
 class Catalog(NamedTuple):
     timelines: list[Timeline]  # The one that was written last comes last.
     partial_files: list[str]
+    highest_revision: int = 0  # in any name, even if its object is damaged or missing
 
     @property
     def ranges(self) -> list[Segment]:
         return [segment for timeline in self.timelines for segment in timeline.ranges]
 
-    @property
-    def highest_revision(self) -> int:
-        return max(name.revision for timeline in self.timelines for name in timeline.objects)
-
     def timeline(self, name: str) -> Timeline | None:
         return next((timeline for timeline in self.timelines if timeline.name == name), None)
 
 
+@dataclass(slots=True)
+class _Listed:
+    """Collects the objects of one timeline."""
+
+    names: list[Name] = field(default_factory=list)
+    receipts: dict[Name, list[Receipt]] = field(default_factory=dict)
+    marked: set[Name] = field(default_factory=set)
+    note_path: str = ""
+
+    def is_damaged(self, name: Name) -> bool:
+        if name.size < MIN_OBJECT_BYTES:
+            return True
+        if not self.marked and not name.encrypted:
+            return False
+        key = name._replace(size=0)
+        sizes = [receipt.size for receipt in self.receipts.get(key, ())]
+        return key in self.marked or (bool(sizes) and name.size not in sizes)
+
+    def build(self, timeline: str) -> Timeline:
+        intact: list[Name] = []
+        damaged: list[Name] = []
+        for name in self.names:
+            (damaged if self.is_damaged(name) else intact).append(name)
+        return Timeline(timeline, _segments(timeline, intact), self.note_path, damaged, self.receipts, [*self.marked])
+
+
 def build_catalog(objects: Iterable[tuple[str, int]]) -> Catalog:
     """Takes the path and the size of every object. Objects that do not belong to an archive are ignored."""
-    names: dict[str, list[BaseName | ChunkName]] = {}
-    notes: dict[str, str] = {}
+    listings: defaultdict[str, _Listed] = defaultdict(_Listed)
     partial_files = []
     for path, size in objects:
         timeline, _, rest = path.partition("/")
+        if not _TIMELINE.fullmatch(timeline):
+            continue
+        listed = listings[timeline]
         if name := parse_name(rest, size):
-            names.setdefault(timeline, []).append(name)
+            listed.names.append(name)
+        elif annotation := parse_annotation(rest):
+            name, receipt = annotation
+            if receipt is None:
+                listed.marked.add(name)
+            else:
+                listed.receipts.setdefault(name, []).append(receipt)
         elif re.fullmatch(rf"note/{TIME}\.txt", rest):
-            notes[timeline] = max(path, notes.get(timeline, ""))
-        elif rest.startswith(("base/", "log/")) and rest.endswith(PARTIAL):
+            listed.note_path = max(path, listed.note_path)
+        elif rest.startswith(("base/", "log/", "receipt/")) and rest.endswith(PARTIAL):
             partial_files.append(path)
-    timelines = [Timeline(key, _segments(key, found), notes.get(key, "")) for key, found in names.items()]
-    return Catalog(sorted(timelines, key=lambda timeline: timeline.segments[-1].end.time_ms), partial_files)
+    timelines = [built for key, listed in listings.items() if (built := listed.build(key)).segments]
+    timelines.sort(key=lambda timeline: timeline.segments[-1].end.time_ms)
+    revisions = (name.revision for listed in listings.values() for name in (*listed.names, *listed.receipts))
+    return Catalog(timelines, partial_files, max(revisions, default=0))
 
 
-def _segments(timeline: str, names: Iterable[BaseName | ChunkName]) -> list[Segment]:
+def _segments(timeline: str, names: Iterable[Name]) -> list[Segment]:
     segments: list[Segment] = []
     for name in sorted(names, key=lambda name: (_starts_after(name), name.last, name.time_ms)):
         if not segments or _starts_after(name) > segments[-1].last:
@@ -143,5 +199,5 @@ def _segments(timeline: str, names: Iterable[BaseName | ChunkName]) -> list[Segm
     return segments
 
 
-def _starts_after(name: BaseName | ChunkName) -> int:
+def _starts_after(name: Name) -> int:
     return name.after if isinstance(name, ChunkName) else name.last

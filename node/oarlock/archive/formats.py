@@ -80,6 +80,26 @@ def decompress(source: BinaryIO, write: Callable[[bytes], object], expected_dige
         raise Unusable("its content does not match the digest in its name")
 
 
+class ContentDigest:
+    """Computes the digest in a name from the parts of an unencrypted object, in bounded memory."""
+
+    def __init__(self) -> None:
+        self._frame, self._digest, self._is_damaged = zstd.ZstdDecompressor(), hashlib.sha256(), False
+
+    def update(self, part: bytes) -> None:
+        try:
+            while not self._is_damaged and (part or not (self._frame.needs_input or self._frame.eof)):
+                self._digest.update(self._frame.decompress(part, PIECE_BYTES))
+                part = b""
+        except (zstd.ZstdError, EOFError):
+            self._is_damaged = True
+
+    def hexdigest(self) -> str:
+        """Returns an empty string unless the parts were exactly one intact frame."""
+        is_intact = self._frame.eof and not self._frame.unused_data and not self._is_damaged
+        return self._digest.hexdigest() if is_intact else ""
+
+
 def pack_chunk(chunk: Chunk, recipients: Sequence[str]) -> tuple[ChunkName, bytes]:
     stored = io.BytesIO()
     digest = compress(io.BytesIO(msgspec.msgpack.encode(chunk)), stored)

@@ -9,7 +9,8 @@ ARCHIVER_METRICS: tuple[Metric[ArchiverState], ...] = (
     Metric(
         "oarlock_archive_lag_seconds",
         "gauge",
-        "How much of the recent past could not be restored if the cluster were lost now.",
+        "How much of the recent past could not be restored if the cluster were lost now. It is +Inf while it is "
+        "unknown, or while nothing can be restored.",
         read=lambda state: state.lag_seconds,
     ),
     Metric(
@@ -22,7 +23,7 @@ ARCHIVER_METRICS: tuple[Metric[ArchiverState], ...] = (
     Metric(
         "oarlock_archive_last_gap_timestamp_seconds",
         "gauge",
-        "When the newest gap ended, or 0 if there is no gap.",
+        "When the newest gap ended, or when the archiver last found a new gap. It is 0 if there is no gap.",
         read=lambda state: state.last_gap_ms / 1000,
     ),
     Metric(
@@ -46,8 +47,8 @@ ARCHIVER_METRICS: tuple[Metric[ArchiverState], ...] = (
     Metric(
         "oarlock_archive_spool_bytes",
         "gauge",
-        "The size of the log chunks that wait for their upload.",
-        read=lambda state: state.spool_bytes,
+        "The size of the log that waits for its upload.",
+        read=lambda state: state.spool_bytes + state.backlog_bytes,
     ),
     Metric(
         "oarlock_archive_uploaded_bytes_total",

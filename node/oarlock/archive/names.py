@@ -1,17 +1,25 @@
 """Defines the names of an archive's objects. This module is pure.
 
     owner.txt
+    base-request.txt
     TIMELINE/base/INDEX-REVISION-TIME-DIGEST.zst
     TIMELINE/log/FIRST-LAST-TERM.CLOCK-REVISION-TIME-DIGEST.zst
     TIMELINE/note/TIME.txt
+    TIMELINE/receipt/OBJECT.SIZE.STORED.KEY
+    TIMELINE/damaged/OBJECT
 
 A name has everything that listing, retention and a restarted archiver need, because they cannot decrypt an object.
 DIGEST is the first half of the SHA-256 of the uncompressed content. An encrypted object also ends with `.age`.
+
+Receipts and damage marks are empty. OBJECT is the path of the base or chunk that they describe. Release 0.4.0 ignores
+them, and its objects have no receipts.
 """
 
 from __future__ import annotations
 
+import hashlib
 import re
+from collections.abc import Iterable
 from datetime import datetime
 from typing import NamedTuple
 
@@ -21,12 +29,14 @@ from oarlock.cluster.timelines import timeline_name as timeline_name
 from oarlock.peers.log_page import EntryId
 
 OWNER = "owner.txt"
+BASE_REQUEST = "base-request.txt"  # It holds the path of a base. A new base is due while that one is the newest.
 DIGEST_CHARACTERS = 32
 
 TIME = r"\d{8}T\d{6}\.\d{3}Z"
 _END = rf"(\d+)-({TIME})-([0-9a-f]{{{DIGEST_CHARACTERS}}})\.zst(\.age)?"
 _BASE = re.compile(rf"base/(\d+)-{_END}")
 _CHUNK = re.compile(rf"log/(\d+)-(\d+)-(\d+)\.(\d+)-{_END}")
+_RECEIPT = re.compile(r"receipt/(.+)\.(\d+)\.([0-9a-f]+)\.([0-9a-f]+)")
 
 
 class BaseName(NamedTuple):
@@ -70,7 +80,31 @@ class ChunkName(NamedTuple):
         return EntryId(self.last, self.term, self.cluster_time_ms)
 
 
-def _end_of(name: BaseName | ChunkName) -> str:
+Name = BaseName | ChunkName
+
+
+class Receipt(NamedTuple):
+    """Describes an encrypted object as it was stored, so that the archiver can check it without the private key."""
+
+    size: int
+    digest: str  # of the stored bytes
+    key: str  # See `fingerprint`.
+
+    def path_for(self, name: Name) -> str:
+        return f"receipt/{name.path}.{self.size}.{self.digest}.{self.key}"
+
+
+def fingerprint(recipients: Iterable[str]) -> str:
+    """Identifies a set of public keys. Returns an empty string if there is none."""
+    keys = sorted({key.strip().lower() for key in recipients})
+    return hashlib.sha256(" ".join(keys).encode()).hexdigest()[:16] if keys else ""
+
+
+def mark_path(name: Name) -> str:
+    return f"damaged/{name.path}"
+
+
+def _end_of(name: Name) -> str:
     return f"{name.revision}-{compact_time(name.time_ms)}-{name.digest}.zst{'.age' if name.encrypted else ''}"
 
 
@@ -78,7 +112,16 @@ def compact_time(time_ms: int) -> str:
     return format_time(time_ms).replace("-", "").replace(":", "")
 
 
-def parse_name(path: str, size: int) -> BaseName | ChunkName | None:
+def parse_annotation(path: str) -> tuple[Name, Receipt | None] | None:
+    """Parses the path of a receipt or a damage mark. Returns the object's name, without a size, and the receipt."""
+    if (match := _RECEIPT.fullmatch(path)) and (name := parse_name(match[1], 0)):
+        return name, Receipt(int(match[2]), match[3], match[4])
+    if path.startswith("damaged/") and (name := parse_name(path.removeprefix("damaged/"), 0)):
+        return name, None
+    return None
+
+
+def parse_name(path: str, size: int) -> Name | None:
     """Parses a path within a timeline. Returns None if it names neither a base nor a chunk."""
     match = _CHUNK.fullmatch(path) or _BASE.fullmatch(path)
     if match is None:

@@ -19,15 +19,17 @@ _LOCK = "lock"
 
 
 @contextmanager
-def scratch_directory() -> Iterator[Path]:
-    """Yields a new directory in TMPDIR. Raises OSError."""
-    for abandoned in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*"):
+def scratch_directory(parent: Path | None = None) -> Iterator[Path]:
+    """Yields a new directory in `parent`, which defaults to TMPDIR, and is created if it is missing. Raises OSError."""
+    parent = parent or Path(tempfile.gettempdir())
+    parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    for abandoned in parent.glob(f"{_PREFIX}*"):
         with suppress(OSError):
             if abandoned.lstat().st_uid == os.getuid():
                 with (abandoned / _LOCK).open("r+b") as file:
                     system.lock_file(file.fileno())
                     shutil.rmtree(abandoned)
-    with tempfile.TemporaryDirectory(prefix=_PREFIX, ignore_cleanup_errors=True) as name:
+    with tempfile.TemporaryDirectory(prefix=_PREFIX, dir=parent, ignore_cleanup_errors=True) as name:
         new = Path(name, "new")
         with new.open("wb") as lock:
             system.lock_file(lock.fileno())

@@ -296,9 +296,9 @@ ARCHIVE_GAP: Final = Problem(
     "archive_gap",
     "warning",
     "OarlockArchiveGap",
-    "The archiver has missed a part of the log, and has continued from a new base.",
-    "Find out why the archiver was stopped or slow. The points in the gap cannot be recovered.",
-    "Find out why the archiver was stopped or slow. The points in the gap cannot be recovered.",
+    "A part of the archived log was missed, deleted or damaged, and the archiver has continued from a new base.",
+    "Find out whether the archiver was stopped or slow, or the store has lost objects.",
+    "Find out whether the archiver was stopped or slow, or the store has lost objects.",
 )
 ROLLOUT_STALLED: Final = Problem(
     "rollout_stalled",

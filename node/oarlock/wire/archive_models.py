@@ -18,10 +18,11 @@ class ArchiverStatus(_Model):
     timeline: str = ""
     earliest_time: str | None = None  # None until the first base is stored
     latest_time: str | None = None
-    lag_seconds: float = 0.0  # Every write that was acknowledged this long ago can be restored.
+    lag_seconds: float | None = (
+        None  # Every write that was acknowledged this long ago can be restored. None is unknown.
+    )
     gaps: int = 0
-    # NotOwner, StorageFailed, SpoolFull, ClusterUnavailable, BaseFailed, PruneFailed, ClockSkew, or "" for no problem
-    problem: str = ""
+    problem: str = ""  # See `oarlock.archive.writing.state.Problem`. It is empty if there is no problem.
     message: str = ""
 
 

@@ -17,7 +17,7 @@ from ..state.pod_status import find_container_obstacle, find_scheduling_obstacle
 
 LAG_SECONDS = 30  # how far the lag may exceed the upload interval
 BRIEF_PROBLEMS = ("ClusterUnavailable", "StorageFailed")  # An election or one failed request also causes these.
-LASTING_PROBLEMS = ("NotOwner", "SpoolFull", "BaseFailed", "PruneFailed", "ClockSkew")
+LASTING_PROBLEMS = ("SpoolFull", "BaseFailed", "ReadBackFailed", "PruneFailed", "ClockSkew")
 MAX_MESSAGE_LENGTH = 1500
 
 
@@ -35,11 +35,18 @@ def report_response(cluster: Cluster, response: ArchiverStatus) -> ArchiveReport
     # An archiver starts with the times of the previous timeline, which do not protect a restored cluster.
     is_own_timeline = split_timeline(response.timeline)[0] == timeline_name(cluster.status.cluster_id)
     has_base = response.latest_time is not None and is_own_timeline
-    is_current = has_base and response.lag_seconds <= limit_seconds
-    if response.problem in LASTING_PROBLEMS or (response.problem in BRIEF_PROBLEMS and not is_current):
+    is_current = has_base and response.lag_seconds is not None and response.lag_seconds <= limit_seconds
+    if response.problem == "NotOwner":
+        command = f"kubectl raft take-over-archive {cluster.name} -n {cluster.namespace}"
+        cause = response.message.partition(". ")[0]  # The rest is the advice for hosts.
+        advice = f"Use another prefix, or, only if that owner is permanently gone, run: {command}"
+        report = build_report(cluster, False, response.problem, f"The archiver reports: {cause}. {advice}")
+    elif response.problem in LASTING_PROBLEMS or (response.problem in BRIEF_PROBLEMS and not is_current):
         report = build_report(cluster, False, response.problem, f"The archiver reports: {response.message}.")
     elif not has_base:
         report = build_report(cluster, False, "Starting", "The archiver is storing the first base of this cluster.")
+    elif response.problem == "NoBase":
+        report = build_report(cluster, False, "NoBase", f"The archiver reports: {response.message}.")
     elif not is_current:
         report = build_report(cluster, False, "Lagging", f"The archive is more than {limit_seconds} seconds behind.")
     else:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shutil
 import time
+from contextlib import ExitStack
 from datetime import datetime, timedelta, timezone
 
 import pyrage
@@ -82,6 +83,9 @@ def test_a_deletion_is_found_and_the_time_before_it_is_restored(tmp_path, member
         assert shell("get", "app/\x1b[2J") == "a secret"
 
         second = archiver.catch_up()
+        assert shell("diff", "app/", "--archive", str(tmp_path / "archive"), "--revision", revision).startswith(
+            "delete"
+        )
         shell("put", "last", "write")
         assert archiver.stop() == 0
     assert [(one["timeline"], one["note"]) for one in timelines(shell)] == [
@@ -109,6 +113,24 @@ def test_an_archiver_resumes_and_another_owner_changes_nothing(tmp_path, shell):
         archiver.catch_up()
     assert [(one["bases"], one["gaps"]) for one in timelines(shell)] == [(1, [])]
     assert extracted(shell, "--latest")["keys"] == 1
+
+
+@pytest.mark.long
+def test_a_base_is_requested_and_the_archive_is_taken_over(tmp_path, shell):
+    archive = tmp_path / "archive"
+    with (
+        archiving(archive, tmp_path, shell.environment, *FAST, "--owner", "prod") as archiver,
+        ExitStack() as stack,
+    ):
+        archiver.catch_up()
+        shell("archive", "request-base")
+        other = stack.enter_context(archiving(archive, tmp_path, shell.environment, *FAST, "--owner", "new"))
+        other.wait_for(lambda status: "take-over" in status["message"])
+        assert "--force" in shell.fails("archive", "take-over", "--owner", "new")[1]
+        shell("archive", "take-over", "--owner", "new", "--force")
+        archiver.wait_for(lambda status: status["problem"] == "NotOwner")
+        other.catch_up()
+    assert [(one["bases"], one["gaps"]) for one in timelines(shell)] == [(2, [])]
 
 
 @pytest.mark.long

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import random
-import selectors
 from collections import Counter
-from collections.abc import Callable, Coroutine
-from typing import Any
+from collections.abc import Callable
 
 from tests.operator.controller.support import AuthSim
 from tests.operator.fake.archiver import archiver_observer
-from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, FakeMembers, Sim
+from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, FakeMembers
 from tests.operator.fake.controllers import copied
 from tests.operator.oracles import OperatorView
 
@@ -28,23 +26,6 @@ from oarlock_operator.k8s.namespaces import NamespaceAccess
 from oarlock_operator.k8s.read_cache import Query, ReadCache
 from oarlock_operator.manager.loops import Loop
 from oarlock_operator.metrics import Metrics
-
-
-def run_in_virtual_time(sim: Sim, test: Coroutine[Any, Any, None]) -> None:
-    """Runs `test` on an event loop whose clock is `sim.now`, and which advances that clock instead of waiting."""
-
-    class Selector(selectors.SelectSelector):
-        def select(self, timeout: float | None = None) -> list[Any]:
-            assert timeout is not None, "every task waits forever"
-            sim.now += timeout
-            return []
-
-    class EventLoop(asyncio.SelectorEventLoop):
-        def time(self) -> float:
-            return sim.now
-
-    with asyncio.Runner(loop_factory=lambda: EventLoop(Selector())) as runner:
-        runner.run(test)
 
 
 class RunningOperator:

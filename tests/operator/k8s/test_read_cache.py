@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 from pydantic import ValidationError
 from tests.operator.fake.cluster import FakeKube, Sim
-from tests.operator.fake.running_operator import run_in_virtual_time
+from tests.support.virtual_time import run_in_virtual_time
 
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 from tests.operator.controller.support import AuthSim, condition_text
 from tests.operator.fake.cluster import NAME, NAMESPACE
-from tests.operator.fake.running_operator import RunningOperator, run_in_virtual_time
+from tests.operator.fake.running_operator import RunningOperator
+from tests.support.virtual_time import run_in_virtual_time
 
 from oarlock_operator import names
 from oarlock_operator.controller.auth import MAX_SECRET_READS

@@ -7,7 +7,8 @@ import asyncio
 import pytest
 from tests.operator.controller.support import AuthSim, progressing, running
 from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
-from tests.operator.fake.running_operator import RunningOperator, run_in_virtual_time
+from tests.operator.fake.running_operator import RunningOperator
+from tests.support.virtual_time import run_in_virtual_time
 
 from oarlock_operator import names
 from oarlock_operator.k8s.client import KubeError

@@ -214,7 +214,10 @@ def test_the_log_names_a_token_that_was_soon_revoked(recording):
     since_ms = recording.now_ms
     recording.write(Command(PUT, by=number))
     recording.chunk()
-    assert changes(recording, since_ms) == [(2, (since_ms, "token", "cleanup"), "put", b"key")]
+    assert changes(recording, since_ms) == [
+        (2, (since_ms, "token", "cleanup"), "put", b"key"),
+        (2, (since_ms, "cluster", ""), "access", b"revoke_token token=cleanup"),
+    ]
 
 
 def counter_class(number):

@@ -90,16 +90,16 @@ async def test_only_a_member_with_a_quorum_changes_the_timeline(scene):
 async def test_a_fast_member_clock_is_reported_and_not_recorded(scene):
     await scene.follow(Log(6, wall_ms=2 * now_ms()))
     assert (await scene.uploaded())[0][3] <= now_ms()
-    assert scene.state.status().problem == "ClockSkew"
+    assert list(scene.state.problems) == ["ClockSkew"]
 
 
-@pytest.mark.parametrize("directory", ["", "missing"])
+@pytest.mark.parametrize("directory", ["", "/dev/null/unusable"])
 async def test_a_full_spool_pauses_the_archiver_and_loses_nothing(tmp_path, directory):
     scene = Scene(tmp_path / directory, interval_seconds=3600, chunk_bytes=1, spool_memory_bytes=300, spool_bytes=1000)
     for last in range(1, 30):
         await scene.follow(Log(last))
     assert scene.state.status().problem == "SpoolFull"
-    assert any(tmp_path.iterdir()) == (not directory)
+    assert (scene.state.spool_bytes >= 1000) == (not directory)
     chunks = await scene.uploaded()
     await scene.follow(Log(30))
     chunks += await scene.uploaded()

@@ -1,12 +1,14 @@
-"""Drives an archiver's maintenance with a real directory, and with backups that have no content. Rule 54 (archives)."""
+"""Drives an archiver's maintenance with a real directory, and with backups that have no state. Rule 54 (archives)."""
 
 from __future__ import annotations
 
 import asyncio
+import io
 from types import SimpleNamespace
 
 import pytest
 
+from oarlock.archive.formats import compress
 from oarlock.archive.names import BaseName, ChunkName
 from oarlock.archive.writing import maintenance
 from oarlock.archive.writing.members import Members
@@ -16,7 +18,8 @@ from oarlock.errors import CallError
 from oarlock.stores.folder import Folder
 
 DAY_MS = 86_400_000
-DIGEST = "0" * 32
+DIGEST = compress(io.BytesIO(b"content that nobody replays"), _stored := io.BytesIO())
+CONTENT = _stored.getvalue()
 
 
 class Scene(Members):
@@ -36,13 +39,13 @@ class Scene(Members):
         self.downloads += 1
         if self.downloads_fail:
             raise CallError("the download failed")
-        path.touch()
+        path.write_bytes(CONTENT)
         return now_ms()
 
     def store(self, timeline, name):
         path = self.root / timeline / name.path
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.touch()
+        path.write_bytes(CONTENT)
         return path
 
     def chunk(self, timeline="main"):
@@ -61,7 +64,7 @@ class Scene(Members):
 @pytest.fixture
 async def scene(tmp_path, monkeypatch):
     async def prepare_base(url, path, time_ms, recipients):
-        return BaseName(9, 9, time_ms, DIGEST, False)
+        return BaseName(9, 9, time_ms, DIGEST, False, len(CONTENT))
 
     monkeypatch.setattr(maintenance, "prepare_base", prepare_base)
     monkeypatch.setattr(maintenance, "RETRY_SECONDS", 0.001)
@@ -110,7 +113,7 @@ async def test_a_base_that_is_dated_in_the_future_does_not_delay_the_next(scene)
 
 
 def test_an_archive_that_ends_in_the_future_does_not_look_current():
-    state = ArchiverState(protected_ms=now_ms() + DAY_MS)
+    state = ArchiverState(is_restorable=True, protected_ms=now_ms() + DAY_MS)
     state.protected_at -= 100
     assert (state.status().problem, state.status().lag_seconds >= 100) == ("ClockSkew", True)
 

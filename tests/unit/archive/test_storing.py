@@ -35,6 +35,8 @@ class ConflictingS3:
         def error(status, code):
             return web.Response(status=status, text=f"<Error><Code>{code}</Code></Error>")
 
+        if "list-type" in request.query:
+            return web.Response(text="<ListBucketResult></ListBucketResult>")
         if request.method == "PUT":
             data = await request.read()
             if self._has_conflict:
@@ -52,7 +54,6 @@ class ConflictingS3:
 @pytest.fixture
 async def s3(monkeypatch):
     monkeypatch.setenv("NO_PROXY", "*")
-    monkeypatch.delenv("AWS_ENDPOINT_URL_S3", raising=False)  # It would override the endpoint of the URL.
     service = ConflictingS3()
     async with RawTestServer(service.respond, host="127.0.0.1") as server:
         keys = {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "key"}

@@ -64,6 +64,8 @@ WANTED = {
     "snapshot export",
     "snapshot salvage",
     "archive run",
+    "archive request-base",
+    "archive take-over",
     "archive list",
     "archive log",
     "archive extract",

@@ -17,8 +17,10 @@ from oarlock.archive.reading.time_search import find_time
 from oarlock.kv import KvMachine
 from oarlock.kv.encoding import LAST_SUB
 from oarlock.kv.reads import history
+from oarlock.machine.auth.tokens import IssueToken, RevokeToken, SwitchAuth, decode_change
+from oarlock.machine.auth.user_commands import RegisterSession, decode_user_command, describe_user_command
 from oarlock.machine.change_records import ChangeRecord
-from oarlock.machine.command import MEMBER, Command, Result, decode_batch
+from oarlock.machine.command import MEMBER, Command, Result, Status, decode_batch
 from oarlock.machine.environment import Environment
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.typed.log_entries import Executed, decode_execution
@@ -27,12 +29,16 @@ PAGE_CHANGES = 1000
 
 
 class Change(NamedTuple):
-    """`subject` is the key, the name of a custom state machine's command, or the activated class version."""
+    """`subject` is the key, the name of a custom state machine's command, the activated class version, or a
+    description of a change of access."""
 
     revision: int
     record: ChangeRecord | None  # An activation has no time.
-    type: Literal["put", "delete", "command", "activate"]
+    type: Literal["put", "delete", "command", "activate", "access"]
     subject: bytes
+
+    def matches(self, prefix: bytes) -> bool:
+        return not prefix if self.type == "access" else self.subject.startswith(prefix)
 
 
 def list_changes(
@@ -135,7 +141,11 @@ class _ChangeObserver:
             self._activations.clear()
         self.report_activations()
         for command, result in zip(batch.commands, results, strict=True):
-            if result.revision > self._revision:
+            if command.of_access:
+                if is_wanted and result.status in (Status.OK, Status.CREATED) and (text := _describe_access(command)):
+                    record = self._record(command, batch.wall_ms)
+                    self._on_change(self._timeline, Change(self._revision, record, "access", text.encode()))
+            elif result.revision > self._revision:
                 if is_wanted:
                     for change in self._changes_of(command, result.revision, self._record(command, batch.wall_ms)):
                         self._on_change(self._timeline, change)
@@ -160,3 +170,18 @@ class _ChangeObserver:
                     # Only the stored record distinguishes the expiry of a lease from other deletions.
                     stored = history.record_of(trees, change) if change.deleted else None
                     yield Change(change.revision, stored or record, "delete" if change.deleted else "put", change.key)
+
+
+def _describe_access(command: Command) -> str:
+    """Returns an action and its details, without any secret. A login changes nothing, and gives an empty string."""
+    if (user_command := decode_user_command(command.payload)) is not None:
+        action, details = describe_user_command(user_command)
+        words = (action, *(f"{name}={value}" for name, value in details.items()))
+        return "" if isinstance(user_command, RegisterSession) else " ".join(words)
+    match decode_change(command.payload):
+        case IssueToken(name=name):
+            return f"issue_token token={name}"
+        case RevokeToken(name=name):
+            return f"revoke_token token={name}"
+        case SwitchAuth(on=on):
+            return "enable_auth" if on else "disable_auth"

@@ -44,6 +44,7 @@ class Reader:
         self._store, self._identities, self._loop = store, identities, loop
         self.location, self.reporter = store.location, reporter
         self.catalog: Catalog = loop.run_until_complete(load_catalog(store))
+        self._has_plain_base = any(not base.encrypted for one in self.catalog.ranges for base in one.bases)
         if not self.catalog.timelines:
             raise ArchiveError(
                 f"{store.location} contains no archive: give the location that the archiver writes to, not one of its"
@@ -55,9 +56,9 @@ class Reader:
 
     def fetch_base(self, timeline: str, name: BaseName, target: Path) -> None:
         """Writes the backup in a base to `target`. Raises ArchiveError or OSError."""
-        self._check_identity(name)
         stored = target.with_suffix(".stored")
         try:
+            self._check_identity(name)
             self._loop.run_until_complete(self._download(f"{timeline}/{name.path}", name.size, stored))
             if name.encrypted:
                 with stored.open("rb") as source, target.open("wb") as out:
@@ -77,10 +78,10 @@ class Reader:
         downloads: deque[asyncio.Task[bytes | Unusable]] = deque()
         try:
             for name in names:
-                self._check_identity(name)
                 downloads.extend(islice(starts, PREFETCHED_CHUNKS - len(downloads)))
                 data = self._loop.run_until_complete(downloads.popleft())
                 try:
+                    self._check_identity(name)
                     yield data if isinstance(data, Unusable) else unpack_chunk(timeline, name, data, self._identities)
                 except Unusable as error:
                     yield _unusable(timeline, name, error)
@@ -102,8 +103,10 @@ class Reader:
                 report(file.tell(), size)
 
     def _check_identity(self, name: BaseName | ChunkName) -> None:
+        """If the archive is only partly encrypted, other objects may still lead to the point."""
         if name.encrypted and not self._identities:
-            raise ArchiveError("the archive is encrypted: give the file with the private key with --identity")
+            error = Unusable if self._has_plain_base else ArchiveError
+            raise error("the archive is encrypted: give the file with the private key with --identity")
 
 
 def _unusable(timeline: str, name: BaseName | ChunkName, error: Exception) -> Unusable:

@@ -35,10 +35,13 @@ class Target(NamedTuple):
     def is_within(self, segment: Segment) -> bool:
         if self.time_ms is not None:
             return segment.has_time(self.time_ms)
+        if self.last is not None:
+            return segment.start.last <= self.last <= segment.last
         return self.revision is None or segment.start.revision <= self.revision <= segment.end.revision
 
 
 LATEST = Target()
+RECENT_MS = 120_000
 
 
 def only_timeline(catalog: Catalog, name: str | None) -> Catalog:
@@ -49,7 +52,7 @@ def only_timeline(catalog: Catalog, name: str | None) -> Catalog:
             raise ArchiveError(f"the archive has no timeline {name!r}: use one of {names}")
         catalog = catalog._replace(timelines=[timeline])
     if not catalog.ranges:
-        raise ArchiveError("nothing can be restored, because no base is stored: see the archiver's log")
+        raise ArchiveError("nothing can be restored, because no intact base is stored: see the archiver's log")
     return catalog
 
 
@@ -61,7 +64,9 @@ def find_segment(catalog: Catalog, target: Target) -> Segment:
     if len(matching) > 1:
         raise ArchiveError(f"several timelines contain {target}. {_choices(list(matching.values()))}")
     if not matching:
-        raise ArchiveError(f"the archive does not contain {target}. {_nearest(catalog, target)}")
+        raise ArchiveError(
+            f"the archive does not contain {target}. {_nearest(catalog, target)}{_explain_recent(catalog, target)}"
+        )
     return matching.popitem()[1]
 
 
@@ -72,6 +77,11 @@ def _latest_segment(catalog: Catalog) -> Segment:
         reason = "log entries before it are missing" if timeline.ranges else "its timeline has no base"
         raise ArchiveError(
             f"the latest point, {newest.end}, cannot be restored, because {reason}. {_nearest(catalog, LATEST)}"
+        )
+    if lost := [name for name in timeline.damaged if name.last > newest.last]:
+        raise ArchiveError(
+            f"the latest point cannot be restored, because {timeline.name}/{lost[0].path} is damaged."
+            f" {_nearest(catalog, LATEST)}"
         )
     # A restored or recovered cluster starts after its predecessor, at a higher revision. An empty cluster does not.
     start = timeline.segments[0].start
@@ -86,6 +96,16 @@ def _latest_segment(catalog: Catalog) -> Segment:
             f" back. {_choices([*rivals, newest])}"
         )
     return newest
+
+
+def _explain_recent(catalog: Catalog, target: Target) -> str:
+    end_ms = catalog.timelines[-1].segments[-1].end.time_ms
+    if target.time_ms is None or not 0 < target.time_ms - end_ms < RECENT_MS:
+        return ""
+    return (
+        ". The archive of an idle cluster advances only once a minute, so no write need be missing. Use --latest, or"
+        " try again in a minute"
+    )
 
 
 def _choices(segments: Sequence[Segment]) -> str:

@@ -32,6 +32,7 @@ def verify(reader: Reader, catalog: Catalog, *, only_latest: bool) -> Verificati
         _verify_segment(reader, segment, segment.bases[-1:], result)
         return result
     for timeline in catalog.timelines:
+        result.problems += [f"{timeline.name}/{name.path} is damaged" for name in timeline.damaged]
         result.problems += [f"{timeline.name} has a gap between {start} and {end}" for start, end in timeline.gaps]
         if not timeline.ranges:
             result.problems.append(f"{timeline.name} has no base")

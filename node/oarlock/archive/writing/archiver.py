@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from pathlib import Path
 
-from oarlock.archive.objects import create_object, load_catalog
+from oarlock.archive.catalog import Catalog
+from oarlock.archive.names import DIGEST_CHARACTERS, OWNER, ChunkName, Receipt
+from oarlock.archive.objects import create_object
+from oarlock.archive.writing.backlog import Backlog
 from oarlock.archive.writing.follower import Follower
 from oarlock.archive.writing.maintenance import Maintenance
 from oarlock.archive.writing.members import Members
@@ -31,7 +35,10 @@ class Archiver:
         self.state = ArchiverState()
 
     async def run(self, scratch: Path, stop: asyncio.Event) -> None:
-        """Archives until `stop` is set, and then uploads the remaining entries for at most STOP_SECONDS."""
+        """Archives until `stop` is set, and then uploads the remaining entries for at most STOP_SECONDS.
+
+        `scratch` is the directory for temporary files. It may be shared, and may be deleted at any time.
+        """
         async with asyncio.TaskGroup() as tasks:
             work = tasks.create_task(self._run_as_owner(scratch, stop))
             await stop.wait()
@@ -39,39 +46,61 @@ class Archiver:
             work.cancel()
 
     async def _run_as_owner(self, scratch: Path, stop: asyncio.Event) -> None:
-        spool = Spool(scratch, self._settings, self.state)
+        spool, backlog = Spool(scratch, self._settings, self.state), Backlog(scratch, self._settings, self.state)
         while not stop.is_set():
             try:
-                await claim(self._store, self._settings.owner)
-                self.state.resolve("NotOwner")
-                await self._archive(spool, scratch, stop)
+                await self._archive(spool, backlog, scratch, stop)
             except* NotOwner as errors:
+                self.state.resolve("StorageFailed")
                 self.state.report("NotOwner", str(errors.exceptions[0]))
-            except* StoreError as errors:
-                self.state.report("StorageFailed", str(errors.exceptions[0]))
-            with suppress(TimeoutError):
-                await asyncio.wait_for(stop.wait(), 5 * self._settings.poll_seconds)
+            backlog.clear()
+            await self._pause(stop)
 
-    async def _archive(self, spool: Spool, scratch: Path, stop: asyncio.Event) -> None:
-        catalog = await load_catalog(self._store)
-        self.state.resolve("StorageFailed")
+    async def _pause(self, stop: asyncio.Event) -> None:
+        with suppress(TimeoutError):
+            await asyncio.wait_for(stop.wait(), 5 * self._settings.poll_seconds)
+
+    async def _archive(self, spool: Spool, backlog: Backlog, scratch: Path, stop: asyncio.Event) -> None:
+        """Raises NotOwner."""
         log_source, base_source = Members(self._urls, self._read_token), Members(self._urls, self._read_token)
-        follower = Follower(log_source, catalog, spool, self._settings, self.state)
         maintenance = Maintenance(self._store, base_source, scratch, self._settings, self.state)
-        if catalog.timelines:
-            maintenance.observe(catalog.timelines[-1])
-        del catalog  # It can take tens of megabytes.
-        log.info("archive_started", location=self._store.location)
-        try:
+        async with aclosing(log_source), aclosing(base_source):
+            if (catalog := await self._wait_for_store(maintenance, backlog, log_source, stop)) is None:
+                return
+            follower = Follower(log_source, catalog, spool, self._settings, self.state)
+            del catalog  # It can take tens of megabytes.
+            log.info("archive_started", location=self._store.location)
             async with asyncio.TaskGroup() as tasks:
                 background = tasks.create_task(self._upload(spool, maintenance)), tasks.create_task(maintenance.run())
+                await follower.add_backlog(backlog)
+                backlog.clear()
                 await follower.run(stop)
                 await spool.empty.wait()
                 for task in background:
                     task.cancel()
-        finally:
-            await log_source.close()
-            await base_source.close()
+
+    async def _wait_for_store(
+        self, maintenance: Maintenance, backlog: Backlog, members: Members, stop: asyncio.Event
+    ) -> Catalog | None:
+        """Claims and lists the archive, and fills the backlog while that fails. Returns None after `stop` is set."""
+        collector, catalog = None, None
+        async with asyncio.TaskGroup() as tasks:
+            while catalog is None and not stop.is_set():
+                try:
+                    async with asyncio.timeout(UPLOAD_SECONDS):  # A frozen store would hold a request for minutes.
+                        await self._store.size(OWNER)
+                    await claim(self._store, self._settings.owner)
+                    catalog = await maintenance.open()
+                except (StoreError, TimeoutError) as error:
+                    self.state.report("StorageFailed", str(error) or f"a request to {self._store.location} timed out")
+                    collector = collector or tasks.create_task(backlog.collect(members))
+                    await self._pause(stop)
+                else:
+                    self.state.resolve("NotOwner")
+                    self.state.resolve("StorageFailed")
+            if collector is not None:
+                collector.cancel()
+        return catalog
 
     async def _upload(self, spool: Spool, maintenance: Maintenance) -> None:
         """Uploads the chunks in order, so that a killed archiver leaves no gap."""
@@ -79,7 +108,7 @@ class Archiver:
             timeline, name, data = await spool.oldest()
             try:
                 async with asyncio.timeout(UPLOAD_SECONDS + len(data) / UPLOAD_BYTES_PER_SECOND):
-                    await create_object(self._store, f"{timeline}/{name.path}", data)
+                    await store_chunk(self._store, timeline, name, data, self._settings.key)
             except (StoreError, TimeoutError) as error:
                 self.state.report("StorageFailed", str(error) or f"an upload to {self._store.location} timed out")
                 maintenance.on_rejected(timeline, name)
@@ -88,3 +117,11 @@ class Archiver:
                 self.state.resolve("StorageFailed")
                 maintenance.on_uploaded(timeline, name)
                 await spool.remove_oldest()
+
+
+async def store_chunk(store: BackupStore, timeline: str, name: ChunkName, data: bytes, key: str) -> None:
+    """The receipt is stored first, so that no encrypted chunk lacks one. Raises StoreError."""
+    if name.encrypted:
+        digest = (await asyncio.to_thread(hashlib.sha256, data)).hexdigest()[:DIGEST_CHARACTERS]
+        await create_object(store, f"{timeline}/{Receipt(name.size, digest, key).path_for(name)}", b"")
+    await create_object(store, f"{timeline}/{name.path}", data)

@@ -8,9 +8,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from oarlock.archive.errors import ArchiveError
-from oarlock.archive.names import BaseName, parse_name
-from oarlock.archive.objects import locate
+from oarlock.archive.names import BaseName, Receipt, parse_name
+from oarlock.archive.objects import create_object, locate
 from oarlock.archive.writing.members import Members
+from oarlock.archive.writing.read_back import compute_digest
 from oarlock.base import child_process
 from oarlock.errors import CallError
 from oarlock.stores.folder import Folder
@@ -59,19 +60,15 @@ async def prepare_base(url: str, path: Path, time_ms: int, recipients: tuple[str
     return name
 
 
-async def store_base(store: BackupStore, timeline: str, base: BaseName, path: Path) -> None:
-    """Uploads a base and reads it back. It can be called again after a StoreError."""
+async def store_base(store: BackupStore, timeline: str, base: BaseName, path: Path, key: str) -> None:
+    """Uploads a base and reads it back. It can be called again after a StoreError. `key` is a fingerprint."""
     local, (directory, name) = Folder(path.parent, str(path.parent)), locate(store, f"{timeline}/{base.path}")
+    digest = await compute_digest(local, path.name, base.size, hashlib.sha256())
+    if base.encrypted:
+        await create_object(store, f"{timeline}/{Receipt(base.size, digest, key).path_for(base)}", b"")
     if await directory.size(name) is None:
         await directory.write(name, local.read(path.name, base.size), base.size)
     is_complete = await directory.size(name) == base.size
-    if not is_complete or await _digest(directory, name, base.size) != await _digest(local, path.name, base.size):
+    if not is_complete or await compute_digest(directory, name, base.size, hashlib.sha256()) != digest:
         await directory.delete(name)
         raise StoreError(f"{directory.location}/{name} does not match the data that was written")
-
-
-async def _digest(store: BackupStore, name: str, size: int) -> bytes:
-    digest = hashlib.sha256()
-    async for part in store.read(name, size):
-        await asyncio.to_thread(digest.update, part)
-    return digest.digest()

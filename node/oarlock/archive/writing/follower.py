@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from oarlock.archive.catalog import Catalog
 from oarlock.archive.formats import FORMAT, Chunk, pack_chunk, wall_time
 from oarlock.archive.names import split_timeline, timeline_name
+from oarlock.archive.writing.backlog import Backlog
 from oarlock.archive.writing.clock import MAX_SKEW_MS
 from oarlock.archive.writing.members import Members
 from oarlock.archive.writing.settings import ArchiverSettings
@@ -123,6 +124,18 @@ class Follower:
         while await self.poll():
             pass
         await self._seal()
+
+    async def add_backlog(self, backlog: Backlog) -> None:
+        """Continues with the entries that were saved during an outage of the store, if they fit the archive."""
+        while (position := self._position) and (page := await backlog.take(position.last.index)):
+            if not position.is_cluster_of(page) or position.contradicts(page):
+                return
+            await self._record_wrong_clocks(position, page)
+            position.advance(page, self._state.steady_ms())
+            if position.is_urgent or position.memory_bytes >= self._settings.chunk_bytes:
+                await self._seal()
+            if self._spool.is_full:
+                await self._spool.empty.wait()
 
     async def poll(self) -> bool:
         """Asks the members in turn until one is up to date. Returns True if more entries may be ready."""

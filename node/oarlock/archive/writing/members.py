@@ -46,7 +46,7 @@ class Members:
         """Makes a member the last one to be asked."""
         self.urls = sorted(self.urls, key=lambda other: other == url)
 
-    async def close(self) -> None:
+    async def aclose(self) -> None:
         client, self._client = self._client, None
         if client is not None:
             await client.aclose()
@@ -97,7 +97,7 @@ class Members:
         except (httpx.ConnectError, httpx.ConnectTimeout) as error:
             explained = await asyncio.to_thread(connect_failed, url, error)
             if isinstance(explained, WrongEndpoint):
-                await self.close()
+                await self.aclose()
             raise explained from None
         except httpx.HTTPError as error:
             raise await asyncio.to_thread(no_response, url, error) from None

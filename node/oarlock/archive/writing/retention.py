@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterator, Sequence
 
 from oarlock.archive.catalog import Catalog, Timeline
-from oarlock.archive.names import TIME, BaseName, ChunkName, compact_time
+from oarlock.archive.names import TIME, BaseName, ChunkName, Name, compact_time, mark_path
 from oarlock.archive.objects import delete_object
 from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.stores.interface import BackupStore
@@ -72,19 +72,33 @@ def expired(
     return bases[:number], [chunk for chunk in chunks[:-1] if (chunk.last, chunk.time_ms) < kept]
 
 
+def expired_remains(timeline: Timeline, expired_names: Sequence[Name]) -> list[str]:
+    """Returns the damaged objects, damage marks and receipts that are not newer than an expired object."""
+    limit = max(((name.last, name.time_ms) for name in expired_names), default=(-1, 0))
+    remains = [
+        *((name, name.path) for name in timeline.damaged),
+        *((name, mark_path(name)) for name in timeline.marked),
+        *((name, receipt.path_for(name)) for name, receipts in timeline.receipts.items() for receipt in receipts),
+    ]
+    return [path for name, path in remains if (name.last, name.time_ms) <= limit]
+
+
 async def prune(
     store: BackupStore, catalog: Catalog, own_timeline: str, now_ms: int, settings: ArchiverSettings
 ) -> int:
     """Returns the number of deleted objects. Raises StoreError."""
     bases, others = [], [path for path in catalog.partial_files if _is_older(path, now_ms - ABANDONED_MS)]
+    remains: list[str] = []
     own_chunks = own.chunks if (own := catalog.timeline(own_timeline)) else []
     for timeline in catalog.timelines:
         old_bases, old_chunks = await asyncio.to_thread(expired, timeline, own_chunks, now_ms, settings)
         bases += [f"{timeline.name}/{base.path}" for base in old_bases]
         others += [f"{timeline.name}/{chunk.path}" for chunk in old_chunks]
-    await _delete_all(store, bases)
-    await _delete_all(store, others)
-    return len(bases) + len(others)
+        paths = await asyncio.to_thread(expired_remains, timeline, [*old_bases, *old_chunks])
+        remains += [f"{timeline.name}/{path}" for path in paths]
+    for paths in (bases, others, remains):
+        await _delete_all(store, paths)
+    return len(bases) + len(others) + len(remains)
 
 
 def _is_older(path: str, time_ms: int) -> bool:

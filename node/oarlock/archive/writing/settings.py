@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from oarlock.archive.names import fingerprint
+
 
 @dataclass(frozen=True, slots=True)
 class ArchiverSettings:
@@ -17,6 +19,10 @@ class ArchiverSettings:
     base_log_bytes: int = 64 << 20  # A base is due when the stored log after the last one exceeds it and this size.
     spool_memory_bytes: int = 32 << 20
     spool_bytes: int = 1 << 30
+
+    @property
+    def key(self) -> str:
+        return fingerprint(self.recipients)
 
     @property
     def poll_seconds(self) -> float:

@@ -4,25 +4,27 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from oarlock.archive.names import ChunkName
 from oarlock.archive.writing.settings import ArchiverSettings
+from oarlock.archive.writing.stash import Stash, Stashed
 from oarlock.archive.writing.state import ArchiverState
 
 
 class _Queued(NamedTuple):
     timeline: str
     name: ChunkName
-    content: bytes | Path
+    content: bytes | Stashed
 
 
 class Spool:
     """A queue for one producer and one consumer. A chunk stays in it until it has been uploaded."""
 
     def __init__(self, directory: Path, settings: ArchiverSettings, state: ArchiverState) -> None:
-        self._directory, self._settings, self._state = directory, settings, state
+        self._stash, self._settings, self._state = Stash(directory), settings, state
         self._queue: deque[_Queued] = deque()
         self._memory_bytes = 0
         self._added = asyncio.Event()
@@ -36,14 +38,10 @@ class Spool:
 
     async def add(self, timeline: str, name: ChunkName, data: bytes) -> None:
         """Never drops the chunk. If the disk fails, the chunk stays in memory, which makes the spool full."""
-        content: bytes | Path = data
+        content: bytes | Stashed = data
         if self._memory_bytes + len(data) > self._settings.spool_memory_bytes:
-            path = self._directory / name.digest
-            try:
-                await asyncio.to_thread(path.write_bytes, data)
-                content = path
-            except OSError:
-                await asyncio.to_thread(path.unlink, missing_ok=True)
+            with suppress(OSError):
+                content = await asyncio.to_thread(self._stash.put, data)
         self._queue.append(_Queued(timeline, name, content))
         self._memory_bytes += name.size if content is data else 0
         self._state.spool_bytes += name.size
@@ -54,7 +52,7 @@ class Spool:
         """Waits for a chunk. Raises OSError."""
         await self._added.wait()
         timeline, name, content = self._queue[0]
-        return timeline, name, content if isinstance(content, bytes) else await asyncio.to_thread(content.read_bytes)
+        return timeline, name, content if isinstance(content, bytes) else await asyncio.to_thread(content.read)
 
     async def remove_oldest(self) -> None:
         _, name, content = self._queue.popleft()
@@ -64,5 +62,3 @@ class Spool:
             self.empty.set()
         if isinstance(content, bytes):
             self._memory_bytes -= name.size
-        else:
-            await asyncio.to_thread(content.unlink)

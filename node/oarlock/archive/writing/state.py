@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from dataclasses import dataclass, field
 from typing import Literal, get_args
@@ -12,7 +13,15 @@ from oarlock.base.times import format_time
 from oarlock.wire.archive_models import ArchiverStatus
 
 Problem = Literal[
-    "NotOwner", "StorageFailed", "SpoolFull", "ClusterUnavailable", "BaseFailed", "PruneFailed", "ClockSkew"
+    "NotOwner",
+    "StorageFailed",
+    "SpoolFull",
+    "ClusterUnavailable",
+    "BaseFailed",
+    "NoBase",
+    "ReadBackFailed",
+    "PruneFailed",
+    "ClockSkew",
 ]
 """The problems, in order of importance."""
 
@@ -26,16 +35,18 @@ class ArchiverState:
     """Times are in Unix milliseconds, and are 0 while they are unknown."""
 
     timeline: str = ""  # that of the last uploaded chunk
-    is_restorable: bool = False  # whether a base and an unbroken log lead to that chunk
+    is_restorable: bool = False  # whether a base and an unbroken log lead to that chunk, with the current key
+    why_unrestorable: str = "the archiver is starting"
     earliest_ms: int = 0
     latest_ms: int = 0
-    protected_ms: int = field(default_factory=now_ms)  # The writes before this time can be restored.
+    protected_ms: int = 0  # The writes before this time can be restored.
     protected_at: float = field(default_factory=lambda: time.monotonic())  # when `protected_ms` last changed
     base_ms: int = 0
     wanted_ms: int = 0  # A new base waits for a chunk that reaches this time.
     gaps: int = 0
     last_gap_ms: int = 0
     spool_bytes: int = 0
+    backlog_bytes: int = 0
     uploaded_bytes: int = 0
     failures: int = 0
     problems: dict[Problem, str] = field(default_factory=dict)
@@ -51,7 +62,9 @@ class ArchiverState:
 
     @property
     def lag_seconds(self) -> float:
-        """The lag also grows while a wrong clock has put the protected time into the future."""
+        """It is infinite while it is unknown. It also grows while a wrong clock has put the archive into the future."""
+        if not self.protected_ms:
+            return math.inf
         return max((now_ms() - self.protected_ms) / 1000, round(time.monotonic() - self.protected_at, 3))
 
     def report(self, problem: Problem, message: str) -> None:
@@ -65,15 +78,15 @@ class ArchiverState:
             log.info("archive_problem_resolved", problem=problem)
 
     def status(self) -> ArchiverStatus:
-        problems = ((problem, self.problems[problem]) for problem in get_args(Problem) if problem in self.problems)
-        problem, message = next(problems, ("", ""))
+        known = self.problems | ({} if self.is_restorable else {"NoBase": self.why_unrestorable})
+        problem, message = next(((one, known[one]) for one in get_args(Problem) if one in known), ("", ""))
         if not problem and self.protected_ms > now_ms() + MAX_SKEW_MS:
             problem, message = "ClockSkew", f"the archive ends in the future, at {format_time(self.protected_ms)}"
         return ArchiverStatus(
             timeline=self.timeline,
             earliest_time=format_time(self.earliest_ms) if self.earliest_ms else None,
             latest_time=format_time(self.latest_ms) if self.latest_ms else None,
-            lag_seconds=self.lag_seconds,
+            lag_seconds=self.lag_seconds if self.protected_ms else None,
             gaps=self.gaps,
             problem=problem,
             message=message,

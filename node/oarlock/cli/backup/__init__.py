@@ -1,8 +1,8 @@
 """Implements `oarlock snapshot` and `oarlock archive`, which save, inspect, convert and salvage backups.
 
 Other commands read their sources through this package too. `open_backup` verifies a backup, or converts an etcd
-snapshot into a temporary backup. `extract_backup` turns a point of an archive into a backup file. The archive's logic
-is in `oarlock.archive`, and the command that restores a backup is in `oarlock.cli.cluster`.
+snapshot into a temporary backup. `reading` opens an archive. The archive's logic is
+in `oarlock.archive`, and the command that restores a backup is in `oarlock.cli.cluster`.
 
 Invariants:
 * `open_backup` never modifies the file that it reads.

@@ -16,8 +16,19 @@ from oarlock.archive.catalog import Point, Timeline
 from oarlock.archive.names import OWNER
 from oarlock.archive.reading.targets import only_timeline
 from oarlock.archive.scratch import scratch_directory
-from oarlock.base.times import format_time, parse_duration, parse_time, unix_ms
-from oarlock.cli.backup.archive_access import ArchiveArgument, IdentityOption, TimelineOption, extract_backup, reading
+from oarlock.base.times import format_time, parse_duration, unix_ms
+from oarlock.cli.backup.archive_access import (
+    ArchiveArgument,
+    IdentityOption,
+    LatestOption,
+    RevisionOption,
+    TimelineOption,
+    TimeOption,
+    parse_option_time,
+    parse_target,
+    reading,
+)
+from oarlock.cli.backup.archive_control import request_base, take_over
 from oarlock.cli.backup.archive_run import run
 from oarlock.cli.backup.download_target import exit_on_signals, open_target
 from oarlock.cli.command_base import OutputCommand
@@ -32,6 +43,8 @@ if TYPE_CHECKING:
 
 app = typer.Typer(help="Back up continuously, and restore to any time or revision.", no_args_is_help=True)
 app.command("run", cls=OutputCommand)(run)
+app.command("request-base", cls=OutputCommand)(request_base)
+app.command("take-over", cls=OutputCommand)(take_over)
 
 
 @app.command("list", cls=OutputCommand)
@@ -85,7 +98,8 @@ def show_log(
     """Show who changed what, and when.
 
     Each line has the revision, the time in UTC, the caller, the kind of change and the key, separated by tabs. The
-    oldest change comes first. The state before a change is that of the previous revision.
+    oldest change comes first. The state before a change is that of the previous revision. Changes of tokens, users and
+    roles have the kind `access`, and no revision of their own.
 
     Examples:
 
@@ -100,7 +114,7 @@ def show_log(
 
     def show(timeline: str, change: Change) -> None:
         nonlocal count
-        if change.subject.startswith(wanted) and (change.type == "delete" or not deleted):
+        if change.matches(wanted) and (change.type == "delete" or not deleted):
             count += 1
             print_result(_change_json(timeline, change) if output is Output.JSON else _change_line(change))
 
@@ -111,15 +125,12 @@ def show_log(
 
 
 @app.command("extract", cls=OutputCommand)
-def extract(
+def extract_point(
     url: Annotated[str, typer.Argument(help="Directory of the archive, or s3://BUCKET/PREFIX.", show_default=False)],
     file: Annotated[str, typer.Argument(help="Backup file to write, or '-' for stdout.", show_default=False)],
-    latest: Annotated[bool, typer.Option("--latest", help="Restore the latest archived point.")] = False,
-    time: Annotated[
-        str | None,
-        typer.Option(help="Time to restore, such as '10m ago' or 2027-01-31T15:05:00+01:00.", show_default=False),
-    ] = None,
-    revision: Annotated[int | None, typer.Option(help="Revision to restore.", min=0, show_default=False)] = None,
+    latest: LatestOption = False,
+    time: TimeOption = None,
+    revision: RevisionOption = None,
     timeline: TimelineOption = None,
     identity: IdentityOption = None,
     output: OutputOption = Output.TEXT,
@@ -127,7 +138,8 @@ def extract(
     """Write the state at a time or a revision to a backup file.
 
     If the point cannot be reached, the command fails, names the nearest point that can, and leaves an existing file
-    unchanged. It needs twice the size of the data in TMPDIR. Restore the file with `oarlock cluster bootstrap --from`.
+    unchanged. It needs twice the size of the data in TMPDIR. To restore a cluster directly, use
+    `oarlock cluster bootstrap --archive`.
 
     Examples:
 
@@ -137,12 +149,13 @@ def extract(
 
       oarlock archive extract /mnt/archive backup.snapshot --latest --identity key.txt
     """
-    if [latest, time is not None, revision is not None].count(True) != 1:
-        raise CommandError("give exactly one of --latest, --time and --revision", USAGE)
-    moment = None if time is None else _parse_time(time, "--time")
+    from oarlock.archive.reading.extract import extract
+
+    target = parse_target(latest=latest, time=time, revision=revision)
     with exit_on_signals(), open_target(file) as out, scratch_directory() as directory:
         path = directory / "backup"
-        result = extract_backup(url, path, time=moment, revision=revision, timeline=timeline, identity=identity)
+        with reading(url, identity) as reader:
+            result = extract(reader, target, timeline, path)
         with path.open("rb") as backup:
             shutil.copyfileobj(backup, out)
         is_file = isinstance(out.name, str)
@@ -184,20 +197,17 @@ def verify_archive(
         facts = [("bases", result.bases), ("log entries", result.entries), ("state hashes", result.state_hashes)]
         print_result(table([*facts, ("archive ends", end), *(("problem", text) for text in result.problems)]))
     if result.problems:
-        raise CommandError(f"the verification failed: {result.problems[0]}", reason="not_restorable")
-
-
-def _parse_time(text: str, option: str) -> datetime:
-    try:
-        return parse_time(text, datetime.now(UTC))
-    except ValueError as error:
-        raise CommandError(f"{option}: {error}", USAGE) from None
+        raise CommandError(
+            f"the verification failed: {result.problems[0].rstrip('.')}. If --latest fails too, run `oarlock archive"
+            " request-base`, so that new writes become restorable",
+            reason="not_restorable",
+        )
 
 
 def _period_bound(text: str, option: str) -> int:
     with suppress(ValueError):
         return unix_ms(datetime.now(UTC) - parse_duration(text))
-    return unix_ms(_parse_time(text, option))
+    return parse_option_time(text, option)
 
 
 def _point(point: Point) -> PointModel:

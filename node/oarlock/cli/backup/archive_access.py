@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import datetime
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -16,7 +16,8 @@ import typer
 
 from oarlock.archive.encryption import parse_identities
 from oarlock.archive.errors import ArchiveError
-from oarlock.base.times import unix_ms
+from oarlock.archive.reading.targets import Target
+from oarlock.base.times import parse_time, unix_ms
 from oarlock.cli.backup.download_target import exit_on_signals
 from oarlock.cli.inputs import read_up_to
 from oarlock.cli.output import USAGE, CommandError, print_note
@@ -26,7 +27,6 @@ from oarlock.stores.urls import open_url
 
 if TYPE_CHECKING:
     from oarlock.archive.reading.reader import Reader
-    from oarlock.wire.archive_models import Extracted
 
 MAX_IDENTITY_BYTES = 1 << 20
 
@@ -35,6 +35,14 @@ ArchiveArgument = Annotated[
     typer.Argument(
         envvar="OARLOCK_ARCHIVE", help="Directory of the archive, or s3://BUCKET/PREFIX.", show_default=False
     ),
+]
+LatestOption = Annotated[bool, typer.Option("--latest", help="Restore the latest archived point.")]
+TimeOption = Annotated[
+    str | None,
+    typer.Option("--time", help="Time to restore, such as '10m ago' or 2027-01-31T15:05:00+01:00.", show_default=False),
+]
+RevisionOption = Annotated[
+    int | None, typer.Option("--revision", help="Revision to restore.", min=0, show_default=False)
 ]
 TimelineOption = Annotated[
     str | None,
@@ -78,16 +86,18 @@ def reading(url: str, identity: Path | None) -> Iterator[Reader]:
         raise CommandError(text, reason="file_error") from None
 
 
-def extract_backup(
-    url: str, path: Path, *, time: datetime | None, revision: int | None, timeline: str | None, identity: Path | None
-) -> Extracted:
-    """Writes a backup to `path`, replacing any file. Without a time or a revision, it has the latest point."""
-    from oarlock.archive.reading.extract import extract
-    from oarlock.archive.reading.targets import Target
+def parse_target(*, latest: bool, time: str | None, revision: int | None) -> Target:
+    if [latest, time is not None, revision is not None].count(True) != 1:
+        raise CommandError("give exactly one of --latest, --time and --revision", USAGE)
+    return Target(None if time is None else parse_option_time(time, "--time"), revision)
 
-    with reading(url, identity) as reader:
-        path.unlink(missing_ok=True)
-        return extract(reader, Target(None if time is None else unix_ms(time), revision), timeline, path)
+
+def parse_option_time(text: str, option: str) -> int:
+    """Returns Unix milliseconds."""
+    try:
+        return unix_ms(parse_time(text, datetime.now(UTC)))
+    except ValueError as error:
+        raise CommandError(f"{option}: {error}", USAGE) from None
 
 
 def _read_identities(path: Path | None) -> list[Any]:

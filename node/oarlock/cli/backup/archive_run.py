@@ -5,14 +5,15 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import tempfile
 from contextlib import AsyncExitStack
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from oarlock.archive.encryption import parse_recipients
 from oarlock.archive.errors import ArchiveError
-from oarlock.archive.scratch import scratch_directory
 from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.base.times import parse_duration
 from oarlock.cli.backup.archive_access import ArchiveArgument, open_store
@@ -108,7 +109,7 @@ async def _run_until_signal(archiver: Archiver, address: tuple[str, int] | None)
             from oarlock.archive.status_server import StatusApp
 
             stack.push_async_callback((await Servers.start_embedded(StatusApp(archiver.state), bind(*address))).stop)
-        await archiver.run(stack.enter_context(scratch_directory()), stop)
+        await archiver.run(Path(tempfile.gettempdir()), stop)
 
 
 def _seconds(text: str, option: str) -> float:

@@ -32,13 +32,18 @@ MinRevisionOption = Annotated[
 ]
 
 
-def revision_notes(revision: int) -> list[str]:
-    """Returns what the user must check after a restore has jumped to `revision`."""
-    notes = [
-        "if the old cluster was restored or recovered after this backup was taken, clients may have seen revisions"
-        f" above {revision}. If they have, restore again with"
-        " --min-revision before clients connect, so that fencing tokens do not go backward"
-    ]
+def revision_notes(revision: int, *, knows_later_revisions: bool = False) -> list[str]:
+    """Returns what the user must check after a restore has jumped to `revision`.
+
+    An archive knows the later revisions, because it also holds the timelines after the restored point.
+    """
+    notes = []
+    if not knows_later_revisions:
+        notes.append(
+            "if the old cluster was restored or recovered after this backup was taken, clients may have seen revisions"
+            f" above {revision}. If they have, restore again with --min-revision before clients connect, so that"
+            " fencing tokens do not go backward"
+        )
     if revision >= LUA_LIMIT:
         notes.append(
             "warning: the revision has more than 14 digits. Clients that use lua-cjson, such as APISIX, round such"

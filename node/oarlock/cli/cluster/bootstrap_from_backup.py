@@ -6,7 +6,8 @@ The command can be repeated with the same request ID, whether or not the previou
 from __future__ import annotations
 
 import time
-from typing import Any
+from collections.abc import Iterator
+from typing import Any, NamedTuple
 
 import httpx
 
@@ -20,6 +21,13 @@ from oarlock.errors import CallError
 from oarlock.wire.admin_models import BootstrapResponse, RestoreModel, State, StatusResponse
 
 
+class RestoreOptions(NamedTuple):
+    prefix: str
+    keep_tokens: bool
+    keep_revision: bool
+    jump: RevisionJump
+
+
 def verifies_like_this_command(admin: AdminClient, url: str) -> bool:
     """Returns True if the member checks every record of a backup, and compares the restored state with the backup.
 
@@ -29,49 +37,38 @@ def verifies_like_this_command(admin: AdminClient, url: str) -> bool:
     return status is not None and status.revision_options
 
 
-def restore(
-    admin: AdminClient,
-    url: str,
-    backup: BackupFile,
-    body: dict[str, Any],
-    *,
-    prefix: str,
-    keep_tokens: bool,
-    keep_revision: bool,
-    jump: RevisionJump,
-) -> BootstrapResponse:
-    """Uploads the backup and bootstraps the member. `body` is the bootstrap request, without the backup's fields.
-
-    Raises CallError if that fails, or if the content of the new cluster differs from the backup.
-    """
-    report = backup.report
+def upload(admin: AdminClient, url: str, backup: BackupFile, options: RestoreOptions) -> dict[str, Any]:
+    """Uploads the backup, and returns the field `restore` of the bootstrap request. Raises CallError."""
+    report, prefix = backup.report, options.prefix
     if backup.has_verified_records:
         print_note(f"verified the backup: {report.content.keys} keys{f' with the prefix {prefix!r}' if prefix else ''}")
     if report.archived_revision is not None:
-        if keep_revision:  # A member of release 0.3.0 does not check this.
+        if options.keep_revision:  # A member of release 0.3.0 does not check this.
             raise CommandError(EXTRACTED_NEEDS_JUMP, reason="bad_backup")
-        if keep_tokens:
+        if options.keep_tokens:
             print_note("warning: --keep-tokens also revives the tokens that were revoked after the restored point")
-    if keep_tokens and backup.etcd is not None and not (backup.etcd.users or backup.etcd.roles):
+    if options.keep_tokens and backup.etcd is not None and not (backup.etcd.users or backup.etcd.roles):
         print_note("warning: --keep-tokens has no effect, because this snapshot contains no users or roles")
-    sent = _supported_jump(admin, url, jump, report.head.revision)
+    sent = _supported_jump(admin, url, options.jump, report.head.revision)
     if backup.size > LARGE_BYTES:
         print_note(f"sending {backup.size} bytes to {url}, which verifies them")
     _send(admin, url, backup)
     model = RestoreModel(
         digest=backup.sha256,
         prefix=prefix,
-        keep_tokens=keep_tokens,
-        keep_revision=keep_revision,
+        keep_tokens=options.keep_tokens,
+        keep_revision=options.keep_revision,
         bump_revision=sent.bump or None,
         min_revision=sent.minimum or None,
     )
-    parameters = model.model_dump(exclude_defaults=True)  # Earlier releases reject the fields that they do not know.
+    return model.model_dump(exclude_defaults=True)  # Earlier releases reject the fields that they do not know.
+
+
+def request(admin: AdminClient, url: str, body: dict[str, Any], restore: dict[str, Any]) -> BootstrapResponse:
+    """Bootstraps the member from its upload. `body` is the rest of the request. Raises CallError."""
     description = f"restore (--request-id {body['request_id']})"
     try:
-        response = admin.post(
-            url, "/admin/bootstrap", {**body, "restore": parameters}, BootstrapResponse, what=description
-        )
+        return admin.post(url, "/admin/bootstrap", {**body, "restore": restore}, BootstrapResponse, what=description)
     except CallError as e:
         if e.problem.get("code") not in ("already_bootstrapped", "not_idle") or not _is_embedded(admin, url):
             raise
@@ -80,7 +77,11 @@ def restore(
             " with an empty data directory and `Member(..., bootstrap=False)`"
         )
         raise CallError(text, reason=e.reason, problem=e.problem) from None
-    restored = response.restored
+
+
+def check_result(response: BootstrapResponse, backup: BackupFile, options: RestoreOptions) -> None:
+    """Reports the restored data. Raises CommandError if it differs from the backup."""
+    restored, report, jump = response.restored, backup.report, options.jump
     if restored is None or (backup.has_verified_records and (restored.keys, restored.content_hash) != report.content):
         text = (
             f"{response.node_id} bootstrapped a cluster whose content does not match the backup. Reset the member, and"
@@ -93,25 +94,46 @@ def restore(
             f" revision {jump.minimum}. Upgrade the member, empty its data directory, and then repeat the restore"
         )
         raise CommandError(text, UNKNOWN, reason="member_outdated")
-    keys = "1 key" if restored.keys == 1 else f"{restored.keys} keys"
-    print_note(f"restored {keys} at revision {restored.revision}; the content hash matches the backup")
-    for note in () if keep_revision else revision_notes(restored.revision):
+    print_note(
+        f"restored {_count(restored.keys, 'key')} at revision {restored.revision}; the content hash matches the backup"
+    )
+    if options.keep_revision:
+        return
+    for note in revision_notes(restored.revision, knows_later_revisions=report.archived_revision is not None):
         print_note(note)
-    if backup.etcd is not None and not keep_revision:
+    if backup.etcd is not None:
         print_note(
             f"the revision jumped from {report.head.revision} to {restored.revision} and the history was discarded,"
             " because --keep-revision was not given; clients must list their keys again before they watch"
         )
-    if keep_tokens and backup.etcd is not None and backup.etcd.users:
-        print_note(f"imported etcd's users ({backup.etcd.users}) and roles ({backup.etcd.roles}), with their passwords")
-    elif report.access.on and backup.etcd is not None:
-        print_note(_missing_tokens_note(has_users=bool(backup.etcd.users)))
-    elif report.access.on and not keep_tokens:
-        print_note(
+
+
+def advise(backup: BackupFile, options: RestoreOptions) -> Iterator[str]:
+    """Says what has happened to the credentials, and what the user must do about them."""
+    access, etcd = backup.report.access, backup.etcd
+    if etcd is not None:
+        if options.keep_tokens and etcd.users:
+            yield f"imported etcd's users ({etcd.users}) and roles ({etcd.roles}), with their passwords"
+        elif access.on:
+            yield _missing_tokens_note(has_users=bool(etcd.users))
+        return
+    if options.keep_tokens:
+        return
+    if access.on:
+        yield (
             "authentication is enabled, and the tokens in the backup are not valid: run `oarlock auth enable` to issue"
             " an administrator token"
         )
-    return response
+    users = sum(token.is_user for token in access.tokens.values())
+    if users or access.roles:
+        yield (
+            f"the restore has dropped {_count(users, 'user')} and {_count(len(access.roles), 'role')}: create them"
+            " again, or restore into empty members again with --keep-tokens"
+        )
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
 def _supported_jump(admin: AdminClient, url: str, jump: RevisionJump, revision: int) -> RevisionJump:

@@ -1,16 +1,28 @@
-"""Implements `oarlock cluster`, which bootstraps a cluster, optionally from a backup, or recovers a lost quorum."""
+"""Implements `oarlock cluster`, which bootstraps a cluster, optionally from saved data, or recovers a lost quorum."""
 
 from __future__ import annotations
 
 import uuid
+from collections.abc import Sequence
 from functools import partial
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
+from oarlock.admin.client import AdminClient
+from oarlock.cli.backup.archive_access import (
+    IdentityOption,
+    LatestOption,
+    RevisionOption,
+    TimelineOption,
+    TimeOption,
+    parse_target,
+)
 from oarlock.cli.backup.backup_file import open_backup
 from oarlock.cli.backup.revision_options import BumpRevisionOption, MinRevisionOption
-from oarlock.cli.cluster.bootstrap_from_backup import restore, verifies_like_this_command
+from oarlock.cli.cluster import bootstrap_from_backup
+from oarlock.cli.cluster.bootstrap_from_archive import ArchivePoint, restore_cluster
+from oarlock.cli.cluster.bootstrap_from_backup import RestoreOptions, verifies_like_this_command
 from oarlock.cli.cluster.recover import recover_cluster
 from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.connections import connect_admin, split_endpoints
@@ -19,6 +31,8 @@ from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_note
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.wire.admin_models import BootstrapResponse
+
+MAX_VOTERS = 9
 
 app = typer.Typer(help="Create a cluster, or recover from a loss of quorum.", no_args_is_help=True)
 
@@ -37,14 +51,18 @@ def bootstrap(
     peer: Annotated[
         list[str],
         typer.Option(
-            "--peer", "-p", envvar="OARLOCK_PEERS", help="Peer URL of the Idle member that becomes the first voter."
+            "--peer",
+            "-p",
+            envvar="OARLOCK_PEERS",
+            help="Peer URL of the Idle member that becomes the first voter. With --archive, list all members.",
         ),
     ] = DEFAULT_PEERS,
     cluster_id: Annotated[
         str, typer.Option(help="Name of the cluster. A random suffix is appended to form the cluster ID.")
     ] = "oarlock",
     min_voters: Annotated[
-        int, typer.Option(help="Reject writes until the new cluster has grown to this many voters.", min=1, max=9)
+        int,
+        typer.Option(help="Reject writes until the new cluster has grown to this many voters.", min=1, max=MAX_VOTERS),
     ] = 1,
     request_id: Annotated[
         str | None, typer.Option(help="To safely retry an attempt whose outcome is unknown, give its request ID.")
@@ -57,9 +75,18 @@ def bootstrap(
             show_default=False,
         ),
     ] = None,
-    prefix: Annotated[str, typer.Option(help="With --from, restore only the keys with this prefix.")] = "",
+    archive: Annotated[
+        str | None,
+        typer.Option(metavar="URL", help="Archive to restore: a directory, or s3://BUCKET/PREFIX.", show_default=False),
+    ] = None,
+    latest: LatestOption = False,
+    time: TimeOption = None,
+    revision: RevisionOption = None,
+    timeline: TimelineOption = None,
+    identity: IdentityOption = None,
+    prefix: Annotated[str, typer.Option(help="Restore only the keys with this prefix.")] = "",
     keep_tokens: Annotated[
-        bool, typer.Option("--keep-tokens", help="With --from, keep the backup's client tokens, users and roles.")
+        bool, typer.Option("--keep-tokens", help="Keep the restored data's client tokens, users and roles.")
     ] = False,
     keep_revision: Annotated[
         bool,
@@ -74,14 +101,18 @@ def bootstrap(
     timeout: Annotated[
         float | None,
         typer.Option(
-            help="Timeout for the whole command, in seconds.", min=1.0, show_default="30, or a day with --from"
+            help="Timeout for the whole command, in seconds.", min=1.0, show_default="30, or a day for a restore"
         ),
     ] = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Create a cluster with one member, optionally from a backup.
+    """Create a cluster, optionally from a backup or an archive.
 
-    Run this command once, and then add the other members with `oarlock member add`.
+    Run this command once for one member, and then add the other members with `oarlock member add`.
+
+    With --archive, the command restores a time, a revision or the latest point, and adds all members itself. The
+    cluster accepts writes when they have joined. After an interruption, the same command resumes the same restore. It
+    needs twice the size of the data in TMPDIR.
 
     With --from, the backup is verified and then restored into the new cluster. If authentication was enabled in the
     backup, it stays enabled. Run `oarlock auth enable` afterward to issue a new administrator token. The new cluster
@@ -96,37 +127,83 @@ def bootstrap(
 
       oarlock cluster bootstrap --from backup.snapshot --min-voters 3 --token-file token
 
+      oarlock cluster bootstrap --archive /mnt/archive --time '10m ago' -p URL1,URL2,URL3 --token-file token
+
       oarlock cluster bootstrap --from etcd.snapshot --keep-revision --min-voters 3 --token-file token
     """
-    request = argument_text(request_id or str(uuid.uuid4()), "--request-id")
-    cluster_id, prefix = argument_text(cluster_id, "--cluster-id"), argument_text(prefix, "--prefix")
-    urls = split_endpoints(peer)
-    if len(urls) > 1:
-        raise CommandError("several peers were given: use --peer to name only the member to bootstrap", USAGE)
-    url = urls[0]
-    if backup is None and (prefix or keep_tokens):
-        raise CommandError("--prefix and --keep-tokens apply only to a restore: name the backup with --from", USAGE)
-    if backup is None and keep_revision:
-        raise CommandError("--keep-revision applies only to a restore: name the backup with --from", USAGE)
+    request_id = argument_text(request_id, "--request-id") if request_id else None
+    cluster_id, urls = argument_text(cluster_id, "--cluster-id"), split_endpoints(peer)
     jump = RevisionJump(bump_revision or 0, min_revision or 0)
-    if jump != DEFAULT_JUMP and (backup is None or keep_revision):
-        reason = "--bump-revision and --min-revision require --from, and cannot be combined with --keep-revision"
-        raise CommandError(reason, USAGE)
-    admin = connect_admin([url], token_file, timeout or (30.0 if backup is None else 86_400.0))
-    body = {"request_id": request, "cluster_id": cluster_id, "min_voters": min_voters}
-    if backup is None:
-        response = admin.post(
-            url, "/admin/bootstrap", body, BootstrapResponse, what=f"bootstrap (--request-id {request})"
-        )
+    options = RestoreOptions(argument_text(prefix, "--prefix"), keep_tokens, keep_revision, jump)
+    if archive is None and (latest or (time, revision, timeline) != (None, None, None)):
+        raise CommandError("--latest, --time, --revision and --timeline need an archive: name it with --archive", USAGE)
+    _check_options(options, urls, backup, archive)
+    admin = connect_admin(urls[:1], token_file, timeout or (30.0 if backup is None and archive is None else 86_400.0))
+    min_voters = max(min_voters, len(urls))
+    advice: list[str] = []
+    body = {"request_id": request_id, "cluster_id": cluster_id, "min_voters": min_voters}
+    if archive is not None:
+        target = parse_target(latest=latest, time=time, revision=revision)
+        point = ArchivePoint(archive, time or str(target), target, timeline, identity)
+        response, advice = restore_cluster(admin, urls, point, body, options)
     else:
-        verifies = partial(verifies_like_this_command, admin, url)
-        with open_backup(backup, prefix, with_users=keep_tokens, receiver_verifies=verifies) as source:
-            response = restore(
-                admin, url, source, body, prefix=prefix, keep_tokens=keep_tokens, keep_revision=keep_revision, jump=jump
-            )
-    print_note(f"{response.node_id} is the first voter of cluster {response.cluster_id}")
-    if min_voters > 1:
+        body["request_id"] = request_id or str(uuid.uuid4())
+        if backup is None:
+            what = f"bootstrap (--request-id {body['request_id']})"
+            response = admin.post(urls[0], "/admin/bootstrap", body, BootstrapResponse, what=what)
+        else:
+            response, advice = _restore_backup(admin, urls[0], backup, body, options)
+    if len(urls) > 1:
+        print_note(f"cluster {response.cluster_id} has {len(urls)} voters")
+    else:
+        print_note(f"{response.node_id} is the first voter of cluster {response.cluster_id}")
+    if min_voters > len(urls):
         print_note(
             f"the cluster accepts writes once it has {min_voters} voters; add members with: oarlock member add PEER_URL"
         )
+    for note in advice:
+        print_note(note)
     print_change("", response.model_dump(), output)
+
+
+def _check_options(options: RestoreOptions, urls: Sequence[str], backup: str | None, archive: str | None) -> None:
+    restores = backup is not None or archive is not None
+    contradictions = (
+        (backup is not None and archive is not None, "give either --from or --archive"),
+        (
+            len(urls) > 1 and archive is None,
+            "several peers were given: use --peer to name only the member to bootstrap",
+        ),
+        (len(urls) > MAX_VOTERS, f"a cluster can have at most {MAX_VOTERS} voters: give fewer peers"),
+        (
+            not restores and (options.prefix or options.keep_tokens),
+            "--prefix and --keep-tokens apply only to a restore: name the backup with --from",
+        ),
+        (
+            archive is not None and options.keep_revision,
+            "clients may have seen later revisions than the archived point: omit --keep-revision",
+        ),
+        (
+            not restores and options.keep_revision,
+            "--keep-revision applies only to a restore: name the backup with --from",
+        ),
+        (
+            options.jump != DEFAULT_JUMP and (not restores or options.keep_revision),
+            "--bump-revision and --min-revision require --from or --archive, and cannot be combined with"
+            " --keep-revision",
+        ),
+    )
+    for is_given, message in contradictions:
+        if is_given:
+            raise CommandError(message, USAGE)
+
+
+def _restore_backup(
+    admin: AdminClient, url: str, name: str, body: dict[str, Any], options: RestoreOptions
+) -> tuple[BootstrapResponse, list[str]]:
+    verifies = partial(verifies_like_this_command, admin, url)
+    with open_backup(name, options.prefix, with_users=options.keep_tokens, receiver_verifies=verifies) as backup:
+        restore = bootstrap_from_backup.upload(admin, url, backup, options)
+        response = bootstrap_from_backup.request(admin, url, body, restore)
+        bootstrap_from_backup.check_result(response, backup, options)
+        return response, list(bootstrap_from_backup.advise(backup, options))

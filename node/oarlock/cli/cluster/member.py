@@ -253,16 +253,22 @@ def add(
 
       oarlock member add http://10.0.0.4:2380 --learner --token-file token
     """
-    admin = connect_admin(peer, token_file, timeout)
+    node_id = add_member(connect_admin(peer, token_file, timeout), url, as_learner=learner)
+    print_change(node_id, {"node_id": node_id}, output)
+
+
+def add_member(admin: AdminClient, url: str, *, as_learner: bool, advice: str = "") -> str:
+    """Returns the member's node ID. It can be repeated. `advice` says how to continue after a failure."""
     newcomer = _check_new_member(admin, url)
-    member = member_of(newcomer, promote=not learner and leader_checks_promotion(admin, newcomer))
-    admin.change(add_learners([member]))
-    print_note(f"added {member.id} as a learner")
-    if not learner:
-        with after_change(f"{member.id} became a learner: run `oarlock member promote {member.id}` to continue"):
+    member = member_of(newcomer, promote=not as_learner and leader_checks_promotion(admin, newcomer))
+    if admin.change(add_learners([member])):
+        print_note(f"added {member.id} as a learner")
+    if not as_learner:
+        advice = advice or f"run `oarlock member promote {member.id}` to continue"
+        with after_change(f"{member.id} became a learner: {advice}"):
             _promote(admin, member.id, single_endpoint(url))
         print_note(f"{member.id} is a voter")
-    print_change(member.id, {"node_id": member.id}, output)
+    return member.id
 
 
 def _promote(admin: AdminClient, node_id: str, url: str | None) -> None:

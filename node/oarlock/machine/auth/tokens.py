@@ -113,6 +113,11 @@ def encode_change(change: AuthChange) -> bytes:
     return _encoder.encode(change)
 
 
+def decode_change(payload: bytes) -> AuthChange:
+    """Raises msgspec.DecodeError."""
+    return _change_decoder.decode(payload)
+
+
 def digest_of(secret: bytes) -> bytes:
     return sha256(secret).digest()
 
@@ -234,7 +239,7 @@ class AuthSession:
     def apply(self, command: Command, index: int, wall_ms: int) -> Generator[None, None, Result]:
         """Applies an `AuthChange` in steps. An invalid payload returns INVALID instead of raising an exception."""
         try:
-            change = _change_decoder.decode(command.payload)
+            change = decode_change(command.payload)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             return Result(Status.INVALID, 0)
         state = self.state

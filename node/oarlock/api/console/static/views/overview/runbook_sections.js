@@ -115,16 +115,16 @@ export const SECTIONS = {
     {"paragraph": [{"strong": "Fix:"}, " Apply the remedy for the ", {"link": "condition's reason", "target": "reference/conditions.md#raftbackup"}, ". The alert resolves when the schedule's next backup succeeds. If you need a backup sooner, ", {"link": "take one manually", "target": "guides/backup-and-restore.md"}, ". A manual backup does not resolve the alert, because only the schedule's own backups count."]},
   ]},
   oarlockarchivelag: {title: "OarlockArchiveLag", blocks: [
-    {"paragraph": ["The ", {"link": "archive", "target": "guides/continuous-backup.md"}, " lacks recent writes. The cluster is not slowed, but those writes would be lost together with its members."]},
+    {"paragraph": ["The ", {"link": "archive", "target": "guides/continuous-backup.md"}, " lacks recent writes. The cluster is not slowed, but those writes would be lost together with its members. A lag of ", {"code": "+Inf"}, " means that the archiver has no base, or cannot list its store."]},
     {"paragraph": [{"strong": "Diagnose:"}, " Read the condition ", {"code": "Archiving"}, ", and the event ", {"code": "archive_problem"}, " in the archiver's log."]},
     {"code": "kubectl raft status NAME\nkubectl logs deploy/NAME-archiver"},
     {"paragraph": [{"strong": "Fix:"}, " Apply the remedy for the ", {"link": "reported problem", "target": "reference/conditions.md#archiving"}, ". Avoid restarting the archiver while the store is down, because a restart discards the entries that wait for their upload."]},
   ]},
   oarlockarchivegap: {title: "OarlockArchiveGap", blocks: [
-    {"paragraph": ["The members discarded log entries before the archiver read them, or objects were deleted from the archive. The points in the gap cannot be restored. The archiver takes a new base automatically, so later points can."]},
+    {"paragraph": ["The members discarded log entries before the archiver read them, or objects of the archive were deleted or damaged. The points in the gap cannot be restored. The archiver takes a new base automatically, so later points can."]},
     {"paragraph": [{"strong": "Diagnose:"}, " Find the time of the gap, and check whether the archiver or the store was down then."]},
     {"code": "kubectl exec deploy/NAME-archiver -- oarlock archive list\nkubectl describe pods -l oarlock.dev/archiver-of=NAME"},
-    {"paragraph": [{"strong": "Fix:"}, " A gap cannot be filled. Remove its cause, such as evictions, a low CPU limit or a lifecycle rule of the bucket. The alert resolves one hour after the gap."]},
+    {"paragraph": [{"strong": "Fix:"}, " Only a copy of the lost objects can fill a gap. Remove its cause, such as evictions, a low CPU limit or a lifecycle rule of the bucket. The alert resolves one hour after the gap was found."]},
   ]},
   oarlockarchiverfailing: {title: "OarlockArchiverFailing", blocks: [
     {"paragraph": ["The archiver is not running, or it reports a lasting problem. A stopped archiver exports no lag, so OarlockArchiveLag may not fire."]},

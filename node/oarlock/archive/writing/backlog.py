@@ -1,0 +1,91 @@
+"""Saves the log for an archiver that cannot list its store yet, and therefore does not know where its archive ends.
+
+The backlog starts with the oldest entry that a member has. The follower later skips what the archive already holds.
+A saved page never counts as confirmed, so it can neither start a timeline nor claim a time (safety rule 54, archives).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from oarlock.archive.writing.members import Members
+from oarlock.archive.writing.settings import ArchiverSettings
+from oarlock.archive.writing.stash import Stash, Stashed
+from oarlock.archive.writing.state import ArchiverState
+from oarlock.errors import CallError
+from oarlock.peers.log_page import EntryId, LogPage
+from oarlock.storage.compressed import zstd
+
+
+class Backlog:
+    def __init__(self, directory: Path, settings: ArchiverSettings, state: ArchiverState) -> None:
+        self._stash, self._settings, self._state = Stash(directory), settings, state
+        self._pages: deque[tuple[int, Stashed]] = deque()  # Each page has the index of its last entry.
+
+    async def collect(self, members: Members) -> None:
+        """Runs until it is canceled."""
+        while True:
+            if self._state.backlog_bytes >= self._settings.spool_bytes or not await self.poll(members):
+                await asyncio.sleep(self._settings.poll_seconds)
+
+    async def poll(self, members: Members) -> bool:
+        """Asks the members in turn until one is up to date. Returns True if more entries may be ready."""
+        for url in members.urls:
+            with suppress(CallError, OSError):
+                page = await members.page(url, self._pages[-1][0] if self._pages else await _find_start(members, url))
+                if page.entries:
+                    stashed = await asyncio.to_thread(self._save, page)
+                    self._pages.append((page.entries[-1].index, stashed))
+                    self._state.backlog_bytes += stashed.size
+                    return page.entries[-1].index < page.applied.index
+                if page.entries is not None and page.is_confirmed:
+                    return False
+            members.demote(url)
+        return False
+
+    async def take(self, after: int) -> LogPage | None:
+        """Removes and returns the page that continues after an index, if there is one. Raises OSError."""
+        while self._pages:
+            last, stashed = self._pages.popleft()
+            self._state.backlog_bytes -= stashed.size
+            if last > after:
+                return _continuing(await asyncio.to_thread(_load, stashed), after)
+        return None
+
+    def clear(self) -> None:
+        self._pages.clear()
+        self._state.backlog_bytes = 0
+
+    def _save(self, page: LogPage) -> Stashed:
+        return self._stash.put(zstd.compress(msgspec.msgpack.encode(page), level=1))
+
+
+def _load(stashed: Stashed) -> LogPage:
+    return msgspec.msgpack.decode(zstd.decompress(stashed.read()), type=LogPage)
+
+
+def _continuing(page: LogPage, after: int) -> LogPage | None:
+    """Returns the page as a member without a quorum would have sent it for `after`."""
+    assert page.entries
+    skipped = after + 1 - page.entries[0].index
+    if skipped < 0:
+        return None
+    previous = EntryId.of(page.entries[skipped - 1]) if skipped else page.previous
+    return msgspec.structs.replace(page, is_confirmed=False, previous=previous, entries=page.entries[skipped:])
+
+
+async def _find_start(members: Members, url: str) -> int:
+    """Returns the lowest index after which the member still has every entry. Raises CallError."""
+    low, high = 0, (await members.page(url)).applied.index
+    while low < high:
+        middle = (low + high) // 2
+        if (await members.page(url, middle)).entries is None:
+            low = middle + 1
+        else:
+            high = middle
+    return low

@@ -1,0 +1,174 @@
+"""Implements `oarlock cluster bootstrap --archive`, which restores a point of an archive into all of its members.
+
+The first member is bootstrapped from the point, and rejects writes until the others have joined as voters.
+
+A plan in TMPDIR lets the same command resume. It holds the resolved point, because "10m ago" and the latest point move.
+It belongs to the first member's node ID, so it is never used for a later restore into other or emptied members.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import uuid
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from oarlock.admin.client import AdminClient
+from oarlock.archive.names import OWNER
+from oarlock.archive.reading.targets import LATEST, Target, find_segment, only_timeline
+from oarlock.archive.scratch import scratch_directory
+from oarlock.cli.backup.archive_access import reading
+from oarlock.cli.backup.backup_file import open_backup
+from oarlock.cli.cluster import bootstrap_from_backup
+from oarlock.cli.cluster.bootstrap_from_backup import RestoreOptions
+from oarlock.cli.cluster.member import add_member
+from oarlock.cli.output import CommandError, print_note
+from oarlock.cli.private_directory import private_directory
+from oarlock.errors import CallError
+from oarlock.wire.admin_models import BootstrapResponse, State, StatusResponse
+
+
+@dataclass(frozen=True, slots=True)
+class ArchivePoint:
+    url: str
+    spelling: str  # of the point, as the user gave it
+    target: Target
+    timeline: str | None
+    identity: Path | None
+
+
+class _Plan(msgspec.Struct):
+    request_id: str
+    target: Target
+    timeline: str | None
+    restore: dict[str, Any] | None = None  # the parameters of the last bootstrap request that may have been sent
+    advice: list[str] = []
+
+
+def restore_cluster(
+    admin: AdminClient, urls: Sequence[str], point: ArchivePoint, body: dict[str, Any], options: RestoreOptions
+) -> tuple[BootstrapResponse, list[str]]:
+    """Returns the first member's response, and what the user must still do. Raises CallError.
+
+    `body` is the bootstrap request, whose `request_id` may be None.
+    """
+    members = _read_statuses(admin, urls)
+    first = members[urls[0]]
+    key = ascii((first.node_id, point.url, point.spelling, point.timeline, body, options))
+    path = private_directory("restore") / f"{hashlib.sha256(key.encode()).hexdigest()[:32]}.json"
+    plan = _load(path)
+    if first.state is State.IDLE or plan is None or plan.restore is None:
+        _check_members(members, None)
+    if plan is None:
+        plan = _Plan(body["request_id"] or str(uuid.uuid4()), point.target, point.timeline)
+    else:
+        print_note(f"resuming the restore of {plan.target}, which an earlier run of this command has chosen")
+    body = body | {"request_id": plan.request_id}
+    response = _repeat_request(admin, urls[0], body, plan) or _bootstrap(
+        admin, urls[0], point, body, options, plan, path
+    )
+    _check_members(members, response.cluster_id)
+    for number, url in enumerate(urls[1:], 2):
+        print_note(f"adding member {number} of {len(urls)}, which copies the data")
+        try:
+            add_member(admin, url, as_learner=False, advice="run the same command again to resume the restore")
+        except CallError:
+            print_note("the data is restored, but the cluster rejects writes until every member has joined")
+            raise
+    return response, plan.advice
+
+
+def _read_statuses(admin: AdminClient, urls: Sequence[str]) -> dict[str, StatusResponse]:
+    members = {url: admin.status(url) for url in urls}
+    if len({status.node_id for status in members.values()}) < len(urls):
+        raise CommandError("two of the peer URLs lead to the same member: give each member once")
+    return members
+
+
+def _check_members(members: dict[str, StatusResponse], cluster_id: str | None) -> None:
+    """Raises CommandError unless every member is Idle, or belongs to the cluster that this restore has created."""
+    for url, status in members.items():
+        if status.cluster_id not in (None, cluster_id):
+            raise CommandError(
+                f"{url} already belongs to the cluster {status.cluster_id}: start every member with an empty data"
+                " directory. To resume an interrupted restore, repeat its command with the same host, user and TMPDIR",
+                reason="other_cluster",
+            )
+        if status.cluster_id is None and status.state is not State.IDLE:
+            raise CommandError(f"{url} is {status.state}, but a restore needs Idle members. {status.reason}")
+
+
+def _repeat_request(admin: AdminClient, url: str, body: dict[str, Any], plan: _Plan) -> BootstrapResponse | None:
+    """Returns None if the member needs the data again. A member that another request bootstrapped rejects this one."""
+    if plan.restore is None:
+        return None
+    try:
+        return bootstrap_from_backup.request(admin, url, body, plan.restore)
+    except CallError as error:
+        if error.problem.get("code") == "no_such_backup":
+            return None
+        raise
+
+
+def _bootstrap(
+    admin: AdminClient,
+    url: str,
+    point: ArchivePoint,
+    body: dict[str, Any],
+    options: RestoreOptions,
+    plan: _Plan,
+    path: Path,
+) -> BootstrapResponse:
+    from oarlock.archive.reading.extract import extract
+
+    with scratch_directory() as directory:
+        file = directory / "backup"
+        with reading(point.url, point.identity) as reader:
+            segment = find_segment(only_timeline(reader.catalog, plan.timeline), plan.target)
+            plan.timeline = segment.timeline
+            if plan.target == LATEST:
+                plan.target = Target(last=segment.last)
+            _save(path, plan)
+            print_note(f"replaying the timeline {segment.timeline}")
+            extracted, owner = extract(reader, plan.target, plan.timeline, file), reader.text(OWNER)
+        print_note(f"restoring revision {extracted.revision}: the state at {extracted.time}")
+        verifies = partial(bootstrap_from_backup.verifies_like_this_command, admin, url)
+        with open_backup(str(file), options.prefix, receiver_verifies=verifies) as backup:
+            plan.restore = bootstrap_from_backup.upload(admin, url, backup, options)
+            plan.advice = [*bootstrap_from_backup.advise(backup, options), _advise_on_archiver(owner)]
+            _save(path, plan)
+            response = bootstrap_from_backup.request(admin, url, body, plan.restore)
+            bootstrap_from_backup.check_result(response, backup, options)
+    return response
+
+
+def _advise_on_archiver(owner: str) -> str:
+    advice = "new writes are archived only when an archiver has the peer URLs and the token of these members"
+    if not owner:
+        return advice
+    return (
+        f"{advice}. The archive belongs to {owner!r}, so give the archiver that --owner. If the new installation has"
+        " another name, run `oarlock archive take-over`"
+    )
+
+
+def _load(path: Path) -> _Plan | None:
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=_Plan)
+    except FileNotFoundError:
+        return None
+    except (OSError, msgspec.DecodeError) as error:
+        raise CommandError(f"the plan {path} cannot be read: {error}. Delete it", reason="file_error") from None
+
+
+def _save(path: Path, plan: _Plan) -> None:
+    try:
+        path.with_suffix(".new").write_bytes(msgspec.json.encode(plan))
+        path.with_suffix(".new").replace(path)
+    except OSError as error:
+        raise CommandError(f"the plan {path} cannot be saved: {error.strerror}", reason="file_error") from None
