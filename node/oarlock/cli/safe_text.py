@@ -84,3 +84,16 @@ def table(rows: Iterable[Sequence[object]]) -> str:
     widths = [max(map(cell_len, column)) for column in zip(*cells, strict=True)]
     padded = ([cell + " " * (width - cell_len(cell)) for cell, width in zip(row, widths, strict=True)] for row in cells)
     return "\n".join("  ".join(row).rstrip(" ") for row in padded)
+
+
+# A token's name cannot contain parentheses, so these labels are unambiguous.
+_UNNAMED_CALLERS = {
+    "token": "(another token)",
+    "anonymous": "(anonymous)",
+    "lease_expiry": "(lease expiry)",
+    "cluster": "(cluster)",
+}
+
+
+def caller_text(token_name: str, caller_type: str) -> str:
+    return escaped(token_name) or _UNNAMED_CALLERS.get(caller_type, "(unknown)")

@@ -32,10 +32,9 @@ from oarlock.cli.backup.archive_control import request_base, take_over
 from oarlock.cli.backup.archive_run import run
 from oarlock.cli.backup.download_target import exit_on_signals, open_target
 from oarlock.cli.command_base import OutputCommand
-from oarlock.cli.kv.history import caller_text
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_note, print_result
-from oarlock.cli.safe_text import format_size, json_field, table, text_field
+from oarlock.cli.safe_text import caller_text, format_size, json_field, table, text_field
 from oarlock.wire.archive_models import ArchiveListing, PointModel, SpanModel, TimelineModel
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from oarlock.cli.connections import connect
 from oarlock.cli.kv.keys import KeyArgument, key_bytes
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_note, print_result
-from oarlock.cli.safe_text import escaped, json_field, json_text, table, text_field
+from oarlock.cli.safe_text import caller_text, json_field, json_text, table, text_field
 from oarlock.cli.undo.live_store import LiveStore, bytes_in
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
@@ -24,13 +24,6 @@ PAGE_CHANGES = 100  # A member returns at most this many changes in one response
 
 _COLUMNS = ("REVISION", "TIME", "CALLER", "CHANGE", "BYTES", "VALUE")
 _UNKNOWN = "(unknown)"
-# A token's name cannot contain parentheses, so these labels are unambiguous.
-_UNNAMED_CALLERS = {
-    "token": "(another token)",
-    "anonymous": "(anonymous)",
-    "lease_expiry": "(lease expiry)",
-    "cluster": "(cluster)",
-}
 
 
 class _History(msgspec.Struct, omit_defaults=True):
@@ -126,10 +119,6 @@ def _row(change: Mapping[str, Any]) -> tuple[object, ...]:
     caller = caller_text(change.get("caller", ""), change.get("caller_type", ""))
     action = "create" if change.get("version") == 1 else change["type"]
     return change["mod_revision"], when, caller, action, change.get("size", "-"), _value_preview(change)
-
-
-def caller_text(token_name: str, caller_type: str) -> str:
-    return escaped(token_name) or _UNNAMED_CALLERS.get(caller_type, _UNKNOWN)
 
 
 def _value_preview(change: Mapping[str, Any]) -> str:
