@@ -317,6 +317,21 @@ def test_fsync_error_poisons_wal(disk: SimulatedFiles) -> None:
     assert len(disk.operations) == seen
 
 
+def test_frame_that_was_recovered_after_a_failed_sync_survives_a_power_loss(disk: SimulatedFiles) -> None:
+    """Rule 4: the frame is readable only from the page cache, and no later sync would write it."""
+    wal, _ = open_wal(disk)
+    frames = [frame(1, entries(1, 1, 1)), frame(1, entries(2, 2, 1))]
+    wal.append(frames[:1])
+    disk.fail = failing("sync")
+    with pytest.raises(WalFailed):
+        wal.append(frames[1:])
+    disk.fail = healthy
+    disk.kill()
+    assert state_of(open_wal(disk)[1]) == state_after(frames)
+    disk.power_loss(0)
+    assert state_of(open_wal(disk)[1]) == state_after(frames)
+
+
 @pytest.mark.parametrize("operation", ["write", "create", "rename", "sync_directory", "unlink"])
 def test_error_in_any_file_operation_is_fatal(disk: SimulatedFiles, operation: str) -> None:
     """Rule 5, for every operation that a log does."""
