@@ -130,6 +130,8 @@ class World(Members):
         revisions = sorted(set(range(first.revision, last + 1)) - lost)
         expected = {Target(revision=one): one for one in self.rng.sample(revisions, min(4, len(revisions)))}
         expected |= {Target(time_ms=latest_ms): last}
+        for revision in revisions[1:][-3:] if not timeline.gaps else ():
+            expected[Target(time_ms=self.written_ms[revision - 1] + 1)] = revision
         with ThreadPoolExecutor(1) as thread:  # A reader runs its own event loop.
             assert dict(zip(expected, thread.map(self.restored_keys, expected), strict=True)) == expected
 

@@ -70,13 +70,17 @@ def _load(stashed: Stashed) -> LogPage:
 
 
 def _continuing(page: LogPage, after: int) -> LogPage | None:
-    """Returns the page as a member without a quorum would have sent it for `after`."""
+    """Returns the page as a member without a quorum would have sent it for `after`.
+
+    A chunk with a state hash says that the archiver was up to date, so its late arrival would look like a wrong clock.
+    """
     assert page.entries
     skipped = after + 1 - page.entries[0].index
     if skipped < 0:
         return None
     previous = EntryId.of(page.entries[skipped - 1]) if skipped else page.previous
-    return msgspec.structs.replace(page, is_confirmed=False, previous=previous, entries=page.entries[skipped:])
+    entries = page.entries[skipped:]
+    return msgspec.structs.replace(page, is_confirmed=False, state_hash="", previous=previous, entries=entries)
 
 
 async def _find_start(members: Members, url: str) -> int:
