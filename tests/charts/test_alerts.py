@@ -43,6 +43,7 @@ from charts import alerts
 from oarlock.api.metrics.machine import MACHINE_METRICS
 from oarlock.archive.metrics import ARCHIVER_METRICS
 from oarlock.cli.dev.ca import DevCa
+from oarlock.cluster.problems import CATALOG
 from oarlock_operator.metrics import Metrics
 
 pytestmark = pytest.mark.skipif(not shutil.which("promtool"), reason="needs Prometheus (Debian: prometheus)")
@@ -292,6 +293,11 @@ def test_alert_fires_after_its_pending_period_and_not_before(tmp_path: pathlib.P
     alert = next(one for one in alerts.ALERTS if (one.name, one.severity) == (f"Oarlock{case.alert}", case.severity))
     expected = {case.minute - 0.5: [], case.minute: [Fired(alert, case.labels, case.summary)]}
     assert check_scenario(tmp_path, FILE, Scenario(case.changes, case.kubernetes), expected) == ""
+
+
+def test_a_problem_is_critical_exactly_if_its_alert_can_be() -> None:
+    critical = {alert.name for alert in alerts.ALERTS if alert.severity == "critical"} - {"OarlockCertificateExpires"}
+    assert {problem.alert for problem in CATALOG if problem.severity == "critical"} == critical
 
 
 ON_KUBERNETES = {name: case for name, case in CASES.items() if case.kubernetes}

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 Severity = Literal["critical", "warning", "notice"]
-"""The urgency of a problem that is seen now. An alert fires after a delay, and has its own severity."""
+"""A problem is critical only if its alert can be. A notice does not affect the cluster's verdict."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +44,7 @@ NO_LEADER: Final = Problem(
 )
 MEMBER_UNREACHABLE: Final = Problem(
     "member_unreachable",
-    "critical",
+    "warning",
     "OarlockMemberDown",
     "A member is not running, or the network does not reach it.",
     "Inspect the member's Pod and its Node.",
@@ -54,7 +54,7 @@ MEMBER_UNREACHABLE: Final = Problem(
 )
 MEMBER_DISABLED: Final = Problem(
     "member_disabled",
-    "critical",
+    "warning",
     "OarlockMemberDown",
     "A member is running, but cannot take part in the cluster.",
     "Follow the member's reason. The operator replaces the member if that is safe.",
@@ -62,7 +62,7 @@ MEMBER_DISABLED: Final = Problem(
 )
 MEMBER_ISOLATED: Final = Problem(
     "member_isolated",
-    "critical",
+    "warning",
     "OarlockMemberDown",
     "A member is running, but receives no heartbeats.",
     "Check that no NetworkPolicy blocks port 2380 between the members.",
@@ -70,7 +70,7 @@ MEMBER_ISOLATED: Final = Problem(
 )
 OUT_OF_MEMORY: Final = Problem(
     "out_of_memory",
-    "critical",
+    "warning",
     "OarlockMemberDown",
     "The kernel has killed a member because it exceeded its memory limit.",
     "Raise spec.resources.limits.memory.",
@@ -88,7 +88,7 @@ MEMBER_CRASHED: Final = Problem(
 )
 NODE_NOT_READY: Final = Problem(
     "node_not_ready",
-    "critical",
+    "warning",
     "OarlockMemberDown",
     "The Node of a member has stopped reporting to Kubernetes. The operator cannot tell whether it will return.",
     "Start the Node. Only if it is permanently off, delete the Node object, so that the member is moved or replaced.",

@@ -38,7 +38,7 @@ VERDICTS = [
     (
         observe("abcde", b=LOW, c=DOWN),
         "warning",
-        "Degraded: c is unreachable (and 1 more problem); tolerates 1 failure",
+        "Degraded: b is low on disk space (and 1 more problem); tolerates 1 failure",
     ),
     (observe(c=CORRUPT), "warning", "Degraded: c has damaged data; tolerates no failures"),
     (observe(c=DOWN, views={"c": peer()}), "warning", "Degraded: c does not report its status; tolerates 1 failure"),
@@ -78,11 +78,11 @@ def test_verdict(seen: Observation, level: str, text: str) -> None:
 @pytest.mark.parametrize(
     ("status", "code", "severity", "summary"),
     [
-        (DOWN, "member_unreachable", "critical", "c is unreachable"),
-        (CORRUPT, "member_disabled", "critical", "c has damaged data"),
+        (DOWN, "member_unreachable", "warning", "c is unreachable"),
+        (CORRUPT, "member_disabled", "warning", "c has damaged data"),
         ({"state": "Copied"}, "duplicate_member", "critical", "c runs on a copied data directory"),
         ({"duplicates": [node_id("c")]}, "duplicate_member", "critical", "A second process claims to be c"),
-        ({"state": "Isolated", "leader": None}, "member_isolated", "critical", "c has no contact with the leader"),
+        ({"state": "Isolated", "leader": None}, "member_isolated", "warning", "c has no contact with the leader"),
         ({"state": "Replaying"}, "apply_lag", "warning", "c is replaying its log"),
         ({"state": "Lagging"}, "apply_lag", "warning", "c is catching up"),
         ({"applied_index": 3999}, "apply_lag", "warning", "c applies entries too slowly"),

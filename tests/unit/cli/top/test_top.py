@@ -16,9 +16,9 @@ def test_verdict_members_and_problems_are_shown_in_this_order() -> None:
     assert lines[0] == Line("Degraded: c is unreachable; tolerates no failures", "warning")
     assert [(line.text.split(), line.style) for line in lines[4:7:2]] == [
         (["a", "leader", "Participating", "0.3.0", "2", "0", "0", "5.0", "GiB", "-", "0", "s"], ""),
-        (["c", "-", "Unreachable", "-", "-", "1000", "-", "-", "-", "-"], "critical"),
+        (["c", "-", "Unreachable", "-", "-", "1000", "-", "-", "-", "-"], "warning"),
     ]
-    assert lines[9] == Line("critical: c is unreachable", "critical")
+    assert lines[9] == Line("warning: c is unreachable", "warning")
     assert lines[10].text.endswith("See docs/runbook.md#oarlockmemberdown")
 
 

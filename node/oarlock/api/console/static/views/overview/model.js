@@ -27,6 +27,7 @@
  * @property {string | null} member
  * @property {string} summary
  * @property {string} detail
+ * @property {string} [remedy] Release 0.4.0 does not send it.
  * @property {string} runbook
  */
 

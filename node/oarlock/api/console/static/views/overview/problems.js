@@ -26,7 +26,8 @@ export function problemList() {
     arrange(list, [...items.values()]);
     for (const problem of problems) {
       const description = items.get(keyOf(problem))?.querySelector("p");
-      if (description) update(description, h("strong", {}, `${problem.summary}.`), " ", problem.detail);
+      const advice = `${problem.detail} ${problem.remedy ?? ""}`.trim();
+      if (description) update(description, h("strong", {}, `${problem.summary}.`), " ", advice);
     }
   }
 
