@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from unittest.mock import patch
 
 import httpx
+import pyrage
 import pytest
 from tests.integration.cli import support
 from tests.support.archives import archiving
@@ -126,3 +127,20 @@ def test_a_member_of_another_cluster_is_rejected_before_anything_changes(tmp_pat
         code, error = shell.fails("cluster", "bootstrap", "--archive", str(tmp_path / "absent"), "--latest")
         assert (code, f"{other.peer_url} already belongs to the cluster" in error) == (1, True)
         assert json.loads(shell("member", "status", "--json"))[idle.peer_url]["state"] == "Idle"
+
+
+@pytest.mark.long
+def test_a_failed_attempt_does_not_pin_the_latest_point(tmp_path) -> None:
+    with support.running(tmp_path, 2) as (old, new):
+        shell, identity = support.Shell(tmp_path, [old]), pyrage.x25519.Identity.generate()
+        shell.environment["TMPDIR"] = str(tmp_path)
+        (tmp_path / "key").write_text(str(identity))
+        shell("cluster", "bootstrap")
+        command = ("cluster", "bootstrap", "--archive", str(tmp_path / "archive"), "--latest", "--peer", new.peer_url)
+        options = ("--interval", "50ms", "--encrypt-to", str(identity.to_public()))
+        with archiving(tmp_path / "archive", tmp_path, shell.environment, *options) as archiver:
+            archiver.catch_up()
+            assert "--identity" in shell.fails(*command)[1]
+            shell("put", "later", "write")
+            archiver.catch_up()
+        assert json.loads(shell(*command, "--identity", str(tmp_path / "key"), "--json"))["restored"]["keys"] == 1

@@ -196,11 +196,9 @@ def verify_archive(
         facts = [("bases", result.bases), ("log entries", result.entries), ("state hashes", result.state_hashes)]
         print_result(table([*facts, ("archive ends", end), *(("problem", text) for text in result.problems)]))
     if result.problems:
-        raise CommandError(
-            f"the verification failed: {result.problems[0].rstrip('.')}. If --latest fails too, run `oarlock archive"
-            " request-base`, so that new writes become restorable",
-            reason="not_restorable",
-        )
+        advice = f"{'Run' if latest else 'If --latest fails too, run'} `oarlock archive request-base`"
+        text = f"the verification failed: {result.problems[0].rstrip('.')}. {advice}, so that new writes are restorable"
+        raise CommandError(text, reason="not_restorable")
 
 
 def _period_bound(text: str, option: str) -> int:

@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import hashlib
 import uuid
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -67,7 +68,7 @@ def restore_cluster(
     if plan is None:
         plan = _Plan(body["request_id"] or str(uuid.uuid4()), point.target, point.timeline)
     else:
-        print_note(f"resuming the restore of {plan.target}, which an earlier run of this command has chosen")
+        print_note(f"resuming the restore of {plan.target}, which an earlier run has chosen and saved in {path}")
     body = body | {"request_id": plan.request_id}
     response = _repeat_request(admin, urls[0], body, plan) or _bootstrap(
         admin, urls[0], point, body, options, plan, path
@@ -95,8 +96,9 @@ def _check_members(members: dict[str, StatusResponse], cluster_id: str | None) -
     for url, status in members.items():
         if status.cluster_id not in (None, cluster_id):
             raise CommandError(
-                f"{url} already belongs to the cluster {status.cluster_id}: start every member with an empty data"
-                " directory. To resume an interrupted restore, repeat its command with the same host, user and TMPDIR",
+                f"{url} already belongs to the cluster {status.cluster_id}. To resume an interrupted restore, repeat"
+                " exactly its command, with the same host, user and TMPDIR. A new restore needs members with empty data"
+                " directories",
                 reason="other_cluster",
             )
         if status.cluster_id is None and status.state is not State.IDLE:
@@ -128,7 +130,7 @@ def _bootstrap(
 
     with scratch_directory() as directory:
         file = directory / "backup"
-        with reading(point.url, point.identity) as reader:
+        with _discarding_latest(point, plan, path), reading(point.url, point.identity) as reader:
             segment = find_segment(only_timeline(reader.catalog, plan.timeline), plan.target)
             plan.timeline = segment.timeline
             if plan.target == LATEST:
@@ -145,6 +147,17 @@ def _bootstrap(
             response = bootstrap_from_backup.request(admin, url, body, plan.restore)
             bootstrap_from_backup.check_result(response, backup, options)
     return response
+
+
+@contextmanager
+def _discarding_latest(point: ArchivePoint, plan: _Plan, path: Path) -> Iterator[None]:
+    """After a failure, as opposed to an interruption, --latest must find what has been archived in the meantime."""
+    try:
+        yield
+    except CommandError:
+        if point.target == LATEST and plan.restore is None:
+            path.unlink(missing_ok=True)
+        raise
 
 
 def _advise_on_archiver(owner: str) -> str:

@@ -115,8 +115,8 @@ def revision_at(times: Iterable[tuple[int, int]], time_ms: int) -> tuple[int, in
         return found
     known = f"its first recorded time is that of {_describe(*later)}" if later else "it has no recorded times"
     message = (
-        f"the retained history does not cover {format_time(time_ms)}: {known}. {_OLDER_STATES}. Changes from before"
-        " the upgrade to 0.4.0 have no recorded time, so try --revision for those"
+        f"the retained history does not cover {format_time(time_ms)}: {known}. {_OLDER_STATES}. If `oarlock history`"
+        " shows changes without a time, try --revision for those"
     )
     raise CommandError(message, reason="compacted")
 
