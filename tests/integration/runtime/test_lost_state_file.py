@@ -30,7 +30,7 @@ LOSSES = {"file": Path.unlink, "directory": lambda path: shutil.rmtree(path.pare
 
 
 async def start(path: Path) -> Node:
-    return await Node.start(override(settings(path), segment_bytes=1 << 15), KvMachine(), never)
+    return await Node.start(override(settings(path), segment_bytes=1 << 15, auto_defragment=False), KvMachine(), never)
 
 
 async def start_and_lose(path: Path, lose: Callable[[Path], None]) -> Node:
@@ -48,7 +48,7 @@ async def start_and_lose(path: Path, lose: Callable[[Path], None]) -> Node:
 
 
 async def assert_restarts_with_all_keys(path: Path) -> None:
-    shutil.rmtree(path / "snapshots", ignore_errors=True)
+    shutil.rmtree(settings(path).data_dir / "snapshots")
     node = await start(path)
     try:
         await until(node, "Participating")

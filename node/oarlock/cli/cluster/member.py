@@ -172,6 +172,8 @@ def _missing_scope(node_id: str, scope: str) -> str:
 
 def _remarks(status: StatusResponse) -> list[str]:
     remarks = [status.reason] if status.reason else []
+    if status.storage.failure and status.storage.failure not in status.reason:
+        remarks.append(status.storage.failure)
     if status.storage.repair_alarm:
         remarks.append(
             f"a repair may have undone acknowledged writes: {status.storage.repair_alarm}. Check the data of your"

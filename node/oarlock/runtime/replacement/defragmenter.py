@@ -91,12 +91,14 @@ class Defragmenter:
         if self._task is not None:
             return
         turns.stage = Stage.IDLE
-        if not self._context.settings.auto_defragment or self._obstacle(environment):
+        if self._obstacle(environment):
             return
         if self._state.is_lost:  # The copy is the only way to keep the data, so it does not wait for a turn.
             if now >= self._rescue_at:
                 self._rescue_at = now + RESCUE_RETRY_SECONDS
                 self._start(pins, is_automatic=True)
+            return
+        if not self._context.settings.auto_defragment:
             return
         pages = environment.page_usage()
         fragmented = schedule.is_fragmented(pages.copy, pages.spare, tuning.defragment_min_bytes)
