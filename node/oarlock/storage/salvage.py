@@ -104,10 +104,17 @@ class ReadableLog:
                         if (first := first + 1) > run.last:
                             break
 
-    def entries_after(self, index: int, term: int) -> Iterator[Entry]:
-        """Yields the entries that continue a state. There are none if the log conflicts with the state's last entry."""
+    def entries_after(self, index: int, term: int, time_ms: int) -> Iterator[Entry]:
+        """Yields the entries that continue a state. There are none if the log conflicts with the state's last entry.
+
+        The cluster time of that entry reveals a state that comes from another cluster.
+        """
         own, following = next(self.entries(index), None), next(self.entries(index + 1), None)
-        if following is not None and following.term >= term and (own is None or own.term == term):
+        if (
+            following is not None
+            and following.term >= term
+            and (own is None or (own.term, own.time_ms) == (term, time_ms))
+        ):
             yield from self.entries(index + 1)
 
     def _open_segment(self, path: Path, sequence: int) -> Segment:

@@ -39,7 +39,7 @@ def test_replaced_entries_are_not_returned() -> None:
     log = log_of(OLD, NEW, LATER)
     assert list(log.entries(1)) == [*OLD.entries[:3], *NEW.entries, *LATER.entries]
     assert (log.committed, log.has_lost_end) == (8, False)
-    assert (list(log.entries_after(4, 1)), len(list(log.entries_after(4, 2)))) == ([], 4)
+    assert [len(list(log.entries_after(4, *last))) for last in ((1, 40), (2, 40), (2, 41))] == [0, 4, 0]
 
 
 @pytest.mark.parametrize("at", [40, HEADER_BYTES])

@@ -224,7 +224,8 @@ class _Salvage:
             start, replay, is_confirmed = environment.applied, _Replay(environment, losses), source.is_synced
             is_confirmed |= self._is_at_checkpoint(environment)
             try:
-                for entry in self._log.entries_after(start.index, start.term) if start.index or is_new else ():
+                entries = self._log.entries_after(start.index, start.term, start.time_ms)
+                for entry in entries if start.index or is_new else ():
                     if not replay.apply(entry):
                         break
                     is_confirmed |= self._is_at_checkpoint(environment)

@@ -83,11 +83,11 @@ class PageReader:
         self._intact = bytearray(self._pages.stop)
         self.problems: list[str] = []
 
-    def roots(self) -> Iterator[Root]:
+    def roots(self, *, only_named: bool = False) -> Iterator[Root]:
         """Yields the readable main pages: first those that the meta pages name, and then all others, newest first."""
         metas = (meta_page.root_of(self._read(self._page_bytes, slot * self._page_bytes)) for slot in (0, 1))
         named = {root.page for root in metas if root is not None}
-        for numbers in (named, (number for number in self._pages if number not in named)):
+        for numbers in (named, (number for number in self._pages if number not in named))[: 1 if only_named else 2]:
             pages = {number: self._page(number) for number in numbers if self._is_main_page(number)}
             roots = [Root(page.transaction, number, self._page_bytes) for number, page in pages.items() if page]
             yield from sorted(roots, reverse=True)

@@ -26,6 +26,7 @@ from oarlock.machine.interface import StateMachine
 from oarlock.raft.log import base_of
 from oarlock.raft.types import NOBODY, Entry, HardState, LogBase, SnapshotMeta
 from oarlock.runtime.legacy import replay_check
+from oarlock.runtime.startup.lost_log_end import check_log_end
 from oarlock.runtime.startup.opened_log import Base, OpenedLog, continues_from, discard_states, newest_in_log, open_log
 from oarlock.runtime.startup.start_choice import Evidence, Start, choose_start
 from oarlock.runtime.state import result_check
@@ -125,6 +126,7 @@ def recover(
 
     with contextlib.ExitStack() as cleanup:
         cleanup.callback(opened.wal.close)
+        check_log_end(directory, opened)
         durable_state = DurableState(directory)
         cleanup.callback(durable_state.close)
         state = _open_state(directory, machine, opened, durable_state, prefers_link)

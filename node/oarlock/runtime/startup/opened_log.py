@@ -101,12 +101,23 @@ def open_log(
         base = _find_base(store, record, log)
         if is_restoring and base is None:
             raise Corrupt("the snapshot that the restore created is damaged or missing; repeat the restore")
+        _check_same_history(base, log)
         snapshot = newest_in_log(store, log) if isinstance(base, Checkpoint) else base
     except BaseException:
         wal.close()
         raise
     is_restoring = is_restoring and log.marker is None and not log.entries
     return OpenedLog(wal, log, store, base, snapshot, entries_after(base, log.entries), is_restoring)
+
+
+def _check_same_history(base: Base | None, log: LogRecovered) -> None:
+    """Within one cluster, an index and a term identify an entry. Its cluster time reveals the files of another one."""
+    if base is not None and log.entries and 0 <= (offset := base.index - log.entries[0].index) < len(log.entries):
+        entry = log.entries[offset]
+        if entry.term == base.term and entry.time_ms != base.time_ms:
+            raise Corrupt(
+                f"the state and the log disagree about entry {base.index}, so they are from different clusters"
+            )
 
 
 def _free_space_for_log(directory: DataDirectory, store: SnapshotStore, record: Checkpoint | None) -> None:

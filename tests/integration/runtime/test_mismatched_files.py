@@ -1,0 +1,56 @@
+"""Tests a real Node whose log does not belong to its state (rule 3, no silent truncation)."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from pathlib import Path
+
+from tests.integration.runtime.support import bootstrapped, never, settings, until
+from tests.support.node_control import crash, stop_housekeeping
+
+from oarlock.kv import KvMachine, encode_put
+from oarlock.runtime.node import Node
+
+
+async def start(path: Path) -> Node:
+    return await Node.start(settings(path), KvMachine(), never)
+
+
+async def reason_for_refusal(path: Path) -> str:
+    node = await start(path)
+    try:
+        await until(node, "Corrupt")
+        return node.status().reason
+    finally:
+        await node.stop()
+
+
+async def test_only_voter_notices_that_its_log_has_lost_its_end(tmp_path: Path) -> None:
+    node = await start(tmp_path / "m")
+    await bootstrapped(node)
+    stop_housekeeping(node)
+    await node.driver.state.checkpoints.take()
+    shutil.copytree(node.directory.wal, tmp_path / "earlier")
+    await node.propose(encode_put(b"key", b"acknowledged"))
+    node.environment.flush()
+    await crash(node)
+    shutil.rmtree(node.directory.wal)
+    (tmp_path / "earlier").rename(node.directory.wal)
+    for _ in range(2):  # The first start must not destroy the evidence.
+        assert "this member has applied entry" in await reason_for_refusal(tmp_path / "m")
+
+
+async def test_state_of_another_cluster_is_rejected(tmp_path: Path) -> None:
+    states = []
+    for name, pause, writes in ("own", 0, 5), ("other", 1, 1):
+        node = await start(tmp_path / name)
+        await bootstrapped(node)
+        await asyncio.sleep(pause)  # Only the cluster time distinguishes their entries.
+        for _ in range(writes):
+            await node.propose(encode_put(b"key", name.encode()))
+        await node.stop()
+        states.append(node.directory.state)
+    shutil.rmtree(states[0])
+    states[1].rename(states[0])
+    assert "from different clusters" in await reason_for_refusal(tmp_path / "own")
