@@ -330,7 +330,14 @@ class Environment:
         return True
 
     def pin(self) -> tuple[StateContent, str]:
-        """Protects the pages of the last committed transaction from reuse, and returns its content and state hash."""
+        """Protects the pages of the last committed transaction from reuse, and returns its content and state hash.
+
+        Raises RecordDamaged if it needs a located damaged page. A total fence is ignored, because it is also set while
+        the damage is only being located.
+        """
+        if self.fence != NO_FENCE and not self.fence.is_total:
+            with begin_reading(self._for_reads) as fenced:
+                self.machine.head(Trees(fenced, self._named))
         txn, tree = begin_reading(self._env), self._own.state
         position, placed = applied_metadata.read_position(txn, tree), applied_metadata.read_configuration(txn, tree)
         head, access = self.machine.head(Trees(txn, self._named)), read_auth_state(txn, tree)
@@ -455,7 +462,8 @@ class Environment:
     def _measure_pages(self) -> PageUsage:
         with Reader(self._env, self.pending, self._named, Trees, lambda error: error) as (txn, _):
             trees = [self._env.stat(), *(txn.stat(tree) for tree in (*self._own, *self._named.values()))]
-            sweeping = self.machine.maintenance_due(Trees(txn, self._named), UNCONSTRAINED)
+            # This reader ignores the fence, so a damaged state must not be read through it.
+            sweeping = self.fence == NO_FENCE and self.machine.maintenance_due(Trees(txn, self._named), UNCONSTRAINED)
         used = _META_PAGES + sum(t["branch_pages"] + t["leaf_pages"] + t["overflow_pages"] for t in trees)
         page, all_pages = trees[0]["psize"], self._env.info()["last_pgno"] + 1
         return PageUsage(max(0, all_pages - used) * page, used * page, sweeping)

@@ -330,6 +330,13 @@ def test_damaged_page_gives_right_results_or_errors_or_is_found(tmp_path: Path, 
     assert run_trials(tmp_path / "state", store, [*chosen, *added], {"wrong", "crash"}) >= {"wrong", "error", "found"}
 
 
+@pytest.mark.parametrize("store", [key_value_store], ids=["keys"], indirect=True)
+def test_housekeeping_and_checkpoints_do_not_read_a_fenced_page(tmp_path: Path, store: Store) -> None:
+    """Both read the store's metadata, and LMDB crashes on some of these pages."""
+    damages = [one for one, running in trials_of(store, random.Random(3)) if running and one.page.tree == "kv"]
+    assert "crash" in run_trials(tmp_path / "state", store, [(one, True) for one in damages], {"found"})
+
+
 @pytest.mark.parametrize("leaves", [(0,), (9,), (-1,), (3, 8, 13)], ids=str)
 def test_damaged_leaves_leave_most_keys_usable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, leaves: tuple[int, ...]

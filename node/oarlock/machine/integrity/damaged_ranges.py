@@ -21,6 +21,7 @@ from typing import Any
 from lmdb.verify import VerifyError
 
 from oarlock.machine.fence import TOTAL_FENCE, WHOLE_TREE, Fence, KeyRange
+from oarlock.machine.file.meta_page import root_of
 from oarlock.machine.integrity.page_check import WorkingFileVerifier
 from oarlock.machine.state_records import STATE
 
@@ -126,10 +127,14 @@ class _Locator(WorkingFileVerifier):
 def find_fence(path: Path, meta_pages: bytes) -> Fence:
     """Returns the fence that an open state file needs. For `meta_pages`, see `page_problems`. Raises OSError."""
     with path.open("rb") as file:
+        page_bytes = len(meta_pages) // 2
+        # A commit rewrites only a part of a meta page, so it would make a damaged one the current one.
+        if page_bytes and not all(root_of(file.read(page_bytes)) for _ in range(2)):
+            return TOTAL_FENCE
         locator = _Locator(path, file, meta_pages)
         try:
             has_other_problems = bool(locator.verify())  # type: ignore[no-untyped-call]
-        except (VerifyError, struct.error, IndexError):
+        except (VerifyError, struct.error, IndexError, ValueError):  # ValueError: a tree has a page of the main tree.
             return TOTAL_FENCE
     if has_other_problems or locator.has_shared_page or STATE in locator.ranges:
         return TOTAL_FENCE
