@@ -391,6 +391,12 @@ class Faults:
             return False
         if any(p.disk.rotten for p in self.processes):
             return False
+        # A deposed leader does not know a newer configuration, in which every voter may be needed.
+        placed = [
+            p.node.driver.core.placed for p in self._running() if p.node is not None and p.node.driver is not None
+        ]
+        if max(placed, key=lambda one: (one.term, one.index)).configuration != configuration:
+            return False
         return process.node is not None and self.admin.every_voter_is_here()
 
     def wipe(self) -> None:
