@@ -124,8 +124,9 @@ class Metrics:
         self.available = self._declare(
             Gauge,
             "oarlock_operator_cluster_available",
-            "Whether the cluster's `Available` condition is True. The series is absent while the condition is "
-            "Unknown. It is also absent while the cluster is bootstrapping, hibernated, paused or being deleted.",
+            "Whether the cluster's `Available` condition is True, or is False only because of full disks. The series "
+            "is absent while the condition is Unknown. It is also absent while the cluster is bootstrapping, "
+            "hibernated, paused or being deleted.",
             unit=FLAG,
             labels=("namespace", "cluster"),
         )

@@ -105,11 +105,15 @@ async def running_member(
 
 def install(node: Node, path: Path, *payloads: bytes) -> None:
     """Another state takes the place of the member's, at once, as when a snapshot is installed: a copy of it in which
-    `payloads` were applied as well, in another term. Its log knows nothing of that: from now on it is for reading."""
+    `payloads` were applied as well, in another term. Its log knows nothing of that: from now on it is for reading.
+
+    If `path` exists, that file is used instead of a new copy.
+    """
     assert node.driver is not None
     before = node.driver.environment
     before.flush()
-    before.copy_to(path)
+    if not path.exists():
+        before.copy_to(path)
     after = Environment.open(path, node.machine)
     applied = after.applied
     batch = encode_batch(Batch(0, tuple([Command(payload) for payload in payloads])))

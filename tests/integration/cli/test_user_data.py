@@ -129,6 +129,7 @@ POSITIONS = [
     *("machine check /absent/file --machine {}", "machine check {} --machine oarlock:Machine"),
     *("archive run /absent --keep {}", "archive list /absent/{}", "archive log /absent --since {}"),
     *("archive extract /absent /dev/null --time {}", "archive verify /absent --identity {}"),
+    *("archive request-base /absent/{}", "archive take-over /absent --owner {}"),
     *("top --callers -e {}", "top --callers --seconds {}"),
     *("snapshot salvage {} /absent/file", "member defragment {}", "member clear-alarm {}"),
 ]

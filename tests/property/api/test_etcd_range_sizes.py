@@ -149,13 +149,11 @@ async def test_a_count_belongs_to_one_position_in_history(kv: KvCaller, items: l
 
 async def test_a_new_state_discards_the_counts(kv: KvCaller, items: list[Item], tmp_path: Path) -> None:
     """After a reset, the same revision can have different content."""
-    request, applier = {**ALL, "limit": 1, "serializable": True}, kv.node.driver.state.applier
-    applier.environment.flush()
-    applier.environment.copy_to(tmp_path / "base")
+    request = {**ALL, "limit": 1, "serializable": True}
+    kv.node.environment.flush()
+    kv.node.environment.copy_to(tmp_path / "second")
     install(kv.node, tmp_path / "first", store.encode_put(b"k", b""))
     assert (await kv.call("Range", **request)).count == len(items) + 1
-    applier.environment.close()
-    applier.environment = type(applier.environment).open(tmp_path / "base", kv.node.machine)
     install(kv.node, tmp_path / "second", store.encode_put(b"other", b""))
     assert (await kv.call("Range", **request)).count == len(items)
 

@@ -98,6 +98,7 @@ async def _take_over(store: BackupStore, owner: str, *, force: bool) -> str | No
             f"the archive was written in the last {QUIET_SECONDS} seconds, so its cluster may still need it. Stop its"
             " archiver and wait for that long, or add --force",
             reason="conflict",
+            problem={"retryable": True},
         )
     await record_owner(store, owner)
     return former
