@@ -11,8 +11,9 @@ import pytest
 from tests.operator.controller.recovery_support import ask, recovery_status
 from tests.operator.controller.support import AuthSim
 from tests.operator.fake.cluster import NAME
-from tests.operator.fake.running_operator import RunningOperator, run_in_virtual_time
+from tests.operator.fake.running_operator import RunningOperator
 from tests.operator.planner.support import condition_of
+from tests.support.virtual_time import run_in_virtual_time
 
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError, _convert_transport_error

@@ -165,7 +165,7 @@ async def test_pod_with_two_disruption_budgets_is_kept_and_both_budgets_are_repo
     assert progressing(sim) == ("True", "EvictionRefused")
     message = next(one.message for one in status(sim).conditions if one.type == "Progressing")
     assert "demo, everything" in message
-    assert "kubectl delete pdb -n default everything" in message
+    assert "kubectl edit pdb -n default everything" in message
     del sim.objects[("PodDisruptionBudget", "everything")]
     await sim.run(40, reconciler)
     assert images(sim) == ["a:2"] * 3

@@ -53,7 +53,7 @@ class Observed(Sim):
                 timeline=timeline_name(self.status["clusterID"]),
                 earliest_time=format_time(0),
                 latest_time=format_time(int(self.now * 1000)),
-                **(FAILED_UPLOAD if self.archive_fails else {}),
+                **(FAILED_UPLOAD if self.archive_fails else {"lag_seconds": 0}),
             )
             await self.run(1, self.operator)
 
