@@ -52,6 +52,7 @@ E2E = {  # These are pytest's arguments for each scenario. Each scenario gets it
     "disks on purpose": ("tests/e2e/scenarios/storage.py",),
     "nodes": ("tests/e2e/scenarios/nodes.py", "-k", "not killed"),
     "nodes, operator killed": ("tests/e2e/scenarios/nodes.py", "-k", "killed"),
+    "diagnosis": ("tests/e2e/scenarios/diagnosis.py",),
     "recovery": ("tests/e2e/scenarios/recovery.py",),
     "copies": ("tests/e2e/scenarios/copies.py", "-k", "today or deleted"),
     "copies of a release": ("tests/e2e/scenarios/copies.py", "-k", "old"),

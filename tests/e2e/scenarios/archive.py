@@ -80,7 +80,8 @@ def wait_until_archived(cluster: RaftCluster) -> None:
 
     def is_archived() -> bool:
         elapsed_seconds = (datetime.now(UTC) - started_at).total_seconds()
-        return bool(httpx.get(url, timeout=30, trust_env=False).json()["lag_seconds"] < elapsed_seconds)
+        lag_seconds = httpx.get(url, timeout=30, trust_env=False).json()["lag_seconds"]
+        return lag_seconds is not None and lag_seconds < elapsed_seconds
 
     until("the writes are archived", is_archived, SECONDS)
 
@@ -170,6 +171,14 @@ def test_encrypted_archive_serves_undo_and_restores(installed: Kubernetes, shell
         shell.check(f"{restore} --archive s3://backups/archive/db --endpoint {s3.url} --credentials s3 --latest")
         assert (get(db), db.get()["spec"]["tls"]["mode"]) == ("after the restore", "Permissive")
         assert put(db, "again") > last_revision
+        wait_for_reason(db, "UpToDate")
+
+        shell.check(f"{in_pod} oarlock archive take-over --owner elsewhere --force < /dev/null")
+        wait_for_reason(db, "NotOwner")
+        assert "ArchiveFailing" in shell.check(f"kubectl get raft db -n {PROD}")
+        command = db.condition("Archiving")[1].partition("run: ")[2]
+        assert "--force" in shell.run(command).stderr
+        shell.check(f"{command} --force")
         wait_for_reason(db, "UpToDate")
 
 
