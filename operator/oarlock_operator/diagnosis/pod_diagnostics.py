@@ -62,6 +62,12 @@ def explain_absence(world: ObservedState, ordinals: Iterable[int]) -> str:
     return " ".join((*sentences, *dict.fromkeys(remedies)))
 
 
+def advise_on_unreachable(world: ObservedState) -> str:
+    """Returns only the remedies, for a message that already has the causes."""
+    ordinals = (seen.pod.ordinal for seen in world.observations if seen.status is None)
+    return " ".join(dict.fromkeys(remedy for ordinal in ordinals for remedy in _list_remedies(world, ordinal)))
+
+
 def describe_crashes(world: ObservedState) -> str:
     """Returns a sentence for each member that crashed recently, and then the remedies."""
     crashed = [pod for pod in world.pods if _find_recent_crash(world, pod)]

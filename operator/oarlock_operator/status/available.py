@@ -13,7 +13,7 @@ from oarlock.wire.admin_models import State
 from oarlock.wire.health_rules import rejects_puts
 
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis, holds_data, iter_statuses
-from ..diagnosis.pod_diagnostics import describe_unreachable, explain_unreachable
+from ..diagnosis.pod_diagnostics import advise_on_unreachable, describe_unreachable, explain_unreachable
 from ..planner.actions import Decision, Wait
 from ..planner.children import explain_name_conflicts
 from ..planner.rules import wait_for_detach
@@ -66,7 +66,8 @@ def _planner_waits(world: ObservedState, diagnosis: Diagnosis, decision: Decisio
         case Wait(reason="ForeignVolumes" | "SplitIdentity"):
             return Verdict(False, decision.reason, decision.message)
         case Wait(reason="WaitingForPods"):
-            return Verdict(False, "QuorumUncertain" if holds_data(world) else "AwaitingBootstrap", decision.message)
+            reason = "QuorumUncertain" if holds_data(world) else "AwaitingBootstrap"
+            return Verdict(False, reason, join(decision.message, advise_on_unreachable(world)))
         case Wait(reason="AdminTokenMissing"):
             why = f"The cluster may be serving clients, but the operator cannot query the members. {decision.message}"
             return Verdict(None, decision.reason, why)

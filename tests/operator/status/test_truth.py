@@ -212,6 +212,13 @@ async def test_command_for_full_disks_works_and_an_event_reports_them() -> None:
     assert (sim.column("Status"), sim.column("Health")) == ("QuorumHealthy", "AllHealthy")
 
 
+async def test_new_cluster_that_runs_out_of_memory_names_the_remedy() -> None:
+    sim = Observed(3)
+    exhaust_all_memory(sim)
+    await sim.run(10)
+    assert "spec.resources.limits.memory" in sim.condition("Available")["message"]
+
+
 async def test_missing_voter_is_reported_until_another_node_is_available() -> None:
     sim = await Observed(3, nodes=3).start()
     lose_a_node_without_a_spare(sim)
