@@ -382,3 +382,15 @@ def _libc_function(name: str) -> Callable[..., int] | None:
     except (ImportError, OSError, AttributeError):
         return None
     return function
+
+
+def usable_cores(cgroup: Path = Path("/sys/fs/cgroup")) -> int:
+    """Returns the number of cores that this process may keep busy, given its affinity and its container's CPU limit."""
+    get_affinity = getattr(os, "sched_getaffinity", None)
+    cores: int = len(get_affinity(0)) if get_affinity else os.cpu_count() or 1
+    for names in (("cpu.max",), ("cpu/cpu.cfs_quota_us", "cpu/cpu.cfs_period_us")):  # cgroup v2, and cgroup v1
+        with contextlib.suppress(OSError, ValueError):  # Version 2 reports a missing limit as "max".
+            quota, period = map(int, " ".join((cgroup / name).read_text() for name in names).split())
+            if quota > 0:
+                cores = min(cores, max(1, quota // period))
+    return cores

@@ -2,7 +2,7 @@
 
 When a request arrives, its token is looked up and its permissions are checked. The token may expire or be revoked while
 the request is in progress. The token is therefore checked again when a command is applied, and before a read returns
-data.
+data. A request continues if its token has only gained permissions, because all its earlier checks still hold.
 
 A member that has a client CA also accepts a verified certificate instead of a secret. The member uses the certificate's
 common name to look up a certificate token, which is a token without a secret. The client gets the permissions of that
@@ -20,8 +20,8 @@ from typing import Final, NamedTuple
 from oarlock.base.event_logging import log
 from oarlock.kv.encoding import prefix_end
 from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix, upper_bound
-from oarlock.machine.auth.roles import RolePermissions, covers, is_restricted_user
-from oarlock.machine.auth.tokens import AuthState
+from oarlock.machine.auth.roles import RolePermissions, covers, includes, is_restricted_user
+from oarlock.machine.auth.tokens import AuthState, Token
 from oarlock.machine.command import ANYBODY, MEMBER, Status
 from oarlock.machine.permissions import Permissions
 from oarlock.runtime.auth_gate import ALONE_SECONDS, UNKNOWN
@@ -55,6 +55,7 @@ class Caller(NamedTuple):
     permissions: Permissions | None
     lacks_certificate: bool = False
     name: str = ""  # the name of the token
+    token: Token | None = None
 
     def check_read(self, key: bytes) -> None:
         if self.permissions is not None and not self.permissions.may_read(key):
@@ -189,7 +190,7 @@ class Authenticator:
         if token is None:
             return None
         lacks_certificate = node.auth.has_client_ca and not is_from_client_ca(certificate_name)
-        return Caller(token.number, token.rights, lacks_certificate, token.name)
+        return Caller(token.number, token.rights, lacks_certificate, token.name, token)
 
 
 def can_check_tokens(node: Node) -> bool:
@@ -218,29 +219,55 @@ def unknown_certificate(certificate_name: str) -> str:
 
 
 def check_still_valid(node: Node, caller: Caller) -> None:
-    """Raises an error if the caller's token has expired, been revoked or changed since the request arrived."""
+    """Raises an error if the caller has lost its access since the request arrived."""
     if is_invalidated(node, caller):
         raise invalidation_error(node, caller)
+
+
+def current_caller(node: Node, caller: Caller) -> Caller:
+    """Works like `check_still_valid`, and returns the caller with the permissions that it has gained."""
+    check_still_valid(node, caller)
+    return with_current_permissions(node, caller)
+
+
+def with_current_permissions(node: Node, caller: Caller) -> Caller:
+    """Returns the caller with its token's current number and permissions, which may allow less than before.
+
+    If the caller's credentials are no longer valid, returns the same caller, which every later check rejects. The
+    caller also stays the same while authentication is disabled, because no check would notice a lost permission then.
+    """
+    auth = node.auth.state
+    if caller.token is None or caller.number in auth.numbers or not auth.on:
+        return caller
+    token = auth.successor(caller.token, node.host.wall_ms())
+    return caller if token is None else caller._replace(number=token.number, permissions=token.rights, token=token)
 
 
 def is_invalidated(node: Node, caller: Caller) -> bool:
     """Returns True if the caller has lost its access since the request arrived.
 
-    A caller loses access when its token becomes invalid. If the member has a client CA, a caller without a certificate
-    also loses access when token authentication is turned off. The member then requires a certificate from every client.
+    A caller loses access when its token becomes invalid or loses any permission. If the member has a client CA, a
+    caller without a certificate also loses access when token authentication is turned off. The member then requires a
+    certificate from every client.
 
     Returns False while this member does not know the authentication state. In that case, the check that was made when
     the request arrived still counts.
     """
     if caller.lacks_certificate and not node.auth.state.on:
         return True
-    return node.auth.state is not UNKNOWN and node.auth.state.rejects(caller.number, node.host.wall_ms())
+    auth, wall_ms = node.auth.state, node.host.wall_ms()
+    if auth is UNKNOWN or not auth.rejects(caller.number, wall_ms):
+        return False
+    if caller.token is None or (successor := auth.successor(caller.token, wall_ms)) is None:
+        return True
+    return not includes(successor.rights, caller.token.rights)
 
 
 def invalidation_error(node: Node, caller: Caller) -> ServiceError:
     if caller.lacks_certificate and not node.auth.state.on:
         return ServiceError("certificate_required", CERTIFICATE_REQUIRED)
-    if node.auth.state.rejection(caller.number) is Status.REPLACED:
+    is_replaced = node.auth.state.rejection(caller.number) is Status.REPLACED
+    if is_replaced or with_current_permissions(node, caller) is not caller:
         return ServiceError("rights_changed", PERMISSIONS_CHANGED, retryable=True)
     return ServiceError("unauthenticated", UNKNOWN_TOKEN)
 

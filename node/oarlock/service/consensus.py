@@ -19,7 +19,7 @@ from oarlock.machine.command import ANYBODY, MEMBER, Command
 from oarlock.runtime.clients.cold_reads import ColdRead
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.usage import RequestUsage
-from oarlock.service.auth import ANONYMOUS, check_still_valid
+from oarlock.service.auth import ANONYMOUS, Caller, current_caller, with_current_permissions
 from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded, Deadlines
 from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError
@@ -134,6 +134,16 @@ class Consensus:
             context.took_effect = True
         return result
 
+    async def has_new_permissions(self, caller: Caller, result: Result) -> bool:
+        """Returns True if a request was rejected only because the caller's token has a new number.
+
+        The request had no effect, and can be repeated after a check against the new permissions.
+        """
+        if result.status not in (Status.REPLACED, Status.UNAUTHORIZED):
+            return False
+        await self.read_barrier()  # This member may not have applied the change yet.
+        return with_current_permissions(self.node, caller) is not caller
+
     def new_lease_id(self) -> int:
         """Returns a random ID that has 16 hex digits and is positive as a signed 64-bit number."""
         return self.node.host.rng.randrange(1 << 60, 1 << 63)
@@ -146,13 +156,17 @@ class Consensus:
 
     async def keep_alive(self, context: RequestContext, request: bytes) -> Result:
         """Sends a client's keepalive. A keepalive that times out may still renew the lease."""
-        try:
-            result = await self._wait(context.usage, self.node.ask_leader(request, context.caller.number))
-        except DeadlineExceeded:
-            context.took_effect = True
-            raise
-        context.took_effect = result.status == Status.OK
-        return result
+        while True:
+            caller = context.caller
+            try:
+                result = await self._wait(context.usage, self.node.ask_leader(request, caller.number))
+            except DeadlineExceeded:
+                context.took_effect = True
+                raise
+            if not await self.has_new_permissions(caller, result):
+                context.took_effect = result.status == Status.OK
+                return result
+            context.caller = current_caller(self.node, context.caller)
 
     # -- reads ------------------------------------------------------------------------------------------------------
 
@@ -171,7 +185,7 @@ class Consensus:
         if freshness.min_revision is not None:
             await self.wait_for_revision(freshness.min_revision)
         if context.caller is not ANONYMOUS or auth is not self.node.auth.state:
-            check_still_valid(self.node, context.caller)
+            context.caller = current_caller(self.node, context.caller)
 
     async def wait_for_revision(self, revision: int) -> None:
         """Waits until this member has applied `revision`.

@@ -1,4 +1,4 @@
-"""Hashes and verifies passwords in a worker thread, and derives session tokens from them.
+"""Hashes and verifies passwords in worker threads, and derives session tokens from them.
 
 A session token is the SHA-256 digest of a second bcrypt hash of the password. The salt of that second hash is derived
 from the stored hash. This has the following consequences (safety rule 36, replicated permissions):
@@ -15,20 +15,30 @@ import base64
 import hmac
 import secrets
 from collections import Counter
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass, field
+from functools import partial
 from hashlib import sha256
-from typing import Final
+from time import perf_counter
+from typing import Any, Final, Generic, TypeVar, cast
 
 import bcrypt
 
-from oarlock.machine.auth.tokens import MAX_TOKENS, NO_SECRET, Token, digest_of, token_text
+from oarlock.machine.auth.tokens import MAX_NAME_BYTES, MAX_TOKENS, NO_SECRET, Token, digest_of, token_text
+from oarlock.runtime.sharing.fair_queue import FairQueue
+from oarlock.runtime.sharing.memory import out_of_memory
+from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.errors import ServiceError, invalid_argument
+from oarlock.service.long_operations import WaitForDisconnect, WaitingClient
+
+T = TypeVar("T")
 
 COST: Final = 10  # etcd's default
 MAX_PASSWORD_BYTES: Final = 72  # bcrypt ignores all further bytes.
-MAX_WAITING: Final = 1024
-MAX_WAITING_PER_SOURCE: Final = 256
+MAX_WAITING: Final = 4096
+LIGHT_WAITING: Final = 4  # A source or a connection with fewer waiting passwords is light.
+WAITING_BYTES: Final = 8192  # the tasks and the futures of a waiting request
+MAX_THREADS: Final = 8
 _SETTINGS_BYTES: Final = len("$2b$10$")
 
 
@@ -50,70 +60,128 @@ def session_token(user: Token | None, password: bytes) -> str | None:
     return token if user.digest == NO_SECRET or hmac.compare_digest(digest_of(token.encode()), user.digest) else None
 
 
-class Passwords:
-    """Computes one hash at a time. Sources, which are client addresses or certificate names, take turns.
+@dataclass(slots=True, eq=False)
+class _Job(Generic[T]):
+    """A computation for a worker thread. It is skipped if nobody is waiting for it when its turn comes."""
 
-    etcd's Go client logs in again for each stream, so the latest successful login of each user is cached.
+    compute: Callable[[], T]
+    waiters: set[asyncio.Future[None]] = field(default_factory=set)
+    outcome: asyncio.Future[T] | None = None
+
+
+class Passwords:
+    """Computes hashes in at most `threads` threads. A request waits for its turn until its client gives up.
+
+    Sources, which are client addresses or certificate names, take turns. So do the connections of a source, and the
+    user names of a connection. A flood of wrong passwords therefore delays another client by only a few hashes.
+
+    etcd's Go client logs in again for each stream, so the latest successful login of each user is cached. Identical
+    logins share the user's latest pending check.
     """
 
-    def __init__(self, wait_seconds: float) -> None:
-        self._wait_seconds = wait_seconds
-        self._worker = asyncio.Lock()
-        self._source_locks: dict[str, asyncio.Lock] = {}
-        self._waiting: Counter[str] = Counter()
+    def __init__(self, threads: int) -> None:
+        self._threads = threads
+        self._workers: set[asyncio.Task[None]] = set()
+        self._queue: FairQueue[_Job[Any]] = FairQueue()
+        self._queued: Counter[Hashable] = Counter()  # the jobs of each source and of each connection
         self._key = secrets.token_bytes(32)
         self._logins: dict[str, tuple[bytes, str]] = {}  # the fingerprint of the password and the token, by user name
+        self._pending: dict[str, tuple[bytes, _Job[str | None]]] = {}
 
-    async def hash(self, password: bytes, source: str) -> bytes:
+    async def hash(self, password: bytes, usage: RequestUsage, disconnect: WaitForDisconnect) -> bytes:
         if len(password) > MAX_PASSWORD_BYTES:
             raise invalid_argument(f"the password is longer than {MAX_PASSWORD_BYTES} bytes; choose a shorter one")
-        async with self._turn(source):
-            return await asyncio.to_thread(hash_password, password)
+        return await self._wait(self._submit(partial(hash_password, password), usage, ""), usage, disconnect)
 
-    async def verify(self, user: Token | None, password: bytes, source: str) -> str | None:
-        """Works like `session_token`. Raises ServiceError if too many passwords are waiting."""
+    async def verify(
+        self, name: str, user: Token | None, password: bytes, usage: RequestUsage, disconnect: WaitForDisconnect
+    ) -> str | None:
+        """Works like `session_token`. Raises Disconnected, or RequestError if too many passwords are waiting."""
+        name = name[: MAX_NAME_BYTES + 1]  # No user has such a long name.
         password = password[:MAX_PASSWORD_BYTES]  # Older releases of etcd accepted longer passwords.
-        if token := self._cached(user, password):
+        stored_hash = b"" if user is None else user.password_hash or b""
+        fingerprint = hmac.digest(self._key, digest_of(stored_hash) + password, "sha256")
+        if token := _take_shortcut(self._logins, name, fingerprint):
             return token
-        async with self._turn(source):
-            token = self._cached(user, password) or await asyncio.to_thread(session_token, user, password)
-            if user is not None and token is not None:
-                self._logins[user.name] = self._fingerprint(user, password), token
-                if len(self._logins) > MAX_TOKENS:
-                    del self._logins[next(iter(self._logins))]
-            return token
-
-    def _cached(self, user: Token | None, password: bytes) -> str | None:
-        if user is None or user.name not in self._logins:
-            return None
-        fingerprint, token = self._logins[user.name]
-        if hmac.compare_digest(fingerprint, self._fingerprint(user, password)):
-            return token
-        # If the entry stayed, a client could test guesses without waiting for bcrypt, by looking for a fast response.
-        del self._logins[user.name]
-        return None
-
-    def _fingerprint(self, user: Token, password: bytes) -> bytes:
-        return hmac.digest(self._key, digest_of(user.password_hash or b"") + password, "sha256")
-
-    @asynccontextmanager
-    async def _turn(self, source: str) -> AsyncIterator[None]:
-        if self._waiting[source] >= MAX_WAITING_PER_SOURCE or self._waiting.total() >= MAX_WAITING:
-            raise _overloaded()
-        self._waiting[source] += 1
+        job = _take_shortcut(self._pending, name, fingerprint)
+        if job is None:
+            job = self._submit(partial(session_token, user, password), usage, name)
+            self._pending[name] = fingerprint, job
         try:
-            async with AsyncExitStack() as locks:
-                async with asyncio.timeout(self._wait_seconds):
-                    await locks.enter_async_context(self._source_locks.setdefault(source, asyncio.Lock()))
-                    await locks.enter_async_context(self._worker)
-                yield
-        except TimeoutError:
-            raise _overloaded() from None
+            token = await self._wait(job, usage, disconnect)
         finally:
-            self._waiting[source] -= 1
-            if not self._waiting[source]:
-                del self._waiting[source], self._source_locks[source]
+            if not job.waiters and name in self._pending and self._pending[name][1] is job:
+                del self._pending[name]
+        if token is not None:
+            self._logins[name] = fingerprint, token
+            if len(self._logins) > MAX_TOKENS:
+                del self._logins[next(iter(self._logins))]
+        return token
+
+    def _submit(self, compute: Callable[[], T], usage: RequestUsage, name: str) -> _Job[T]:
+        source, connection = usage.account.connection_name, usage.account
+        if not _has_room(len(self._queue), self._queued[source], self._queued[connection]):
+            message = "too many passwords are waiting to be checked; try again shortly"
+            raise ServiceError("overloaded", message, retryable=True)
+        job = _Job(compute)
+        self._queue.push((source, connection, name), job)
+        self._queued.update((source, connection))
+        if len(self._workers) < self._threads:
+            self._workers.add(asyncio.create_task(self._work()))
+        return job
+
+    async def _wait(self, job: _Job[T], usage: RequestUsage, disconnect: WaitForDisconnect) -> T:
+        if job.outcome is None or not job.outcome.done():
+            if not usage.reserve(WAITING_BYTES):
+                raise out_of_memory()
+            started_at, finished = perf_counter(), asyncio.get_running_loop().create_future()
+            job.waiters.add(finished)
+            try:
+                with WaitingClient(disconnect) as client:
+                    await client.wait(finished, None)
+            finally:
+                job.waiters.remove(finished)
+                usage.queue_seconds += perf_counter() - started_at
+        assert job.outcome is not None
+        return job.outcome.result()
+
+    async def _work(self) -> None:
+        try:
+            while self._queue:
+                flow, job = self._queue.pop()
+                self._queue.charge(flow, 1.0 if job.waiters else 0.0)
+                for group in flow[:2]:
+                    self._queued[group] -= 1
+                    if not self._queued[group]:
+                        del self._queued[group]
+                if job.waiters:
+                    job.outcome = asyncio.get_running_loop().run_in_executor(None, job.compute)
+                    await asyncio.wait([job.outcome])
+                    for waiter in job.waiters:
+                        waiter.set_result(None)
+                await asyncio.sleep(0)
+        finally:
+            self._workers.remove(cast("asyncio.Task[None]", asyncio.current_task()))
 
 
-def _overloaded() -> ServiceError:
-    return ServiceError("overloaded", "too many passwords are waiting to be checked; try again shortly", retryable=True)
+def hashing_threads(cores: int) -> int:
+    """One core is left for the event loop."""
+    return max(1, min(cores - 1, MAX_THREADS))
+
+
+def _has_room(on_member: int, of_source: int, on_connection: int) -> bool:
+    """Light sources may exceed the limit, so that a flood cannot lock them out. So may light connections, by less."""
+    if of_source < LIGHT_WAITING:
+        return on_member < MAX_WAITING + MAX_WAITING // 2
+    return on_member < MAX_WAITING + (MAX_WAITING // 4 if on_connection < LIGHT_WAITING else 0)
+
+
+def _take_shortcut(entries: dict[str, tuple[bytes, T]], name: str, fingerprint: bytes) -> T | None:
+    """Returns the user's entry if it belongs to the same password. A different password deletes the entry."""
+    if name not in entries:
+        return None
+    if hmac.compare_digest(entries[name][0], fingerprint):
+        return entries[name][1]
+    # If the entry stayed, a client could test guesses without waiting for bcrypt, by looking for a fast response.
+    del entries[name]
+    return None

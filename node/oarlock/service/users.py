@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from oarlock.base.system import usable_cores
 from oarlock.cluster.versions import USERS_SINCE
 from oarlock.machine.auth.tokens import NO_SECRET, AuthState, digest_of
 from oarlock.machine.auth.user_commands import (
@@ -23,7 +24,8 @@ from oarlock.service.auth import ANONYMOUS, audit
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError, check_ok
-from oarlock.service.passwords import Passwords
+from oarlock.service.long_operations import WaitForDisconnect, share_loop
+from oarlock.service.passwords import Passwords, hashing_threads
 from oarlock.service.types import LINEARIZABLE
 
 TOKENS_PER_WRITE_STEP: Final = 200  # Applying a change takes longer the more tokens exist.
@@ -38,7 +40,7 @@ class SetupNotAllowed(ServiceError):
 class Users:
     def __init__(self, consensus: Consensus) -> None:
         self._consensus, self._node = consensus, consensus.node
-        self._passwords = Passwords(consensus.deadlines.seconds)
+        self._passwords = Passwords(hashing_threads(usable_cores()))
 
     async def read(self, context: RequestContext, *, user: str | None = None, role: str | None = None) -> AuthState:
         """Returns the current state to an administrator, to the user `user`, or to a holder of the role `role`."""
@@ -51,9 +53,9 @@ class Users:
             context.caller.check_admin()
         return state
 
-    async def hash_password(self, context: RequestContext, password: str) -> bytes:
+    async def hash_password(self, context: RequestContext, password: str, disconnect: WaitForDisconnect) -> bytes:
         await self._check_may_change(context)
-        return await self._passwords.hash(password.encode(), context.usage.account.connection_name)
+        return await self._passwords.hash(password.encode(), context.usage, disconnect)
 
     async def change(self, context: RequestContext, change: UserChange) -> None:
         """Commits a change, and waits until this member has applied it."""
@@ -68,20 +70,24 @@ class Users:
         audit(node, caller, action, **details)
         await self._consensus.read_barrier()
 
-    async def log_in(self, context: RequestContext, name: str, password: str) -> str:
+    async def log_in(self, context: RequestContext, name: str, password: str, disconnect: WaitForDisconnect) -> str:
         """Returns the user's session token. Call it after a read barrier.
 
         Only the first login with a password writes to the log. The token cannot be registered earlier, because the
         password of an imported hash is unknown.
         """
         auth = self._node.auth
-        user = auth.known_state().tokens.get(name)
-        token = await self._passwords.verify(user, password.encode(), context.usage.account.connection_name)
-        current = auth.known_state().tokens.get(name)
-        if not (token and user and user.password_hash and current and current.password_hash == user.password_hash):
+        while True:
+            user = auth.known_state().tokens.get(name)
+            token = await self._passwords.verify(name, user, password.encode(), context.usage, disconnect)
+            await share_loop(self._node.scheduler, context.usage)  # Many logins can share one check.
+            current = auth.known_state().tokens.get(name)
+            if not (user and current) or current.password_hash == user.password_hash:
+                break  # Otherwise the password was set again during the wait, possibly to the same value.
+        if not (token and current and current.password_hash):
             raise UserError(Reason.WRONG_PASSWORD)
         if current.digest == NO_SECRET:
-            registration = RegisterSession(name, user.password_hash, digest_of(token.encode()))
+            registration = RegisterSession(name, current.password_hash, digest_of(token.encode()))
             await self._commit(registration, MEMBER, context.usage)
         return token
 

@@ -113,7 +113,9 @@ async def enter(phase, leader, member, monkeypatch) -> None:
 async def over_http(http, method, url, **options) -> str:
     async with http.stream(method, url, **options) as response:
         first = await anext(response.aiter_text(), "")
-        return OK if response.is_success and not first.startswith('{"error"') else first
+        return (
+            OK if response.is_success and not first.startswith('{"error"') and "cancel_reason" not in first else first
+        )
 
 
 def over_grpc(url, method, fields, metadata) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -239,8 +240,8 @@ def _over_gateway(http: httpx.Client, path: str, request: Any, response_type: An
 def _result_of(response: Any) -> Result:
     """etcd reports a rejected watcher in a response, so that the other watchers of its stream continue."""
     reason = getattr(response, "cancel_reason", "")
-    if reason.startswith("rpc error: code = PermissionDenied desc = "):
-        return Result(DENIED, reason.partition("desc = ")[2])
+    if rejection := re.fullmatch(r"rpc error: code = (\w+) desc = (.*)", reason):
+        return Result(re.sub(r"\B(?=[A-Z])", "_", rejection[1]).upper(), rejection[2])
     return Result(reason or OK)
 
 

@@ -142,10 +142,11 @@ def test_a_lock_waiter_learns_that_its_user_has_changed(single: tuple[SharedClus
         lease = client.call("LeaseGrant", TTL=600).ID
         waiting = client.start("Lock", name=b"queue", lease=lease)
         wait_until(lambda: admin.call("Range", key=b"queue/", range_end=b"queue0").count == 2)
-        admin.call("RoleGrantPermission", name="waiter", perm={"key": b"unrelated"})
+        admin.call("UserChangePassword", name="waiter", password=PASSWORD)
         admin.call("Unlock", key=held.key)
         assert status_of(waiting.result) == ("INVALID_ARGUMENT", "etcdserver: revision of auth store is old")
         assert admin.call("Range", key=b"queue/", range_end=b"queue0").count == 0
+        log_in(client, "waiter")
         assert client.call("Lock", name=b"queue", lease=lease).key
 
 

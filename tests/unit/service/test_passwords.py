@@ -9,11 +9,14 @@ import bcrypt
 import pytest
 from msgspec.structs import replace
 
+from oarlock.base.system import usable_cores
 from oarlock.machine.auth.tokens import digest_of
 from oarlock.machine.auth.users import new_user
+from oarlock.runtime.sharing.memory import MemoryBudget
+from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service import passwords
-from oarlock.service.errors import ServiceError
-from oarlock.service.passwords import Passwords, session_token
+from oarlock.service.long_operations import Disconnected
+from oarlock.service.passwords import Passwords, hashing_threads, session_token
 
 SALT, OTHER_SALT = b"$2a$04$" + b"e" * 22, b"$2a$04$" + b"u" * 22
 USER = new_user("wéb", bcrypt.hashpw(b"secret", SALT))
@@ -49,39 +52,105 @@ def test_a_session_token_needs_both_the_password_and_the_stored_hash() -> None:
     assert session_token(rehashed, b"secret") not in (None, token)
 
 
+def connection(source: str = "") -> RequestUsage:
+    return RequestUsage(MemoryBudget(1 << 30).account(source))
+
+
+async def verify(checker, user, password, usage=None, gone=None, name=USER.name):
+    return await checker.verify(name, user, password, usage or connection(), (gone or asyncio.Event()).wait)
+
+
 async def test_every_failure_costs_one_hash_in_a_thread(hashed: list[bytes]) -> None:
     failing = [None, USER, replace(USER, digest=b"d"), new_user("a", None), new_user("a", b"")]
-    assert [await Passwords(60).verify(user, b"x" * 100, "") for user in failing] == [None] * 5
+    assert [await verify(Passwords(1), user, b"x" * 100) for user in failing] == [None] * 5
     assert hashed == [b"x" * 72] * 5
 
 
 async def test_a_login_is_cached_until_a_wrong_guess_or_a_new_password(hashed: list[bytes]) -> None:
-    checker = Passwords(60)
-    (token,) = set(await asyncio.gather(*(checker.verify(USER, b"secret", "") for _ in range(20))))
+    checker = Passwords(1)
+    (token,) = {await verify(checker, USER, b"secret") for _ in range(20)}
     assert (token is not None, len(hashed)) == (True, 2)
-    assert await checker.verify(USER, b"guess", "") is None
-    assert (await checker.verify(USER, b"secret", ""), len(hashed)) == (token, 5)
-    changed = replace(USER, password_hash=await checker.hash(b"new", ""))
-    assert await checker.verify(changed, b"secret", "") is None
+    assert await verify(checker, USER, b"guess") is None
+    assert (await verify(checker, USER, b"secret"), len(hashed)) == (token, 5)
+    changed = replace(USER, password_hash=await checker.hash(b"new", connection(), asyncio.Event().wait))
+    assert await verify(checker, changed, b"secret") is None
 
 
-async def test_the_queue_is_limited_and_sources_take_turns(
-    hashed: list[bytes], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(passwords, "MAX_WAITING_PER_SOURCE", 3)
+async def test_identical_logins_share_one_check_until_a_wrong_guess(hashed, monkeypatch) -> None:
+    monkeypatch.setattr(passwords, "MAX_WAITING", 3)
+    checker, usage = Passwords(1), connection()
+    attempts = [b"secret"] * 300 + [b"guess", b"secret"]
+    *tokens, wrong, last = await asyncio.gather(*(verify(checker, USER, password, usage) for password in attempts))
+    assert (set(tokens), wrong, last is not None) == ({last}, None, True)
+    assert hashed == [b"secret", b"secret", b"guess", b"secret", b"secret"]
+    assert (checker._pending, checker._queued) == ({}, {})
+
+
+async def test_the_queue_is_limited_and_sources_take_turns(hashed, monkeypatch) -> None:
     monkeypatch.setattr(passwords, "MAX_WAITING", 4)
-    checker = Passwords(60)
+    monkeypatch.setattr(passwords, "LIGHT_WAITING", 1)
+    checker = Passwords(1)
+    usages = {"a": connection("flood"), "b": connection("flood"), "c": connection("flood")}
+    usages |= {"x": connection("x"), "y": connection("y")}
     for _ in range(2):
         hashed.clear()
-        attempts = (checker.verify(USER, source.encode(), source) for source in "aaaabc")
+        attempts = (verify(checker, None, one.encode(), usages[one], name=str(n)) for n, one in enumerate("aaaaabcxy"))
         results = await asyncio.gather(*attempts, return_exceptions=True)
-        assert [result and result.code for result in results] == [None, None, None, "overloaded", None, "overloaded"]
-        assert b"".join(hashed) == b"abaa"
+        assert "".join("!" if result else "." for result in results) == "....!.!.!"
+        assert {result.code for result in results if result} == {"overloaded"}
+        assert b"".join(hashed) == b"axbaaa"
 
 
-async def test_a_password_does_not_wait_beyond_the_timeout() -> None:
-    checker = Passwords(0)
-    async with checker._turn("a"):
-        with pytest.raises(ServiceError, match="too many passwords"):
-            await checker.verify(USER, b"secret", "b")
-    assert await checker.verify(USER, b"secret", "b")
+async def test_a_flood_for_one_user_does_not_delay_another_user_of_the_connection(hashed: list[bytes]) -> None:
+    checker, usage = Passwords(1), connection()
+    flood = [verify(checker, None, b"%d" % number, usage, name="root") for number in range(20)]
+    assert (await asyncio.gather(*flood, verify(checker, USER, b"secret", usage)))[-1]
+    assert hashed.index(b"secret") == 1
+
+
+async def test_a_password_is_checked_only_while_a_client_waits_for_it(hashed, monkeypatch) -> None:
+    checker, gone, released = Passwords(1), asyncio.Event(), threading.Event()
+    monkeypatch.setattr(passwords, "hash_password", lambda _: released.wait(20))
+    first = asyncio.create_task(verify(checker, None, b"first", name="first"))
+    leaving = [asyncio.create_task(verify(checker, USER, one, gone=gone)) for one in (b"guess", b"secret")]
+    staying = asyncio.create_task(verify(checker, USER, b"secret"))
+    gone.set()
+    assert {type(error) for error in await asyncio.gather(*leaving, return_exceptions=True)} == {Disconnected}
+    released.set()
+    assert (await first, bool(await staying), hashed) == (None, True, [b"secret"] * 2)
+
+
+async def test_waiting_logins_count_toward_the_memory_budget(hashed: list[bytes]) -> None:
+    budget = MemoryBudget(100 * passwords.WAITING_BYTES)
+    checker, flood, quiet = Passwords(1), budget.account("flood"), budget.account("quiet")
+    attempts = [verify(checker, USER, b"guess", RequestUsage(flood)) for _ in range(200)]
+    *results, token = await asyncio.gather(
+        *attempts, verify(checker, USER, b"secret", RequestUsage(quiet)), return_exceptions=True
+    )
+    assert (results[0], results[-1].code, type(token)) == (None, "overloaded", str)
+    assert budget.used_bytes <= budget.limit_bytes
+
+
+async def test_hashes_use_several_threads_but_leave_one_core_free(monkeypatch) -> None:
+    assert [hashing_threads(cores) for cores in (1, 2, 4, 64)] == [1, 1, 3, passwords.MAX_THREADS]
+    checker, together = Passwords(3), threading.Barrier(3, timeout=20)
+    monkeypatch.setattr(passwords, "hash_password", lambda _: together.wait())
+    assert await asyncio.gather(*(verify(checker, None, b"", name=name) for name in "abcdef")) == [None] * 6
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        ({}, 16),
+        ({"cpu.max": "max 100000"}, 16),
+        ({"cpu.max": "250000 100000"}, 2),
+        ({"cpu/cpu.cfs_quota_us": "-1", "cpu/cpu.cfs_period_us": "100000"}, 16),
+        ({"cpu/cpu.cfs_quota_us": "50000", "cpu/cpu.cfs_period_us": "100000"}, 1),
+    ],
+)
+def test_a_cpu_limit_reduces_the_usable_cores(tmp_path, monkeypatch, files, expected) -> None:
+    monkeypatch.setattr("os.sched_getaffinity", lambda _: range(16), raising=False)
+    (tmp_path / "cpu").mkdir()
+    for name, content in files.items():
+        (tmp_path / name).write_text(f"{content}\n")
+    assert usable_cores(tmp_path) == expected

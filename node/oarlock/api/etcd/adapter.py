@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
@@ -19,7 +20,7 @@ from oarlock.api.etcd.request import Procedure, Remainder, Response, Rpc
 from oarlock.api.etcd.services import all_procedures
 from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.limits import Limits
-from oarlock.api.rpc import Call, Code, Method
+from oarlock.api.rpc import Call, Code, Method, RpcError
 from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES
 from oarlock.etcd_messages import POOL
 from oarlock.etcd_messages import etcdserverpb as pb
@@ -35,6 +36,7 @@ from oarlock.service.long_operations import Disconnected, run_steps, share_loop
 from oarlock.service.store import Store
 
 _BEARER = b"bearer "
+_NODE_AGENT: Final = b"grpc-node-js/"
 
 TICK_SECONDS: Final = 0.1
 FIRST_REQUEST_SECONDS: Final = 0.2  # A new stream is not closed for this long, because its request may be in transit.
@@ -123,10 +125,15 @@ class EtcdAdapter:
         if not self.node.clients.is_open:
             await self._admit(rpc, request)
         check_certificate(self.node, rpc.call.certificate_name)  # The permissions may have been unknown at the start.
-        if procedure.public:
-            rpc.usage.flow = rpc.usage.account.anonymous_flow
-        else:
-            rpc.context.caller = await self._callers.authenticate(rpc.call)
+        rpc.usage.flow = rpc.usage.account.anonymous_flow  # This applies until the client is authenticated.
+        if not procedure.public:
+            try:
+                rpc.context.caller = await self._callers.authenticate(rpc.call)
+            except RpcError as error:
+                if procedure.reject is None or _needs_stream_error(rpc.call, error):
+                    raise
+                await self._reject_requests(rpc, procedure.reject, error)
+                return None
             rpc.usage.identify(rpc.context.caller.name)
         if procedure.uses_store and not self._first_revision.exists:
             if not self.node.leader and _kind_of(procedure, request) is Kind.STALE_READ:
@@ -135,6 +142,23 @@ class EtcdAdapter:
         if rpc.usage.request_bytes > DEFAULT_REQUEST_BYTES and procedure.writes:
             check_large_request(self.node)
         return await procedure.handler(rpc, request)
+
+    async def _reject_requests(
+        self, rpc: Rpc, reject: Callable[[Any, RpcError], bytes | None], error: RpcError
+    ) -> None:
+        """Serves a stream without valid credentials, which keeps its memory and its place on the connection."""
+        async for request in rpc.requests(has_caller=False):
+            response = reject(request, error)
+            del request  # An idle stream must not keep a request with a huge key.
+            await share_loop(self.node.scheduler, rpc.usage)
+            if self._callers.find(rpc.call) is not None:  # For example, authentication has been disabled.
+                raise own_error(Code.UNAVAILABLE, "oarlock: the credentials are accepted now; open a new stream")
+            if response is not None:
+                await rpc.wait_until_writable()
+                rpc.call.send(response)
+        await rpc.until_closing()  # If the stream ended now, jetcd would close the watcher that it is resuming.
+        if rpc.closing is not None:
+            raise rpc.closing
 
     async def _admit(self, rpc: Rpc, request: Any) -> None:
         """Waits until the member's phase allows the call, for at most the request timeout. Raises RequestError."""
@@ -145,6 +169,15 @@ class EtcdAdapter:
         gate.check(kind)
         if rpc.call.ended:  # A write must not take effect long after its client has given up.
             raise Disconnected
+
+
+def _needs_stream_error(call: Call, error: RpcError) -> bool:
+    """Returns True if the client recovers from an outdated token only if its whole stream fails.
+
+    The npm package etcd3 gives a rejected watcher up. It reopens a failed stream until one of its other calls has made
+    it log in again. It needs that after a password reset, which ends streams in Oarlock but not in etcd.
+    """
+    return error.code is Code.UNAUTHENTICATED and _NODE_AGENT in call.metadata.get(b"user-agent", b"")
 
 
 def _kind_of(procedure: Procedure, request: Any) -> Kind:

@@ -24,7 +24,7 @@ from oarlock.runtime.clients.pins import Pin
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.usage import CALL_BYTES
-from oarlock.service.auth import ANONYMOUS, check_still_valid
+from oarlock.service.auth import ANONYMOUS, check_still_valid, current_caller
 from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded, Deadlines
 from oarlock.service.long_operations import Disconnected
@@ -55,6 +55,9 @@ class Procedure:
     write for the service layer to run. That operation produces either the serialized response or a `Remainder`, which
     is a function that finishes the call in a task. `prepare` can also return the serialized response directly, or None
     to leave the request to `handler`.
+
+    If a method has `reject`, missing or unknown credentials do not fail its stream. `handler` then never runs. Instead,
+    `reject` returns the response to each request, if there is one.
     """
 
     path: str
@@ -66,6 +69,7 @@ class Procedure:
     public: bool = False  # True if the method needs no token
     kind: Kind | Callable[[Any], Kind] = Kind.CALL  # the column of the lifecycle table, which may depend on the request
     retried: bool = False  # True if etcd's Go client retries after any `Unavailable` that is not one of etcd's errors
+    reject: Callable[[Any, RpcError], bytes | None] | None = None
 
 
 class RpcOwner(Protocol):
@@ -166,10 +170,11 @@ class Rpc:
         """
         self._writable_callback = callback
 
-    async def requests(self) -> AsyncIterator[Any]:
+    async def requests(self, *, has_caller: bool = True) -> AsyncIterator[Any]:
         """Yields the requests of a stream until the client has sent its last one.
 
-        Raises Disconnected. After `close_soon`, raises that error instead of waiting for another request.
+        Raises Disconnected. After `close_soon`, raises that error instead of waiting for another request. If
+        `has_caller` is False, the client was not authenticated, so its requests must not be served.
         """
         queued = self._queued
         assert queued is not None, "requests() is only for client-streaming methods"
@@ -177,8 +182,8 @@ class Rpc:
             if queued:
                 self._queued_bytes -= len(queued[0])
                 caller, node = self.context.caller, self._owner.node
-                if caller is not ANONYMOUS or node.auth.state.on:  # A stream can outlive its client's access.
-                    check_still_valid(node, caller)
+                if has_caller and (caller is not ANONYMOUS or node.auth.state.on):
+                    self.context.caller = current_caller(node, caller)  # A stream can outlive its client's access.
                 yield self.parse(queued.popleft())  # A variable would keep the request while the stream is idle.
             elif self._paused:
                 await self._owner.node.scheduler.turn(self.usage.flow)  # This client sends without pause.

@@ -63,7 +63,7 @@ class AuthService:
         if caller is ANONYMOUS:
             raise etcd_error(Code.FAILED_PRECONDITION, "authentication is not enabled")
         if caller is None:
-            token = await self._users.log_in(rpc.context, request.name, request.password)
+            token = await self._users.log_in(rpc.context, request.name, request.password, rpc.disconnected)
         return pb.AuthenticateResponse(header=self._headers.current(), token=token)
 
     async def status(self, rpc: Rpc, _: pb.AuthStatusRequest) -> Response:
@@ -131,13 +131,13 @@ class UserService:
         elif request.hashedPassword and not request.password:
             password_hash = _decode_hash(request.hashedPassword)
         else:
-            password_hash = await self._users.hash_password(rpc.context, request.password)
+            password_hash = await self._users.hash_password(rpc.context, request.password, rpc.disconnected)
         return await self._change(rpc, commands.AddUser(request.name, password_hash))
 
     async def change_password(self, rpc: Rpc, request: pb.AuthUserChangePasswordRequest) -> Response:
         """As in etcd, no password is accepted after a change to the empty password."""
         if request.password:
-            password_hash = await self._users.hash_password(rpc.context, request.password)
+            password_hash = await self._users.hash_password(rpc.context, request.password, rpc.disconnected)
         else:
             password_hash = _decode_hash(request.hashedPassword) if request.hashedPassword else b""
         return await self._change(rpc, commands.ChangePassword(request.name, password_hash))

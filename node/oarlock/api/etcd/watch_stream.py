@@ -19,6 +19,7 @@ from oarlock.api.etcd.headers import Headers
 from oarlock.api.etcd.request import Procedure, Rpc
 from oarlock.api.etcd.watch_output import WatchOutput
 from oarlock.api.etcd.watch_subscriber import EtcdSubscriber
+from oarlock.api.rpc import RpcError
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.key_ranges import NO_END, ONE_KEY
 from oarlock.kv.reads import history
@@ -42,7 +43,7 @@ class WatchService:
         self._store, self._headers = store, headers
 
     def procedures(self) -> list[Procedure]:
-        return [Procedure("/etcdserverpb.Watch/Watch", pb.WatchRequest, self.watch, kind=Kind.STREAM)]
+        return [Procedure("/etcdserverpb.Watch/Watch", pb.WatchRequest, self.watch, kind=Kind.STREAM, reject=_reject)]
 
     async def watch(self, rpc: Rpc, request: pb.WatchRequest) -> None:
         await WatchStream(rpc, self._store, self._headers).run()
@@ -272,7 +273,20 @@ def _watch_request(request: pb.WatchCreateRequest) -> WatchRequest:
     )
 
 
-def _status_text(error: RequestError) -> str:
+def _reject(request: pb.WatchRequest, error: RpcError) -> bytes | None:
+    """Responds to a client without valid credentials. jetcd logs in again only after this response.
+
+    The header is empty, because such a client must not even learn the revision.
+    """
+    if not request.HasField("create_request"):
+        return None
+    response = pb.WatchResponse(
+        header=pb.ResponseHeader(), watch_id=NO_WATCH_ID, created=True, canceled=True, cancel_reason=_status_text(error)
+    )
+    return response.SerializeToString()
+
+
+def _status_text(error: RequestError | RpcError) -> str:
     """Formats an error as Go formats a gRPC status, because etcd's clients compare this text."""
     status = to_status(error)
     return f"rpc error: code = {status.code.name.title().replace('_', '')} desc = {status.message}"

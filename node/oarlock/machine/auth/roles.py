@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
+from itertools import zip_longest
 from typing import Final, TypeAlias
 
 from msgspec import Struct
@@ -88,6 +90,30 @@ def covers(bounds: Bounds, start: bytes, end: bytes | None) -> bool:
     """Returns True if the set contains `start` and all later keys before `end`."""
     position = bisect_right(bounds, start)
     return position % 2 == 1 and (position == len(bounds) or (end is not None and end <= bounds[position]))
+
+
+@lru_cache(maxsize=32)  # All streams of a token ask the same question.
+def includes(new: Permissions, old: Permissions) -> bool:
+    """Returns True if `new` allows everything that `old` allows."""
+    if new.admin or old.admin:
+        return new.admin
+    own = own_permissions(old)
+    return (
+        all(map(new.may_call, own.calls))
+        and all(map(own_permissions(new).may_lock, (*own.lock, *own.write)))
+        and all(
+            covers(new_bounds, start, end)
+            for new_bounds, old_bounds in zip(_key_bounds(new), _key_bounds(old), strict=True)
+            for start, end in zip_longest(old_bounds[::2], old_bounds[1::2])
+        )
+    )
+
+
+def _key_bounds(permissions: Permissions) -> tuple[Bounds, Bounds]:
+    """Returns the readable and the writable keys."""
+    if isinstance(permissions, RolePermissions):
+        return permissions.readable, permissions.writable
+    return _merged(map(_prefix_range, permissions.read)), _merged(map(_prefix_range, permissions.write))
 
 
 def count_grants(names: Iterable[str], roles: Mapping[str, Role]) -> int:

@@ -167,6 +167,19 @@ class AuthState:
             return token if from_client_ca else None
         return token if token is not None and token.digest == NO_SECRET and not _is_expired(token, wall_ms) else None
 
+    def successor(self, before: Token, wall_ms: int) -> Token | None:
+        """Returns the valid token that has replaced `before`, provided that it accepts the same credentials.
+
+        Its permissions may differ. A token that was revoked and then issued again is not a successor.
+        """
+        token = self.tokens.get(before.name)
+        if token is None or _is_expired(token, wall_ms) or token.password_hash != before.password_hash:
+            return None
+        # A user who presents a certificate gets a digest at the first login with the password.
+        has_same_secret = token.digest == before.digest or (bool(before.password_hash) and before.digest == NO_SECRET)
+        is_descendant = before.number in token.former or len(token.former) == MAX_FORMER  # Older numbers are dropped.
+        return token if has_same_secret and is_descendant else None
+
     def rejects(self, by: int, wall_ms: int) -> bool:
         """Returns True if authentication is enabled and `by` is neither MEMBER nor the number of a valid token."""
         if not self.on or by == MEMBER:

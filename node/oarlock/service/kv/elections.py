@@ -9,7 +9,7 @@ from typing import Final, Protocol
 
 from oarlock.kv.commands import Hold, encode, result_number
 from oarlock.runtime.errors import RequestError, no_leader
-from oarlock.service.auth import check_still_valid
+from oarlock.service.auth import check_still_valid, with_current_permissions
 from oarlock.service.consensus import Consensus, check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded
@@ -96,6 +96,9 @@ class Elections:
     ) -> None:
         node, reported, progress_at = self._node, None, 0.0
         while True:
+            context.caller = with_current_permissions(node, context.caller)
+            check_still_valid(node, context.caller)
+            context.caller.check_view_lock(name)
             with self._watches.next_change(context.usage, name + b"/", prefix=True) as changed:
                 leader, now = self._locks.holder(name), node.loop.time()
                 is_news = leader != reported or not progress_at
@@ -110,4 +113,3 @@ class Elections:
             # The lack of changes may mean that this member is cut off from the Raft leader.
             if not has_changed and not outlasts_outages:
                 await self._consensus.read_barrier()
-            check_still_valid(node, context.caller)

@@ -31,7 +31,7 @@ from oarlock.machine import Result, Status
 from oarlock.machine.command import MEMBER
 from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
-from oarlock.service.auth import Caller
+from oarlock.service.auth import with_current_permissions
 from oarlock.service.consensus import Consensus, check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded
@@ -164,7 +164,7 @@ class Locks:
             with self._node.environment.reader() as trees:
                 predecessor = entry_before(trees, request.name, entry)
             if predecessor is None:  # The entry is the first one, or it no longer exists.
-                return await self._confirm_hold(request, entry, client, context.caller)
+                return await self._confirm_hold(request, entry, client, context)
             with self._watches.next_change(context.usage, queue_key(request.name, predecessor.lease)) as changed:
                 while not changed.done():
                     now = loop.time()
@@ -191,12 +191,17 @@ class Locks:
                     await client.wait(changed, min(deadline, renew_at, return_at))
 
     async def _confirm_hold(
-        self, request: LockRequest, entry: QueueEntry, client: WaitingClient, caller: Caller
+        self, request: LockRequest, entry: QueueEntry, client: WaitingClient, context: RequestContext
     ) -> int:
+        """Acquires the lock with the permissions that the caller has now, which may have changed during the wait."""
         while True:
             await client.check_connection()
+            caller = context.caller = with_current_permissions(self._node, context.caller)
+            caller.check_lock(request.name)
             try:
                 result = await self._propose(Hold(request.name, entry.token, request.ttl_ms), caller.number)
+                if await self._consensus.has_new_permissions(caller, result):
+                    continue
                 break
             except (RequestError, DeadlineExceeded):  # The command is idempotent, so an unknown outcome is harmless.
                 if not request.outlasts_outages:

@@ -297,6 +297,6 @@ class LiveQueryHub:
             self._track_token_expiry(subscription)
 
     def _track_token_expiry(self, subscription: Subscription) -> None:
-        token = self._node.auth.state.numbers.get(subscription.caller.number)
+        token = self._node.auth.state.tokens.get(subscription.caller.name)
         if token is not None and token.expires_ms:
             self._expires_ms = min(self._expires_ms, token.expires_ms)

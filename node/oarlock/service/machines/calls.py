@@ -20,6 +20,7 @@ from oarlock.machine.thread_reader import ThreadReader
 from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.execution.coordinator import ExecutionCoordinator
 from oarlock.runtime.queries.jobs import Group, Outcome, QueryJob
+from oarlock.service.auth import with_current_permissions
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError, invalid_argument
@@ -106,6 +107,7 @@ class MachineCalls:
         self, context: RequestContext, call: Call, arguments: dict[str, Any], wait: Wait | None = None
     ) -> Result:
         """Runs a command once. Raises RequestError or DeadlineExceeded."""
+        context.caller = with_current_permissions(self.node, context.caller)  # The command may have waited.
         return await self.consensus.run(context, self.prepare(context, call, arguments, _unchanged, wait))
 
     async def repeat(self, attempt: Attempt, seconds: float, sleep: Sleep, order: int = 0) -> tuple[Result, int]:

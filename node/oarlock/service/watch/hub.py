@@ -22,7 +22,7 @@ from oarlock.runtime.clients.client_lifecycle import NO_LEADER_SECONDS, Kind
 from oarlock.runtime.errors import RequestError, no_leader, overloaded
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.usage import RequestUsage
-from oarlock.service.auth import CLUSTER, check_still_valid
+from oarlock.service.auth import CLUSTER, current_caller
 from oarlock.service.consensus import check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import WatcherTooSlow
@@ -72,11 +72,12 @@ class WatchHub:
         Once `subscriber.start` has been called, errors are passed to `subscriber.fail` instead of being raised.
         """
         node, start = self._node, request.start_revision
-        context.caller.check_read_range(request.key, end_of_prefix(request.key) if request.prefix else request.end)
         node.apply_now()  # Without a start revision, the watch must not report changes that are already committed.
-        check_still_valid(node, context.caller)  # A cached token may have expired.
+        context.caller = current_caller(node, context.caller)  # A cached token may have expired.
+        context.caller.check_read_range(request.key, end_of_prefix(request.key) if request.prefix else request.end)
         check_version(self._node)
         stream = stream or self.open_stream(context)
+        stream.caller = context.caller  # The new watcher may depend on a permission that was added a moment ago.
         if not has_room(*[group.size for group in stream.groups]):
             node.metrics.watchers_rejected += 1
             raise overloaded(f"this member has reached its limit of {MAX_WATCHERS:,} watches; use another member")
@@ -249,7 +250,7 @@ class WatchHub:
             self._track_token_expiry(stream)
 
     def _track_token_expiry(self, stream: WatcherStream) -> None:
-        token = self._node.auth.state.numbers.get(stream.caller.number)
+        token = self._node.auth.state.tokens.get(stream.caller.name)
         if token is not None and token.expires_ms:
             self._expires_ms = min(self._expires_ms, token.expires_ms)
 

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple, Protocol
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.fair_queue import Flow
-from oarlock.service.auth import ANONYMOUS, invalidation_error, is_invalidated
+from oarlock.service.auth import ANONYMOUS, invalidation_error, is_invalidated, with_current_permissions
 from oarlock.service.context import RequestContext
 from oarlock.service.watch.fan_out import notify
 from oarlock.service.watch.feeds import CatchUpFeeds, LiveFeed
@@ -108,6 +108,8 @@ class Stream(Worker):
         node = self._delivery.node
         if (self.caller is not ANONYMOUS or node.auth.state.on) and is_invalidated(node, self.caller):
             self.fail(invalidation_error(node, self.caller))
+        elif self.caller is not ANONYMOUS:
+            self.caller = with_current_permissions(node, self.caller)
 
     def before_step(self) -> None:
         self.check_token()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import hashlib
 
 import pytest
 from tests.support.etcd_watch import WatchCall, adapter_of, iterations
@@ -14,8 +15,11 @@ from oarlock.api.etcd import watch_responses, watch_stream, watch_subscriber
 from oarlock.api.etcd.adapter import STREAMS_PER_ITERATION
 from oarlock.api.etcd.watch_output import MAX_CONTROL_BACKLOG
 from oarlock.api.rpc import Code
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.commands import DeleteKeys, PutKey, Txn, encode, encode_compact, encode_put
+from oarlock.machine.auth.tokens import MAX_FORMER
 from oarlock.machine.command import MEMBER
+from oarlock.runtime.sharing.usage import CALL_BYTES
 from oarlock.service.watch import hub as watch_hub
 
 ALL_KEYS = {"key": b"\0", "range_end": b"\0"}
@@ -448,3 +452,106 @@ async def test_stream_ends_before_the_next_event_once_its_token_is_invalid(membe
     assert await call.take() == []
     assert (call.error.code, call.error.message) == (Code.UNAUTHENTICATED, "etcdserver: invalid auth token")
     assert node.metrics.watchers == 0
+
+
+async def set_permissions(member, **options):
+    """Gives the token `reader.secret` these permissions."""
+    body = {"name": "reader", "sha256": hashlib.sha256(b"reader.secret").hexdigest(), "replace": True}
+    (await member.peer.post("/admin/tokens", json=body | options)).raise_for_status()
+
+
+async def switch_authentication(member, enabled):
+    (await member.peer.post("/admin/access", json={"enabled": enabled})).raise_for_status()
+
+
+@pytest.fixture
+async def reader(member, open_call):
+    """A stream that watches `a/1`, and may read `a/`."""
+    await switch_authentication(member, True)
+    await set_permissions(member, read=["a/"])
+    call = open_call(token="reader.secret")
+    await call.exchange(create_request={"key": b"a/1"})
+    return call
+
+
+async def test_stream_gains_added_permissions_and_ends_when_it_loses_one(member, reader):
+    for count in range(MAX_FORMER + 2):
+        await set_permissions(member, read=["a/", "b/", *map(str, range(count))])
+    assert not (await reader.exchange(create_request={"key": b"b/1"}))[0].canceled
+    for key in (b"a/1", b"b/1"):
+        await member.node.propose(encode_put(key, b""), by=MEMBER)
+        assert keys(await reader.take()) == [[key]]
+    await set_permissions(member, read=["a/"])
+    await member.node.propose(encode_put(b"b/1", b"secret"), by=MEMBER)
+    assert (await reader.take(), reader.error.code) == ([], Code.UNAVAILABLE)
+
+
+@pytest.mark.parametrize("cause", ["new secret", "issued again", "new expiry", "lost while disabled"])
+async def test_stream_does_not_follow_its_token_through_a_loss_of_access(member, reader, monkeypatch, cause):
+    node = member.node
+    if cause == "new secret":
+        await set_permissions(member, read=["a/"], sha256="0" * 64)
+    elif cause == "issued again":
+        (await member.peer.delete("/admin/tokens/reader")).raise_for_status()
+        await set_permissions(member, read=["a/"])
+    elif cause == "new expiry":
+        await set_permissions(member, read=["a/"], ttl_seconds=100)
+        later = node.host.wall_ms() + 101_000
+        monkeypatch.setattr(node, "host", dataclasses.replace(node.host, wall_ms=lambda: later))
+    else:
+        await switch_authentication(member, False)
+        await set_permissions(member, read=["b/"])
+        await write(member, encode_put(b"a/1", b"public"))
+        assert keys(await reader.take()) == [[b"a/1"]]
+        await switch_authentication(member, True)
+    await node.propose(encode_put(b"a/1", b"secret"), by=MEMBER)
+    assert (await reader.take(), reader.ended) == ([], True)
+
+
+async def rejection(member, call):
+    """Creates a watcher, and waits for the read barrier that precedes the rejection of a token."""
+    call.request(create_request={"key": b"a/1", "start_revision": 1})
+    await until(member.node, lambda: call.responses or call.ended)
+    return await call.take()
+
+
+@pytest.mark.parametrize(
+    ("token", "status"),
+    [
+        ("reader.old", "Unauthenticated desc = etcdserver: invalid auth token"),
+        ("", "InvalidArgument desc = etcdserver: user name is empty"),
+    ],
+)
+async def test_stream_without_valid_credentials_stays_open_and_gets_no_data(member, open_call, token, status):
+    await reader_token(member)
+    used_bytes, call = WatchCall.account.used_bytes, open_call(token=token)
+    reason = f"rpc error: code = {status}"
+    expected = pb.WatchResponse(header={}, watch_id=-1, created=True, canceled=True, cancel_reason=reason)
+    assert await rejection(member, call) == [expected]
+    await member.node.propose(encode_put(b"a/1", b"secret"), by=MEMBER)
+    assert await call.exchange(progress_request={}) == []
+    call.window = 1
+    for _ in range(3):
+        call.request(create_request={"key": b"a/1"})
+    assert await call.take() == [expected], "the member buffers nothing for a client that does not read"
+    call.read()
+    call.listener.on_requests_end()
+    assert (await call.take(), call.ended, member.node.metrics.watchers) == ([expected] * 2, False, 0)
+    assert WatchCall.account.used_bytes == used_bytes + CALL_BYTES
+    call.disconnect()
+    await iterations()
+    assert WatchCall.account.used_bytes == used_bytes
+
+
+async def test_rejected_stream_ends_once_it_needs_no_credentials(member, open_call):
+    await reader_token(member)
+    call = open_call()
+    assert await rejection(member, call)
+    await switch_authentication(member, False)
+    assert (await rejection(member, call), call.error.code) == ([], Code.UNAVAILABLE)
+
+
+async def test_stream_of_the_node_client_fails_if_its_token_is_outdated(member, open_call):
+    await reader_token(member)
+    call = open_call(token="reader.old", **{"user-agent": "grpc-node-js/1.14.0"})
+    assert (await rejection(member, call), call.error.code) == ([], Code.UNAUTHENTICATED)
