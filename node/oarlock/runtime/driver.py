@@ -55,6 +55,7 @@ from oarlock.runtime.host.timer import Timer
 from oarlock.runtime.host.wal_thread import Durable, Submission
 from oarlock.runtime.local_data import DataCallbacks, LocalData
 from oarlock.runtime.metrics import Counters
+from oarlock.runtime.replica.pause_recovery import shortest_pause_seconds
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter, Waiter
 from oarlock.runtime.settings import NodeSettings
@@ -121,6 +122,7 @@ class Driver:
         limits = ReplicaLimits().for_execution() if machine.executes_since else ReplicaLimits()
         self.replica: Replica = Replica(core, self.now(), limits, self._first_request_number())
         replica = self.replica
+        self._running_at, self._pause_seconds = self.now(), shortest_pause_seconds(core.options)
         self.data: LocalData = LocalData(
             context,
             replica,
@@ -265,6 +267,13 @@ class Driver:
         )
         self.wake()
 
+    def note_running(self, now: float) -> None:
+        """Detects that the process was paused or got no CPU time. Call this method once per heartbeat interval."""
+        previous, self._running_at = self._running_at, now
+        if now - previous > self._pause_seconds and not self.context.halted:
+            self.replica.pause.resumed(now)
+            self.wake()
+
     def wake(self) -> None:
         """Schedules an iteration. Further calls have no effect until that iteration has run."""
         if not self._iteration_scheduled and not self.context.halted:
@@ -330,6 +339,7 @@ class Driver:
     def _run_iteration(self) -> None:
         """Handles all input since the last iteration as one batch. See safety rule 32 (entry batching)."""
         replica, data, applier = self.replica, self.data, self.state.applier
+        self.note_running(self.now())
         if self.admission.waiting:
             self.admission.admit(self.now())
         if self.execution is not None:
@@ -408,6 +418,7 @@ class Driver:
         if self.context.halted:
             return
         try:
+            self.note_running(now)
             if self.replica.tick(now):
                 self.data.note_can_serve()
                 self._leader_requests.tick(now)

@@ -771,6 +771,8 @@ class Node:
         """Records the delay of the transport's timer. A separate timer would wake an idle member more often."""
         previous, self._ticked_at = self._ticked_at, self.host.monotonic()
         self.metrics.loop_lag.observe(max(0.0, self._ticked_at - previous - self.settings.heartbeat_seconds))
+        if self.driver is not None:
+            self.driver.note_running(self._ticked_at)
 
     def _received(self, message: PeerMessage) -> None:
         if self.driver is not None:

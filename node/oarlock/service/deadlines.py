@@ -3,16 +3,21 @@
 A separate timer for each request would cost more than parsing the request. All requests have the same timeout, so the
 oldest request is always the next to expire. When the timer fires, it checks the requests from oldest to newest, and can
 stop at the first that has not expired.
+
+After a pause of the process, the responses may be waiting in its sockets. No request then expires for as long as the
+pause lasted, or at most for one timeout.
 """
 
 from __future__ import annotations
 
 import asyncio
+from math import inf
 from typing import Protocol, TypeVar
 
 T = TypeVar("T")
 
 TICK_SECONDS = 0.1  # the longest delay before an expired deadline is detected
+PAUSE_SECONDS = 0.5  # A timer that is later than this shows that the process was paused.
 MAX_EXPIRED = 256  # in one event loop iteration
 
 _EXPIRED = object()
@@ -64,13 +69,16 @@ class Deadlines:
             loop = self._loop = asyncio.get_running_loop()
         self._waiting[waiter] = loop.time() + self.seconds
         if self._timer is None:
-            self._timer = loop.call_later(TICK_SECONDS, self._tick, loop)
+            self._timer = loop.call_later(TICK_SECONDS, self._tick, loop, loop.time() + TICK_SECONDS)
 
     def forget(self, waiter: Cancellable) -> None:
         self._waiting.pop(waiter, None)
 
-    def _tick(self, loop: asyncio.AbstractEventLoop) -> None:
+    def _tick(self, loop: asyncio.AbstractEventLoop, due_at: float = inf) -> None:
         now = loop.time()
+        if now - due_at > PAUSE_SECONDS:  # The next tick has no `due_at`, so repeated pauses cannot prevent a timeout.
+            self._timer = loop.call_later(min(now - due_at, self.seconds), self._tick, loop)
+            return
         overdue: list[Cancellable] = []
         for waiter, deadline in self._waiting.items():
             if deadline > now or len(overdue) == MAX_EXPIRED:
@@ -80,4 +88,4 @@ class Deadlines:
             del self._waiting[waiter]
             waiter.cancel(msg=_EXPIRED)
         delay = 0.001 if len(overdue) == MAX_EXPIRED else TICK_SECONDS
-        self._timer = loop.call_later(delay, self._tick, loop) if self._waiting else None
+        self._timer = loop.call_later(delay, self._tick, loop, now + delay) if self._waiting else None

@@ -43,6 +43,7 @@ from oarlock.runtime.replica.forwarding import (
     unpack,
 )
 from oarlock.runtime.replica.outputs import Outputs
+from oarlock.runtime.replica.pause_recovery import PauseRecovery
 from oarlock.runtime.replica.peer_reports import PeerReports
 from oarlock.runtime.replica.types import ReplicaLimits, Waiter
 
@@ -56,6 +57,7 @@ class Proposals:
         limits: ReplicaLimits,
         outputs: Outputs,
         reports: PeerReports,
+        pause: PauseRecovery,
         first_number: int,
         queue_leader_request: Callable[[PendingWrite | Forward, float], None],
     ) -> None:
@@ -65,7 +67,7 @@ class Proposals:
         self.needs_trial = False  # The state is damaged, so the leader's queue is emptied by `take`.
         self.in_flight_bytes = 0
         self._core, self._limits, self._outputs, self._reports = core, limits, outputs, reports
-        self._queue_leader_request = queue_leader_request
+        self._pause, self._queue_leader_request = pause, queue_leader_request
         self.queue: deque[PendingWrite] = deque()
         self.leader_requests: deque[PendingWrite] = deque()
         self._leader_requests_due = False  # whether the batch of leader-only requests is due to be sent
@@ -119,11 +121,14 @@ class Proposals:
 
         Returns False, and queues nothing, if the request has waited too long or the member is stopping.
         """
-        if self.draining or now - pending.at > self._limits.leaderless_seconds:
+        if self.draining or self._has_waited_too_long(pending, now):
             return False
         self.in_flight_bytes += pending.size
         self.leader_requests.append(pending)
         return True
+
+    def _has_waited_too_long(self, pending: PendingWrite, now: float) -> bool:
+        return now - max(pending.at, self._pause.resumed_at) > self._limits.leaderless_seconds
 
     # -- iterations -------------------------------------------------------------------------------------------------
 
@@ -152,9 +157,11 @@ class Proposals:
         """Whether a leader can take the queued commands now.
 
         On a follower, this is true if the leader is known and reachable. On the leader, it is true unless a leadership
-        transfer is in progress.
+        transfer is in progress. After a pause of this member, the leader must first be confirmed.
         """
         core = self._core
+        if self._pause.holds_writes:
+            return False
         if core.role is Role.LEADER:
             return not core.transferring
         return core.leader not in (NOBODY, self._unreachable_leader)
@@ -491,7 +498,7 @@ class Proposals:
         self.update_due_flags(now)
         if not self.has_leader:
             for queue in (self.queue, self.leader_requests):
-                while queue and now - queue[0].at > self._limits.leaderless_seconds:
+                while queue and self._has_waited_too_long(queue[0], now):
                     self._reject(queue.popleft(), no_leader())
         # Try again, because the transport may have buffer space or an open stream by now.
         self._unreachable_leader = NOBODY

@@ -89,14 +89,20 @@ class Reads:
         """Requests one read index for all queued reads. They stay queued if no leader is known."""
         if not self.can_request_index:
             return
-        self._next_context += 1
-        try:
-            self._core.read(self._next_context, now)
-        except LocalError:
+        if self.start_round(now) is None:
             self._rejected_by = self._core.leader
             return
         self._in_flight[self._next_context] = (list(self.queued), now, self._core.leader)
         self.queued.clear()
+
+    def start_round(self, now: float) -> int | None:
+        """Requests a read index, and returns the request's context. Returns None if the Raft core rejects it."""
+        self._next_context += 1
+        try:
+            self._core.read(self._next_context, now)
+        except LocalError:
+            return None
+        return self._next_context
 
     def confirmed(self, context: int, index: int, applied_index: int) -> list[Any]:
         """Handles a read index from the Raft core, and returns the waiters that may read now.

@@ -24,6 +24,7 @@ from oarlock.raft.types import Entry, EntryKind, Member, NodeId, SnapshotMeta
 from oarlock.runtime.errors import RequestError, no_leader, stopping
 from oarlock.runtime.replica.forwarding import PendingWrite, unpack
 from oarlock.runtime.replica.outputs import Outputs
+from oarlock.runtime.replica.pause_recovery import PauseRecovery
 from oarlock.runtime.replica.peer_reports import PeerReports, remember
 from oarlock.runtime.replica.proposals import Proposals
 from oarlock.runtime.replica.reads import PendingLeaderRequest, Reads
@@ -75,8 +76,11 @@ class Replica:
         self.core = core
         self.applied_index = core.applied_index
         self.reports = PeerReports(core, self.outputs, self.limits.report_seconds, now)
-        self.writes = Proposals(core, self.limits, self.outputs, self.reports, first_number, self._queue_leader_request)
         self._reads = Reads(core, self.limits.waiting_reads, first_number)
+        self.pause = PauseRecovery(core, self._reads)
+        self.writes = Proposals(
+            core, self.limits, self.outputs, self.reports, self.pause, first_number, self._queue_leader_request
+        )
         self._ticked_at = now
         self._busy_tick_seconds = min(self.limits.report_seconds, core.options.election_timeout_seconds / 4)
         self._check_seconds = min(self.limits.check_seconds, self._busy_tick_seconds / 2)
@@ -162,6 +166,8 @@ class Replica:
         Raft core requests an extra tick after each commit in order to notify idle followers.
         """
         self.core.tick(now)
+        if now >= self.pause.probe_at:
+            self.pause.probe(now)
         if self.writes.queue or self.writes.leader_requests:
             self.writes.update_due_flags(now)
         if now - self._ticked_at < self._check_seconds:
@@ -179,8 +185,9 @@ class Replica:
         return True
 
     def _expire_reads(self, now: float, timeout_seconds: float, error: RequestError) -> None:
-        for waiter in self._reads.pop_expired(now, timeout_seconds):
-            self.outputs.reject(waiter, error)
+        if now - self.pause.resumed_at > timeout_seconds:
+            for waiter in self._reads.pop_expired(now, timeout_seconds):
+                self.outputs.reject(waiter, error)
 
     def applied(self, entries: Sequence[Entry], results: Sequence[Sequence[Result]]) -> None:
         """Records that `entries` were applied.
@@ -218,6 +225,8 @@ class Replica:
         deadline = self.core.deadline
         if next_tick < deadline:
             deadline = next_tick
+        if self.pause.probe_at < deadline:
+            deadline = self.pause.probe_at
         if self.writes.queue or self.writes.leader_requests:
             return min(deadline, self.writes.flush_at)
         return deadline
@@ -247,6 +256,8 @@ class Replica:
             self.writes.flush(now, wall_ms)
         ready = self.core.ready(now)
         for read in ready.reads:
+            if self.pause.holds_writes:
+                self.pause.on_read_index(read.context, read.index)
             self.outputs.read(self._reads.confirmed(read.context, read.index, self.applied_index))
         return self.outputs.take_all(ready)
 

@@ -84,7 +84,7 @@ class WriteAdmission:
         replica, order = self._replica, self._order
         self.update(now)
         oldest = now - (self._wait_seconds if replica.writes.has_leader else replica.limits.leaderless_seconds)
-        if next(iter(self.waiting.values())).at < oldest:
+        if max(next(iter(self.waiting.values())).at, replica.pause.resumed_at) < oldest:
             why = "this write waited too long for earlier writes to be applied; retry at a lower rate"
             self.reject(overloaded(why) if replica.writes.has_leader else no_leader(), now, before=oldest)
         while order:
