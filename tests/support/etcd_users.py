@@ -3,10 +3,6 @@
 from __future__ import annotations
 
 from tests.support.etcd_client import EtcdClient
-from tests.support.process_cluster import ProcessCluster
-from tests.support.waiting import async_wait_until
-
-from oarlock.cluster.versions import USERS_SINCE
 
 PASSWORD = "correct horse.battery"
 DENIED = ("PERMISSION_DENIED", "etcdserver: permission denied")
@@ -35,10 +31,3 @@ def enable_with_root(client: EtcdClient) -> str:
     add_user(client, "root")
     client.call("AuthEnable")
     return log_in(client, "root")
-
-
-async def serving_users(cluster: ProcessCluster) -> None:
-    async def is_active() -> bool:
-        return all([(await cluster.status(name))["cluster_version"] >= USERS_SINCE for name in cluster.members])
-
-    await async_wait_until(is_active)

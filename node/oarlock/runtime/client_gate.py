@@ -16,6 +16,7 @@ from oarlock.raft.state import Role
 from oarlock.runtime.auth_gate import UNKNOWN
 from oarlock.runtime.clients.client_lifecycle import (
     ACTIONS,
+    ACTIVATION_SECONDS,
     DISCOVERY_SECONDS,
     ELECTION_TIMEOUTS,
     REJECT,
@@ -47,6 +48,7 @@ class ClientGate:
         self.on_change: list[Callable[[], None]] = []  # These callbacks run when the phase may have changed.
         self._node = node
         self._joined_since: float | None = None  # The start time of the driver that has caught up with its leader.
+        self._version_deadline: float | None = None
         self._waiting: dict[Kind, dict[asyncio.Future[None], None]] = {kind: {} for kind in Kind}
         self._poll: asyncio.TimerHandle | None = None
 
@@ -90,6 +92,19 @@ class ClientGate:
         phase = self.phase()
         return self._error(phase, kind) if ACTIONS[phase][kind] is REJECT else None
 
+    def is_version_pending(self) -> bool:
+        """Returns True while the leader is about to activate a cluster version, which a request may need.
+
+        An activation can be stuck, for example on a full disk, so this lasts for at most `ACTIVATION_SECONDS`.
+        """
+        driver = self._node.driver
+        if driver is None or not driver.replica.expects_version:
+            self._version_deadline = None
+            return False
+        if self._version_deadline is None:
+            self._version_deadline = driver.now() + ACTIVATION_SECONDS
+        return driver.now() < self._version_deadline
+
     def _release(self) -> None:
         self._node.apply_now()
         actions = ACTIONS[self.phase()]
@@ -122,7 +137,7 @@ class ClientGate:
         if not driver.core.leader:
             return self._phase_without_leader(driver)
         if self._joined_since != driver.started_at:
-            if node.auth.state is UNKNOWN or _is_catching_up(driver):
+            if node.auth.state is UNKNOWN or _is_catching_up(driver) or self.is_version_pending():
                 return Phase.JOINING
             self._joined_since = driver.started_at
         return Phase.SERVING

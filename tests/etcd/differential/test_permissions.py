@@ -16,7 +16,7 @@ import pytest
 from tests.etcd.real_etcd import running
 from tests.integration.support.shared_cluster import shared_cluster
 from tests.support.etcd_client import EtcdClient
-from tests.support.etcd_users import DENIED, enable_with_root, serving_users
+from tests.support.etcd_users import DENIED, enable_with_root
 
 STEPS = 1200
 USERS, ROLES, PASSWORDS, LEASES = ("ann", "bob.é"), ("r1", "r2", "r3"), ("one", "twö"), (1, 2)
@@ -120,7 +120,6 @@ def test_random_permission_changes_and_requests_get_the_same_verdicts(seed: int,
         EtcdClient(server.url) as etcd_client,
         EtcdClient(shared.by_role()[1 - seed % 2].client_url) as oarlock_client,  # Even seeds use the follower.
     ):
-        shared.runner.run(serving_users(shared.cluster))
         etcd, oarlock, seen = Server(etcd_client), Server(oarlock_client), set()
         for step, request in enumerate(requests(random.Random(seed))):
             (user, method, fields), expected = request, etcd.verdict(*request)

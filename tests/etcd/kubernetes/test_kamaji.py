@@ -21,7 +21,7 @@ from tests.etcd.kubernetes.control_plane import (
     oarlock_store,
 )
 from tests.support.etcd_client import EtcdClient, status_of
-from tests.support.etcd_users import DENIED, serving_users
+from tests.support.etcd_users import DENIED
 from tests.support.waiting import async_wait_until
 
 pytestmark = pytest.mark.long
@@ -57,7 +57,6 @@ def delete_tenant(root: EtcdClient, name: str) -> None:
 @pytest.mark.long
 async def test_a_tenant_is_created_isolated_and_deleted(tmp_path: Path) -> None:
     async with oarlock_store(tmp_path, "--allow-auth-setup", keeps_all_revisions=False) as members:
-        await serving_users(members.cluster)
         bundle = tmp_path / "bundle.pem"
         bundle.write_bytes(members.client_ca.file.read_bytes() + members.server_ca.read_bytes())
         store = replace(members, server_ca=bundle)

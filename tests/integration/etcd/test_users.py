@@ -21,7 +21,6 @@ from tests.support.etcd_users import (
     add_user,
     enable_with_root,
     log_in,
-    serving_users,
 )
 from tests.support.waiting import wait_until
 
@@ -29,7 +28,6 @@ from tests.support.waiting import wait_until
 @contextlib.contextmanager
 def with_root(root: Path, *names: str) -> Iterator[tuple[SharedCluster, EtcdClient]]:
     with shared_cluster(root, *names, options=["--allow-auth-setup"]) as shared, EtcdClient(shared.urls[-1]) as admin:
-        shared.runner.run(serving_users(shared.cluster))
         enable_with_root(admin)
         yield shared, admin
         assert shared.cluster.complaints() == []
@@ -43,7 +41,6 @@ def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[SharedClu
 
 def test_clients_cannot_set_up_or_disable_authentication_by_default(tmp_path: Path) -> None:
     with shared_cluster(tmp_path, "a") as shared, EtcdClient(shared.urls[0]) as client:
-        shared.runner.run(serving_users(shared.cluster))
         for method, fields in (("UserAdd", {"name": "root"}), ("AuthEnable", {}), ("UserList", {})):
             code, message = status_of(client.call, method, **fields)
             assert (code, "oarlock auth enable" in message, "--allow-auth-setup" in message) == (DENIED[0], True, True)

@@ -271,6 +271,19 @@ class Replica:
         return [member for member, versions in self._member_versions().items() if versions.holds]
 
     @property
+    def expects_version(self) -> bool:
+        """True if no known member keeps the leader from activating a higher cluster version.
+
+        A member that has not announced its versions is assumed to be old, except in a new cluster.
+        """
+        if self.cluster_version >= self.supported_version:
+            return False
+        if not self.cluster_version:
+            return all(versions.cluster_version for versions in self.peer_versions.values())
+        members = self._member_versions().values()
+        return all(versions.cluster_version > self.cluster_version and not versions.holds for versions in members)
+
+    @property
     def class_version_holders(self) -> list[NodeId]:
         """The members that hold back the class version which this member runs.
 

@@ -11,16 +11,10 @@ catch up before it serves these clients.
 
 from __future__ import annotations
 
-import asyncio
-from typing import Final
-
 from oarlock.cluster.versions import RANGES_SINCE
 from oarlock.kv.commands import Begin, encode
 from oarlock.service.consensus import Consensus
 from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError, check_ok
-
-ACTIVATION_SECONDS: Final = 2.0  # A new cluster activates its version within this time, so a request waits that long.
-POLL_SECONDS: Final = 0.02
 
 
 class FirstRevision:
@@ -80,18 +74,12 @@ class FirstRevision:
         node, consensus = self._node, self._consensus
         await consensus.read_barrier()
         self._has_passed_barrier = True
-        deadline = node.loop.time() + ACTIVATION_SECONDS
-        while node.environment.cluster_version < RANGES_SINCE:
-            if node.loop.time() > deadline:
-                message = (
-                    f"etcd's API needs cluster version {RANGES_SINCE}, which becomes active when every member"
-                    " supports it; upgrade the remaining members, and then retry"
-                )
-                raise ServiceError(
-                    "version_not_in_force", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS
-                )
-            await asyncio.sleep(POLL_SECONDS)
-            node.apply_now()
+        if node.environment.cluster_version < RANGES_SINCE:
+            message = (
+                f"etcd's API needs cluster version {RANGES_SINCE}, which becomes active when every member"
+                " supports it; upgrade the remaining members, and then retry"
+            )
+            raise ServiceError("version_not_in_force", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
         if node.revision == 0:
             result = check_ok(await consensus.deadlines.wait(node.propose(encode(Begin()), grows=False)))
             await consensus.wait_for_revision(result.revision)
