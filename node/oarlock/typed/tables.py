@@ -46,7 +46,10 @@ class Table(MutableMapping[K, V]):
 
     __slots__ = ("_codec", "_field", "_rows")
 
-    def __init__(self, field: TableField, rows: Rows) -> None:
+    def __init__(self, *arguments: object, **named: object) -> None:
+        raise TypeError("declare a table with an annotation and without a value, as in `totals: Table[str, int]`")
+
+    def _attach(self, field: TableField, rows: Rows) -> None:
         self._field, self._rows = field, rows
         self._codec = field.legacy_codec if rows.legacy else field.codec
 
@@ -254,6 +257,22 @@ class Value(Generic[T]):
         return f"<Value {self._field.name}: {self.get()!r}>" if hasattr(self, "_field") else f"Value({self.default!r})"
 
 
+def _reject_operator(value: Value[Any], other: object) -> Any:
+    """Explains a mistake such as `self.count += 1`. A legacy call can store Python's own message in its result."""
+    if not value._stands_for_value:
+        return NotImplemented
+    name = f"self.{value._field.name}"
+    raise TypeError(f"{name} is a Value: read it with {name}.get(), and change it with {name}.set(...)")
+
+
+# These methods are not in the class body, so that a type checker still reports the mistake.
+for _operator in ("add", "sub", "mul", "truediv", "floordiv", "mod", "pow", "and", "or", "xor", "lshift", "rshift"):
+    setattr(Value, f"__{_operator}__", _reject_operator)
+    setattr(Value, f"__r{_operator}__", _reject_operator)
+for _operator in ("lt", "le", "gt", "ge"):
+    setattr(Value, f"__{_operator}__", _reject_operator)
+
+
 class Field:
     """The descriptor for a declared table or value.
 
@@ -343,7 +362,9 @@ class TableField(Field):
         return Codec(self._key_type, self.name)
 
     def _bind(self, rows: Rows) -> object:
-        return Table(self, rows)
+        table: Table[Any, Any] = object.__new__(Table)
+        table._attach(self, rows)
+        return table
 
 
 class ValueField(Field):

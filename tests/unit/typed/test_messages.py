@@ -1,8 +1,10 @@
 """Tests that the errors for common mistakes name the cause."""
 
+import operator
+
 import pytest
 
-from oarlock import Machine, Table, command, query
+from oarlock import Machine, Table, Value, command, query
 from oarlock.testing import LocalMember
 
 
@@ -40,3 +42,20 @@ def test_a_period_of_the_wrong_type_is_not_reported_as_too_short():
         class Sweeper(Machine):
             @command(every="60")
             def sweep(self) -> None: ...
+
+
+@pytest.mark.parametrize("declare", [Table, Table[str, int], lambda: Table(str, int), lambda: Table({})])
+def test_a_table_that_is_instantiated_shows_the_declaration(declare):
+    with pytest.raises(TypeError, match=r"totals: Table\[str, int\]"):
+        declare()
+
+
+@pytest.mark.parametrize("apply", [operator.iadd, operator.isub, operator.mul, operator.ior, operator.lt, operator.ge])
+def test_an_operator_on_a_value_shows_get_and_set(apply):
+    class Counter(Machine):
+        count: Value[int] = Value(0)
+
+    with LocalMember(Counter) as member, member.read() as counter:
+        for operands in ((counter.count, 1), (1, counter.count)):
+            with pytest.raises(TypeError, match=r"self.count.get\(\).*self.count.set\("):
+                apply(*operands)
