@@ -170,10 +170,13 @@ def test_dev_forms_a_cluster_reuses_its_data_and_leaves_no_process_behind(tmp_pa
         process.send_signal(signal.SIGINT)
         assert process.wait(40) == 0
     assert not any(_alive(pid) for pid in pids)
-    with _dev(command, tmp_path / "second") as (process, output):
+    port += 10  # Now m1 has the earlier ports of m2, and m2 has those of m3.
+    with _dev([*command[:-1], str(port)], tmp_path / "second") as (process, output):
         pids = [int(line.split("pid")[1].split()[0]) for line in output if " pid " in line]
         got = httpx.get(f"http://127.0.0.1:{port + 20}/v1/kv/a", timeout=20, trust_env=False)
         assert got.content == b"kept"
+        members = httpx.get(f"http://127.0.0.1:{port}/v1/cluster", trust_env=False).json()["members"]
+        assert sorted(one["client_url"] for one in members) == [f"http://127.0.0.1:{port + 10 * i}" for i in range(3)]
         process.kill()  # without a chance to stop them: they end with it all the same
         process.wait()
         end = time.monotonic() + PATIENCE_SECONDS

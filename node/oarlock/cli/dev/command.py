@@ -44,7 +44,9 @@ def dev(
         typer.Option(
             "--dir",
             "-d",
-            help="Directory for data and logs. To resume the cluster later, give the same directory again.",
+            metavar="DIR",
+            help="Directory for data and logs. To resume the cluster later, give the same directory again, with"
+            " any --port.",
             show_default="a temporary directory",
         ),
     ] = None,

@@ -71,11 +71,12 @@ class MemberProcess:
     def running(self) -> bool:
         return self.child is not None and self.child.poll() is None
 
-    def command(self, token_file: Path, machine: str | None) -> list[str]:
+    def command(self, token_file: Path, machine: str | None, peers: Sequence[str]) -> list[str]:
         ports = [f"{HOST}:{self.client_port + offset}" for offset in range(3)]
         command = [sys.executable, "-m", "oarlock.cli", "serve", "--name", self.name, "--data-dir", str(self.data_dir)]
         command += ["--cluster-token-file", str(token_file), "--log-format", "json"]
         command += ["--listen-client", ports[0], "--listen-peer", ports[1], "--listen-ops", ports[2]]
+        command += ["--peers", ",".join(peers)]  # The members find each other even if --port has changed.
         command += ["--machine", machine] if machine is not None else []
         if self.tls is not None:
             command += ["--tls-cert", str(self.tls.certificate), "--tls-key", str(self.tls.key)]
@@ -135,8 +136,9 @@ class Members:
 
     def start(self, process: MemberProcess) -> None:
         process.restarting = False
+        command = process.command(self.token_file, self._machine, [p.peer_url for p in self.processes])
         with process.log_file.open("ab") as log:
-            process.child = start_process(process.command(self.token_file, self._machine), log)
+            process.child = start_process(command, log)
 
     def status(self, process: MemberProcess) -> StatusResponse | None:
         """Returns the member's status, or None if the member does not respond."""
