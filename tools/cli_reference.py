@@ -10,6 +10,7 @@ import typer
 from tools.markdown import GENERATED, cell, escape, table
 
 from oarlock.cli.app import build_app
+from oarlock.cli.help_page import DURATION_FORMS
 from oarlock_kubectl.app import app as kubectl_app
 
 
@@ -34,9 +35,13 @@ def page(program: str, app: typer.Typer, introduction: str) -> str:
         ((f"[`{name}`](#{name.replace(' ', '-')})", cell(_summary(command))) for name, command in commands.items()),
     )
     head = f"This page lists every command and option of `{program}`. `--help` prints the same text. {introduction}"
+    names = ", ".join(f"`{name}`" for name in dict.fromkeys(root.connection_options.values()))  # type: ignore[attr-defined]
+    head += f"\n\nThe connection options ({names}) may stand before or after the command's name. {DURATION_FORMS}" + (
+        ", unless the option's name ends in `-ms`." if program == "oarlock" else "."
+    )
     sections = [_section(name, command) for name, command in commands.items()]
     if options := _options(program, root):
-        sections.insert(0, f"## Global options\n\nThese options go before the command.\n\n{options}")
+        sections.insert(0, f"## Global options\n\n{options}")
     return "\n\n".join((GENERATED, f"# {program} command reference", head, index, *sections)) + "\n"
 
 
@@ -89,7 +94,7 @@ def _row(command: str, signature: str, help_: str) -> tuple[str, str]:
     if not description:
         raise ValueError(f"`{command}` has no help text for {signature}")
     sentences = [description, *(_note(note) for note in re.split(r"; (?![^(]*\))", notes) if note)]
-    return f"`{signature.partition(' <')[0]}`", cell(" ".join(sentences))
+    return " or ".join(f"`{part}`" for part in signature.split("|")), cell(" ".join(sentences))
 
 
 def _note(note: str) -> str:

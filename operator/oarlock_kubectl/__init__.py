@@ -13,9 +13,12 @@ Invariants:
 
 from __future__ import annotations
 
+from oarlock.cli import exit_at_once_on_interrupt
+
 
 def main() -> None:
     """Runs the plugin. This is the entry point of `kubectl-raft`, the program that kubectl runs for `kubectl raft`."""
+    exit_at_once_on_interrupt()
     from oarlock_kubectl.app import app
 
     app(prog_name="kubectl raft")

@@ -44,7 +44,7 @@ def backup(
         ),
     ] = "",
     timeout: Annotated[
-        float, typer.Option(help="Maximum time to wait, in seconds. The backup continues after a timeout.", min=1.0)
+        float, typer.Option(help="Maximum time to wait. The backup continues after a timeout.", min=1.0)
     ] = 3600.0,
     namespace: NamespaceOption = None,
     context: ContextOption = None,

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextvars import ContextVar
-from typing import Any
+from itertools import pairwise
+from typing import Any, ClassVar
 
 from oarlock.cli.command_base import RootGroup
+from oarlock.cli.flag_values import BOOLEANS, takes_no_value
 
 WITH_VALUE = (
     *("--as", "--as-group", "--as-uid", "--as-user-extra", "--user", "--token", "--client-certificate", "--client-key"),
@@ -31,9 +33,20 @@ GIVEN_FLAGS: ContextVar[tuple[str, ...]] = ContextVar("global_flags", default=()
 class RootWithGlobalFlags(RootGroup):
     """The root command. It removes kubectl's global flags from the arguments, and stores them in `GIVEN_FLAGS`."""
 
+    connection_options: ClassVar[Mapping[str, str]] = {
+        "-n": "--namespace",
+        **{name: name for name in ("--namespace", "--context", "--kubeconfig")},
+    }
+    advice_by_unknown_command: ClassVar[Mapping[str, str]] = dict.fromkeys(
+        ("top", "health", "get", "describe"), "To see the cluster's health, run `kubectl raft status`"
+    )
+
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         options: list[Any] = [parameter for command in self.commands.values() for parameter in command.params]
         own = {name for option in options if not getattr(option, "is_flag", True) for name in option.opts}
+        for flag, word in pairwise(args):
+            if flag in SWITCHES and word.lower() in BOOLEANS:
+                ctx.fail(takes_no_value(flag, word))
         flags, rest = split_global_flags(args, own)
         token = GIVEN_FLAGS.set(flags)
         ctx.call_on_close(lambda: GIVEN_FLAGS.reset(token))

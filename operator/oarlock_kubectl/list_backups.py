@@ -23,12 +23,15 @@ HEADINGS = ("TAKEN", "CLUSTER", "CLUSTER ID", "REVISION", "SIZE", "STATE", "LOCA
 
 def backups(
     source: Annotated[
-        str, typer.Option("--from", help="Location of the backup store: s3://BUCKET/PREFIX or pvc://CLAIM/PATH.")
+        str,
+        typer.Option(
+            "--from", metavar="URL", help="Location of the backup store: s3://BUCKET/PREFIX or pvc://CLAIM/PATH."
+        ),
     ],
     of: Annotated[
         str, typer.Option(help="List only the backups of this cluster, given as CLUSTER or NAMESPACE/CLUSTER.")
     ] = "",
-    timeout: Annotated[float, typer.Option(help="Maximum time to wait for the list, in seconds.", min=1.0)] = 600.0,
+    timeout: Annotated[float, typer.Option(help="Maximum time to wait for the list.", min=1.0)] = 600.0,
     endpoint: store_options.EndpointOption = "",
     region: store_options.RegionOption = "",
     credentials: store_options.CredentialsOption = "",

@@ -34,7 +34,7 @@ COPIED, RESTORED = "Copied", "VolumesRestored"  # reasons of the Degraded condit
 
 YesOption = Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")]
 TimeoutOption = Annotated[
-    float, typer.Option(help="Maximum time to wait, in seconds. A timeout does not stop the operator.", min=1.0)
+    float, typer.Option(help="Maximum time to wait. A timeout does not stop the operator.", min=1.0)
 ]
 
 

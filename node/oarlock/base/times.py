@@ -29,14 +29,25 @@ _TIMESTAMP = re.compile(
 _FORMS = "use a form such as '10m ago', 2027-01-31T14:05:00Z or 2027-01-31T15:05:00+01:00"
 
 
-def parse_duration(text: str) -> timedelta:
+def duration_seconds(text: str) -> float:
     """Parses a duration such as `5s`, `1h30m` or `7 days`. Raises ValueError."""
     amounts = re.findall(_AMOUNT, text)
     if not re.fullmatch(f"({_AMOUNT})+", text.strip()) or any(unit not in _UNIT_SECONDS for _, unit in amounts):
         raise ValueError(
             f"{text!r} is not a duration: use a number with the unit s, m, h, d or w, such as 90s or 1h30m"
         )
-    seconds = sum(float(number) * _UNIT_SECONDS[unit] for number, unit in amounts)
+    return sum(float(number) * _UNIT_SECONDS[unit] for number, unit in amounts)
+
+
+def format_duration(seconds: float) -> str:
+    """Formats a duration in the largest unit of which it is a whole number, up to days."""
+    unit = next((unit for unit in "dhms" if seconds and seconds % _UNIT_SECONDS[unit] == 0), "ms" if seconds else "s")
+    return f"{seconds / _UNIT_SECONDS[unit]:.12g}{unit}"
+
+
+def parse_duration(text: str) -> timedelta:
+    """Works like `duration_seconds`, for a duration that will be subtracted from a time."""
+    seconds = duration_seconds(text)
     if seconds > _MAX_SECONDS:
         raise ValueError(f"{text!r} is longer than 50 years: use a shorter duration")
     return timedelta(seconds=seconds)

@@ -15,25 +15,63 @@ Invariants:
 from __future__ import annotations
 
 import gc
+import os
 import signal
 import sys
 
-from oarlock.base import stdio
-
 LONG_RUNNING = ("serve", "dev")
 WRAPPERS = ("lock", "elect")
+INTERRUPTED = 130
 
 
 def main() -> None:
     """Runs the CLI. Heavy imports are deferred until a command runs, so that `--help` is fast."""
+    name = _command_name(sys.argv[1:])
+    if name in WRAPPERS and signal.getsignal(signal.SIGINT) in (signal.default_int_handler, _exit_at_once):
+        signal.signal(signal.SIGINT, signal.SIG_DFL)  # A wrapper is terminated by the signal, as its command would be.
+    exit_at_once_on_interrupt()
     gc.set_threshold(100_000)  # Imports create many objects but no garbage.
-    if sys.argv[1:] and sys.argv[1] in LONG_RUNNING:
+    # httpx would import its own command line tool, with click, rich and pygments, but works without that tool.
+    sys.modules.setdefault("httpx._main", None)  # type: ignore[arg-type]
+    if name in LONG_RUNNING:
+        from oarlock.base import stdio
+
         # The background writers start before the arguments are parsed, so that they also write a usage error.
         stdio.write_in_background()
         # PID 1 of a container ignores SIGTERM unless it has a handler. The command soon replaces this handler.
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    if sys.argv[1:] and sys.argv[1] in WRAPPERS and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
-        signal.signal(signal.SIGINT, signal.SIG_DFL)  # Ctrl-C during the imports must not print a traceback
     from oarlock.cli.app import build_app
 
-    build_app(next(iter(sys.argv[1:]), ""))(prog_name="oarlock")
+    app = build_app(name)
+    gc.freeze()  # The collections at exit then skip the objects of the imported modules.
+    app(prog_name="oarlock")
+
+
+def exit_at_once_on_interrupt() -> None:
+    """Makes Ctrl-C end the process quietly, until `raise_on_interrupt` is called.
+
+    A KeyboardInterrupt during an import would print a traceback. It could also be lost, or become a different error.
+    """
+    if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
+        signal.signal(signal.SIGINT, _exit_at_once)
+
+
+def raise_on_interrupt() -> None:
+    """Restores Python's handling of Ctrl-C, so that a command can clean up."""
+    if signal.getsignal(signal.SIGINT) is _exit_at_once:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def _exit_at_once(*_: object) -> None:
+    os._exit(INTERRUPTED)
+
+
+def _command_name(arguments: list[str]) -> str:
+    """Skips the connection options that precede the command's name. Each of them takes a value."""
+    while arguments[1:] and arguments[0].startswith("-") and arguments[0] not in ("-h", "--help", "--"):
+        arguments = arguments[1 if _has_value(arguments[0]) else 2 :]
+    return arguments[0] if arguments else ""
+
+
+def _has_value(option: str) -> bool:
+    return "=" in option if option.startswith("--") else len(option) > 2

@@ -1,7 +1,10 @@
 import signal
 
-from oarlock.base.child_process import stop_with_parent
-from oarlock.cli import main
+from oarlock.cli import exit_at_once_on_interrupt, main
+
+exit_at_once_on_interrupt()
+
+from oarlock.base.child_process import stop_with_parent  # noqa: E402  # Ctrl-C must be quiet during this import too.
 
 stop_with_parent(signal.SIGTERM)
 main()

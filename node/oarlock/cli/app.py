@@ -3,51 +3,88 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
 from importlib import import_module
-from typing import Annotated
+from typing import Annotated, Any, ClassVar
 
 import typer
 
-from oarlock.cli.command_base import OutputCommand, RootGroup
+from oarlock.cli.command_base import Command, Group, OutputCommand, RootGroup
 from oarlock.tls import CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE
 from oarlock.version import __version__
 
-COMMANDS = {  # Maps each command or command group to a module, and to the name that it has in that module.
-    "serve": ("serve.command", "serve"),
-    "dev": ("dev.command", "dev"),
-    "get": ("kv.keys", "get"),
-    "put": ("kv.keys", "put"),
-    "delete": ("kv.keys", "delete"),
-    "list": ("kv.keys", "list_keys"),
-    "history": ("kv.history", "history"),
-    "diff": ("undo.command", "diff"),
-    "undo": ("undo.command", "undo"),
-    "watch": ("kv.coordination", "watch"),
-    "txn": ("kv.coordination", "txn"),
-    "lock": ("lock.command", "lock"),
-    "elect": ("lock.command", "elect"),
-    "lease": ("kv.coordination", "lease"),
-    "auth": ("cluster.auth", "auth"),
-    "token": ("cluster.auth", "token"),
-    "usage": ("usage.command", "usage"),
-    "top": ("top.command", "top"),
-    "cluster": ("cluster.command", "app"),
-    "member": ("cluster.member", "app"),
-    "machine": ("machine.command", "app"),
-    "snapshot": ("backup.snapshot", "app"),
-    "archive": ("backup.archive", "app"),
+# Under each heading of the help, maps a command or a group to a module, and to the name that it has in that module.
+SECTIONS = {
+    "Read and write keys": {
+        "get": ("kv.keys", "get"),
+        "put": ("kv.keys", "put"),
+        "delete": ("kv.keys", "delete"),
+        "list": ("kv.keys", "list_keys"),
+        "watch": ("kv.coordination", "watch"),
+        "txn": ("kv.coordination", "txn"),
+    },
+    "Coordinate programs": {
+        "lock": ("lock.command", "lock"),
+        "elect": ("lock.command", "elect"),
+        "lease": ("kv.coordination", "lease"),
+    },
+    "Undo and back up": {
+        "history": ("kv.history", "history"),
+        "diff": ("undo.command", "diff"),
+        "undo": ("undo.command", "undo"),
+        "snapshot": ("backup.snapshot", "app"),
+        "archive": ("backup.archive", "app"),
+    },
+    "Run a cluster": {
+        "dev": ("dev.command", "dev"),
+        "serve": ("serve.command", "serve"),
+        "cluster": ("cluster.command", "app"),
+        "member": ("cluster.member", "app"),
+        "machine": ("machine.command", "app"),
+        "top": ("top.command", "top"),
+        "usage": ("usage.command", "usage"),
+    },
+    "Control access": {
+        "auth": ("cluster.auth", "auth"),
+        "token": ("cluster.auth", "token"),
+    },
 }
+COMMANDS = {name: (heading, *place) for heading, section in SECTIONS.items() for name, place in section.items()}
+
+_RESTORE = "To restore a backup into a new cluster, run `oarlock cluster bootstrap --from FILE`"
+_RESTORE_ARCHIVE = "To restore an archive into a new cluster, run `oarlock cluster bootstrap --archive URL`"
+_OR_UNDO = ". To bring keys back in a running cluster, run `oarlock undo`"
+
+
+class _Root(RootGroup):
+    connection_options: ClassVar[Mapping[str, str]] = {
+        **dict.fromkeys(("-e", "--endpoint", "--endpoints"), "--endpoint"),
+        **dict.fromkeys(("-p", "--peer", "--peers"), "--peer"),
+        **{name: name for name in ("--token", "--token-file", "--ca-file", "--cert-file", "--key-file")},
+    }
+    advice_by_unknown_command: ClassVar[Mapping[str, str]] = {
+        **dict.fromkeys(("restore", "snapshot restore", "cluster restore"), _RESTORE + _OR_UNDO),
+        "archive restore": _RESTORE_ARCHIVE + _OR_UNDO,
+        "backup": "To save a backup, run `oarlock snapshot save FILE`",
+        **dict.fromkeys(
+            ("status", "health", "endpoint", "cluster status", "cluster health"),
+            "To see the cluster's health, run `oarlock top`",
+        ),
+        "set": "To write a key, run `oarlock put KEY VALUE`",
+        **dict.fromkeys(("del", "rm", "remove"), "To delete a key, run `oarlock delete KEY`"),
+        "ls": "To list keys, run `oarlock list PREFIX`",
+    }
 
 
 def build_app(command_name: str = "") -> typer.Typer:
     """Returns the Typer application. If `command_name` names a command, the application contains only that command.
 
     Loading only one command saves time. For a typical command, importing all commands would take longer than the
-    command's own work.
+    command's own work. For `--version`, no command is loaded.
     """
     app = typer.Typer(
         name="oarlock",
-        cls=RootGroup,
+        cls=_Root,
         help="A Raft consensus service: a durable, linearizable key-value store over HTTP.",
         no_args_is_help=True,
         pretty_exceptions_enable=False,
@@ -55,19 +92,18 @@ def build_app(command_name: str = "") -> typer.Typer:
         context_settings={"help_option_names": ["-h", "--help"]},
     )
     app.callback()(_root)
-    for name in [command_name] if command_name in COMMANDS else COMMANDS:
-        module, attribute = COMMANDS[name]
+    for name in [command_name] if command_name in COMMANDS else [] if command_name == "--version" else COMMANDS:
+        heading, module, attribute = COMMANDS[name]
         target = getattr(import_module(f"oarlock.cli.{module}"), attribute)
         if isinstance(target, typer.Typer):
-            app.add_typer(target, name=name)
-        elif name in ("serve", "dev"):
-            app.command(name)(target)
+            app.add_typer(target, name=name, cls=Group, rich_help_panel=heading)
         elif module == "lock.command":
             from oarlock.cli.lock.command import WrapperCommand
 
-            app.command(name, cls=WrapperCommand)(target)
+            app.command(name, cls=WrapperCommand, rich_help_panel=heading)(target)
         else:
-            app.command(name, cls=OutputCommand)(target)
+            kind = Command if name in ("serve", "dev") else OutputCommand
+            app.command(name, cls=kind, rich_help_panel=heading)(target)
     return app
 
 
@@ -77,30 +113,35 @@ def _version(requested: bool) -> None:
         raise typer.Exit
 
 
+def _file_option(variable: str, text: str) -> Any:
+    """Declares an option that sets an environment variable, which the clients and any child processes read."""
+
+    def export(file: str | None) -> None:
+        if file:
+            os.environ[variable] = file
+
+    return typer.Option(envvar=variable, help=text, callback=export, expose_value=False)
+
+
 def _root(
     version: Annotated[
         bool, typer.Option("--version", callback=_version, is_eager=True, help="Print the version and exit.")
     ] = False,
     ca_file: Annotated[
-        str,
-        typer.Option(
-            envvar=CA_VARIABLE,
-            help="PEM file with the CA certificates for verifying members. By default, the system's CAs are used.",
+        str | None,
+        _file_option(
+            CA_VARIABLE,
+            "PEM file with the CA certificates for verifying members. By default, the system's CAs are used.",
         ),
-    ] = "",
+    ] = None,
     cert_file: Annotated[
-        str,
-        typer.Option(envvar=CERT_VARIABLE, help="PEM file with a client certificate to present on the client port."),
-    ] = "",
+        str | None, _file_option(CERT_VARIABLE, "PEM file with a client certificate to present on the client port.")
+    ] = None,
     key_file: Annotated[
-        str,
-        typer.Option(
-            envvar=KEY_VARIABLE,
-            help="PEM file with the private key for --cert-file. By default, the key is read from --cert-file.",
+        str | None,
+        _file_option(
+            KEY_VARIABLE, "PEM file with the private key for --cert-file. By default, the key is read from --cert-file."
         ),
-    ] = "",
+    ] = None,
 ) -> None:
     """A Raft consensus service: a durable, linearizable key-value store over HTTP."""
-    for variable, file in ((CA_VARIABLE, ca_file), (CERT_VARIABLE, cert_file), (KEY_VARIABLE, key_file)):
-        if file:
-            os.environ[variable] = file  # Child processes inherit it too.

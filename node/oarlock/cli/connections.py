@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Sequence
 from pathlib import Path
@@ -11,11 +12,13 @@ from oarlock.base.urls import is_base_url
 from oarlock.cli.output import USAGE, CommandError, print_note
 from oarlock.cli.process.token_reload import read_token
 from oarlock.cli.redaction import HIDDEN
-from oarlock.tls import TlsError
+from oarlock.tls import CA_VARIABLE, CERT_VARIABLE, TlsError
 
 if TYPE_CHECKING:  # Each command imports only the client that it needs, which shortens its startup time.
     from oarlock.admin.client import AdminClient
     from oarlock.client.command_client import CommandClient
+
+_HOST_AND_PORT = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[\w.-]+):[0-9]+")
 
 
 def connect(endpoints: Sequence[str], token: str | None) -> CommandClient:
@@ -38,15 +41,30 @@ def connect_admin(peers: Sequence[str], token_file: Path, timeout_seconds: float
     return AdminClient(urls, http_client(read_token(token_file)), timeout_seconds, token_file, on_waiting=print_note)
 
 
-def split_endpoints(values: Sequence[str]) -> list[str]:
+def with_scheme(address: str, *, tls: bool | None = None) -> str:
+    """Turns HOST:PORT into a URL, and returns any other text unchanged.
+
+    By default, the URL has `https` if a CA or a client certificate is given. A user who expects TLS then never sends a
+    token in plain text.
+    """
+    if tls is None:
+        tls = bool(os.environ.get(CA_VARIABLE) or os.environ.get(CERT_VARIABLE))
+    return f"{'https' if tls else 'http'}://{address}" if _HOST_AND_PORT.fullmatch(address) else address
+
+
+def split_endpoints(values: Sequence[str], *, tls: bool | None = None) -> list[str]:
     """Splits comma-separated values into URLs, and removes trailing slashes. Raises CommandError."""
-    urls = [url.strip().rstrip("/") for value in values for url in value.split(",") if url.strip()]
+    urls = [
+        with_scheme(url.strip().rstrip("/"), tls=tls) for value in values for url in value.split(",") if url.strip()
+    ]
     for position, url in enumerate(urls):
         if not is_base_url(url):
             # A comma in a password splits the URL in two. The first part has no @, but still has credentials to hide.
             cut = any("@" in later and "://" not in later for later in urls[position + 1 :])
             safe_url = _without_secrets(f"{url}@" if cut else url)
-            raise CommandError(f"{safe_url!r} is not a valid member URL: use the form http://HOST:PORT", USAGE)
+            raise CommandError(
+                f"{safe_url!r} is not a valid member URL: use the form http://HOST:PORT or HOST:PORT", USAGE
+            )
     if not urls:
         raise CommandError("no endpoint was given: specify the URL of at least one member", USAGE)
     return urls

@@ -14,7 +14,7 @@ import sys
 from pathlib import Path
 from typing import BinaryIO
 
-from oarlock.cli.output import USAGE, CommandError
+from oarlock.cli.output import USAGE, CommandError, print_note
 
 
 def argument_bytes(argument: str) -> bytes:
@@ -42,10 +42,15 @@ def ip_argument(argument: str, description: str) -> str:
         ) from None
 
 
-def stdin() -> BinaryIO:
-    """Returns standard input as a binary stream. Raises CommandError if it was closed when the command started."""
+def stdin(description: str) -> BinaryIO:
+    """Returns standard input as a binary stream. Raises CommandError if it was closed when the command started.
+
+    On a terminal, the function says what the command is waiting for.
+    """
     if sys.stdin is None:
         raise CommandError("stdin is closed: redirect it, or name a file", reason="file_error")
+    if stdin_is_terminal():
+        print_note(f"Reading {description} from the terminal. Press Ctrl-D to finish, or Ctrl-C to cancel.")
     return sys.stdin.buffer
 
 
@@ -76,7 +81,7 @@ def read_body(file: Path | None, description: str, limit: int) -> bytes:
     source = file or "stdin"
     try:
         if file is None:
-            data = read_up_to(stdin(), limit + 1)
+            data = read_up_to(stdin(description), limit + 1)
         else:
             with file.open("rb") as stream:
                 data = read_up_to(stream, limit + 1)

@@ -29,7 +29,7 @@ EndpointOption = Annotated[
         "--endpoint",
         "-e",
         envvar="OARLOCK_ENDPOINTS",
-        help="Client URL of any member. To give several URLs, repeat the option or separate them with commas.",
+        help="Client URL or HOST:PORT of any member. To give several, repeat the option or separate them with commas.",
     ),
 ]
 
@@ -50,8 +50,8 @@ PeerOption = Annotated[
         "--peer",
         "-p",
         envvar="OARLOCK_PEERS",
-        help="Peer URL of any member (port 2380 by default). To give several URLs, repeat the option or separate them"
-        " with commas. The command finds the leader automatically.",
+        help="Peer URL or HOST:PORT of any member (port 2380 by default). To give several, repeat the option or"
+        " separate them with commas. The command finds the leader automatically.",
     ),
 ]
 
@@ -73,7 +73,11 @@ OutputOption = Annotated[
     ),
 ]
 
-TimeoutOption = Annotated[float, typer.Option("--timeout", help="Timeout for the whole command, in seconds.", min=1.0)]
+TimeoutOption = Annotated[float, typer.Option("--timeout", help="Timeout for the whole command.", min=1.0)]
+
+ImpliedPrefixOption = Annotated[
+    bool, typer.Option("--prefix", help="This flag is optional, because the command always takes a prefix.")
+]
 
 DEFAULT_ENDPOINTS = ["http://127.0.0.1:2379"]
 DEFAULT_PEERS = ["http://127.0.0.1:2380"]

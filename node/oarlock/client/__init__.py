@@ -19,11 +19,25 @@ Invariants:
 * This package imports none of the server's modules.
 """
 
-from oarlock.client.aio import AsyncClient
+from typing import TYPE_CHECKING
+
 from oarlock.client.calls import uuid7
 from oarlock.client.responses import Change, Item, error_of
 from oarlock.client.sync import Client
 from oarlock.errors import Compacted, Conflict, Error, Held, Lost, MachineError, NotYet, Rejected
+
+if TYPE_CHECKING:
+    from oarlock.client.aio import AsyncClient
+else:
+
+    def __getattr__(name: str) -> object:
+        """Imports `AsyncClient` on first use, so that a synchronous program starts without asyncio."""
+        if name != "AsyncClient":
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from oarlock.client.aio import AsyncClient
+
+        return AsyncClient
+
 
 __all__ = [
     "AsyncClient",

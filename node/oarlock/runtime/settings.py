@@ -79,7 +79,7 @@ class NodeSettings:
     command_timeout_seconds: float = option(
         "--command-timeout",
         Section.MACHINE,
-        "Seconds after which the leader aborts a state machine command. Migrations have no time limit.",
+        "Time after which the leader aborts a state machine command. Migrations have no time limit.",
         default=DEFAULT_COMMAND_TIMEOUT_SECONDS,
         min=MIN_TIMEOUT_SECONDS,
         max=MAX_TIMEOUT_SECONDS,
@@ -87,7 +87,7 @@ class NodeSettings:
     query_timeout_seconds: float = option(
         "--query-timeout",
         Section.MACHINE,
-        "Seconds after which the member aborts a state machine query. The state file can grow while a query runs.",
+        "Time after which the member aborts a state machine query. The state file can grow while a query runs.",
         default=DEFAULT_QUERY_TIMEOUT_SECONDS,
         min=MIN_TIMEOUT_SECONDS,
         max=MAX_TIMEOUT_SECONDS,

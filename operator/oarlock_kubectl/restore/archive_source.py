@@ -13,6 +13,7 @@ from pydantic import ValidationError
 from oarlock.base.stdio import printable
 from oarlock.base.times import format_time, parse_time, unix_ms
 from oarlock.cli.output import USAGE, CommandError, print_note
+from oarlock.cli.safe_text import plural
 from oarlock.cluster.revision_jump import MAX_REVISION
 from oarlock.wire.archive_models import ArchiveListing, Extracted
 from oarlock_kubectl.listing_pod import ListingPod
@@ -36,6 +37,7 @@ ArchiveOption = Annotated[
     _option(
         "Archive to restore from: the name of a RaftCluster that has spec.archive, s3://BUCKET/PREFIX or "
         "pvc://CLAIM/PATH. The default is the archive of the cluster NAME.",
+        metavar="ARCHIVE",
         callback=name_or_location,
     ),
 ]
@@ -101,7 +103,7 @@ def resolve_point(
     description = (
         f"{format_location(Destination.model_validate(restore))}, the archive of "
         f"{rehearsal.listing.owner.partition('@')[0] or 'an unnamed cluster'}: revision {point.revision} at "
-        f"{point.time}, with {point.keys} keys"
+        f"{point.time}, with {plural(point.keys, 'key')}"
     )
     return {**restore["target"], "timeline": point.timeline}, VerifiedBackup(
         printable(description), note.cluster, None, check, note, point.revision, known_revision=point.highest_revision

@@ -18,6 +18,7 @@ from oarlock.cli.backup.revision_options import BumpRevisionOption, MinRevisionO
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note, print_result
+from oarlock.cli.safe_text import plural
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock_kubectl import store_options
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
@@ -51,6 +52,7 @@ def restore(
         str,
         typer.Option(
             "--from",
+            metavar="BACKUP",
             help="Backup to restore: the name of a RaftBackup, pvc://CLAIM/DIRECTORY or s3://BUCKET/DIRECTORY.",
             callback=store_options.name_or_location,
         ),
@@ -83,7 +85,7 @@ def restore(
     yes: Annotated[
         bool, typer.Option("--yes", help="Do not ask for confirmation before deleting an existing cluster or volumes.")
     ] = False,
-    timeout: Annotated[float, typer.Option(help="Maximum time to wait for the restore, in seconds.", min=1.0)] = 1800.0,
+    timeout: Annotated[float, typer.Option(help="Maximum time to wait for the restore.", min=1.0)] = 1800.0,
     archive: archive_source.ArchiveOption = "",
     moment: archive_source.TimeOption = None,
     revision: archive_source.RevisionOption = None,
@@ -212,7 +214,7 @@ def _follow_restore(kubectl: Kubectl, cluster: ReadOnlyManifest, end: float, out
     clean_up(kubectl, name, uid)
     result = restore_status.model_dump(include={"location", "keys", "revision"}) if restore_status is not None else {}
     if restore_status is not None and restore_status.reason == "Restored":
-        print_note(f"{name} is available, with {restore_status.keys} keys restored from the backup")
+        print_note(f"{name} is available, with {plural(restore_status.keys or 0, 'key')} restored from the backup")
         if "target" in cluster["spec"]["bootstrap"]["restore"]:
             print_note(printable(restore_status.message))
         for note in revision_notes(restore_status.revision):

@@ -133,7 +133,7 @@ SERVE = ["serve", "--data-dir", "{tmp}/data", "--cluster-token-file", "{tmp}/tok
         ([*SERVE, "--name", "m1", "--listen-ops", "x:99999"], USAGE, "HOST:PORT"),
         ([*SERVE, "--name", "m1", "--listen-ops", "x:²"], USAGE, "HOST:PORT"),
         ([*SERVE, "--name", "m1", "--listen-client", "http://127.0.0.1:2379"], USAGE, "HOST:PORT"),
-        ([*SERVE, "--name", "m1", "--peer-url", "m1:2380"], USAGE, "http://HOST:PORT"),
+        ([*SERVE, "--name", "m1", "--peer-url", "m1"], USAGE, "http://HOST:PORT"),
         ([*SERVE, "--name", "m1", "--heartbeat-ms", "900"], USAGE, "at most a third"),
         ([*SERVE[:-1], "{tmp}/absent", "--name", "m1"], FAILED, "token file"),
         (["put", "a", "b", "--file", "x"], USAGE, "not both"),

@@ -213,7 +213,7 @@ def test_error_states_whether_the_write_may_have_been_applied() -> None:
 
 def test_endpoints_may_be_separated_by_commas() -> None:
     assert split_endpoints(["http://a/, http://b", "https://c"]) == ["http://a", "http://b", "https://c"]
-    for wrong in (["a:2379"], ["http://"], ["http://a:port"], ["http://:2379"], [""], []):
+    for wrong in (["a"], ["a:0"], ["a:b:2379"], ["http://"], ["http://a:port"], ["http://:2379"], [""], []):
         with pytest.raises(CallError) as error:
             split_endpoints(wrong)
         assert exit_code(error.value) == USAGE

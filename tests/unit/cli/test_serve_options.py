@@ -45,3 +45,9 @@ def test_values_are_converted_to_seconds_and_bytes(tmp_path: Path) -> None:
         console=False,
         request_memory_bytes=64 << 20,
     )
+
+
+def test_urls_may_be_given_as_host_and_port(tmp_path: Path) -> None:
+    settings = configured(tmp_path, "--peer-url=a:1 --client-url=a:2 --peers=b:1,https://c:1 --peers=d:1").settings
+    assert (settings.peer_url, settings.client_url) == ("http://a:1", "http://a:2")
+    assert settings.further_peers == ("http://b:1", "https://c:1", "http://d:1")

@@ -109,8 +109,7 @@ def _rejection(url: str, response: httpx.Response) -> CallError:
         return CallError(f"{url} rejected the token: use the cluster token that this member was started with")
     if code in ("no_such_route", "unauthenticated"):
         return CallError(
-            f"{url} does not serve the log: give a member's peer URL (port 2380 by default), and upgrade any member"
-            " that runs release 0.3.0 or earlier"
+            f"{url} does not serve the log: give the peer URL (port 2380 by default) of a member that supports archives"
         )
     check_port(url, response, admin=True)
     return call_error(response, write=False, url=url)

@@ -40,7 +40,11 @@ from oarlock.wire.archive_models import ArchiveListing, PointModel, SpanModel, T
 if TYPE_CHECKING:
     from oarlock.archive.reading.changes import Change
 
-app = typer.Typer(help="Back up continuously, and restore to any time or revision.", no_args_is_help=True)
+app = typer.Typer(
+    help="Back up continuously, and restore to any time or revision.\n\nTo restore into a new cluster, run `oarlock"
+    " cluster bootstrap --archive URL`. To bring keys back in a running cluster, run `oarlock undo --archive URL`.",
+    no_args_is_help=True,
+)
 app.command("run", cls=OutputCommand)(run)
 app.command("request-base", cls=OutputCommand)(request_base)
 app.command("take-over", cls=OutputCommand)(take_over)

@@ -8,14 +8,13 @@ import signal
 import tempfile
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from oarlock.archive.encryption import parse_recipients
 from oarlock.archive.errors import ArchiveError
 from oarlock.archive.writing.settings import ArchiverSettings
-from oarlock.base.times import parse_duration
 from oarlock.cli.backup.archive_access import ArchiveArgument, open_store
 from oarlock.cli.connections import split_endpoints
 from oarlock.cli.inputs import argument_text
@@ -28,6 +27,12 @@ if TYPE_CHECKING:
     from oarlock.archive.writing.archiver import Archiver
 
 MIN_SECONDS = 0.05
+DAY_SECONDS = 86_400.0
+MAX_SECONDS = 50 * 365 * 86_400
+
+
+def _period(text: str) -> Any:
+    return typer.Option(help=text, min=MIN_SECONDS, max=MAX_SECONDS)
 
 
 def run(
@@ -42,11 +47,11 @@ def run(
             help="Peer URLs of all members. Repeat the option, or separate the URLs with commas.",
         ),
     ] = DEFAULT_PEERS,
-    interval: Annotated[str, typer.Option(help="How often new log entries are uploaded.")] = "5s",
-    keep: Annotated[str, typer.Option(help="How far back every point stays restorable.")] = "7d",
+    interval: Annotated[float, _period("How often new log entries are uploaded.")] = 5.0,
+    keep: Annotated[float, _period("How far back every point stays restorable.")] = 7 * DAY_SECONDS,
     base_interval: Annotated[
-        str, typer.Option(help="Longest time between two bases. A shorter time makes restores faster.")
-    ] = "1d",
+        float, _period("Longest time between two bases. A shorter time makes restores faster.")
+    ] = DAY_SECONDS,
     encrypt_to: Annotated[
         list[str] | None,
         typer.Option(help="Encrypt to this age public key. Repeat the option for several keys.", show_default=False),
@@ -72,9 +77,9 @@ def run(
     from oarlock.archive.writing.archiver import Archiver
 
     settings = ArchiverSettings(
-        interval_seconds=_seconds(interval, "--interval"),
-        keep_seconds=_seconds(keep, "--keep"),
-        base_seconds=_seconds(base_interval, "--base-interval"),
+        interval_seconds=interval,
+        keep_seconds=keep,
+        base_seconds=base_interval,
         recipients=tuple(encrypt_to or ()),
         owner=argument_text(owner, "--owner").strip(),
         note=argument_text(note, "--note").strip(),
@@ -112,18 +117,8 @@ async def _run_until_signal(archiver: Archiver, address: tuple[str, int] | None)
         await archiver.run(Path(tempfile.gettempdir()), stop)
 
 
-def _seconds(text: str, option: str) -> float:
-    try:
-        seconds = parse_duration(text).total_seconds()
-    except ValueError as error:
-        raise CommandError(f"{option}: {error}", USAGE) from None
-    if seconds < MIN_SECONDS:
-        raise CommandError(f"{option} must be at least {MIN_SECONDS}s", USAGE)
-    return seconds
-
-
 def _parse_address(text: str) -> tuple[str, int]:
     host, colon, port = text.rpartition(":")
     if not colon or not port.isdecimal() or not 0 < int(port) < 1 << 16:
         raise CommandError(f"--listen {text!r} is not valid: use HOST:PORT, or :PORT for all addresses", USAGE)
-    return host.strip("[]"), int(port)
+    return "" if host == "*" else host.strip("[]"), int(port)

@@ -104,7 +104,7 @@ def as_file(name: str) -> Iterator[Path]:
     if name == "-":
         if stdin_is_terminal():
             raise CommandError("cannot read a backup from a terminal: name a file, or redirect stdin", USAGE)
-        with _copy_to_temporary_file(stdin()) as path:
+        with _copy_to_temporary_file(stdin("the backup")) as path:
             yield path
     elif stat.S_ISREG(os.stat(name).st_mode):
         yield Path(name)

@@ -22,18 +22,22 @@ from oarlock.cli.connections import connect, connect_admin
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, TOKEN_FILE_VARIABLES, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_note, print_result
-from oarlock.cli.safe_text import json_field, table, text_field
+from oarlock.cli.safe_text import json_field, plural, table, text_field
 from oarlock.client.command_client import TEMPORARY
 from oarlock.client.diagnostics import CONNECT_SECONDS, call_error, check_port, connect_failed, no_response, problem_of
 from oarlock.cluster.copy_time import MIN_SECONDS, copy_seconds
 from oarlock.errors import WrongEndpoint
 
-app = typer.Typer(help="Save, inspect and export backups.", no_args_is_help=True)
+app = typer.Typer(no_args_is_help=True)
 
 
 @app.callback()
 def group() -> None:
-    """Save, inspect and export backups."""
+    """Save, inspect and export backups.
+
+    To restore a backup into a new cluster, run `oarlock cluster bootstrap --from FILE`. To bring keys back in a running
+    cluster, run `oarlock undo PREFIX --from FILE`.
+    """
 
 
 @app.command("save", cls=OutputCommand)
@@ -80,6 +84,8 @@ def save(
     The command runs the checks of a restore. If the snapshot is incomplete or damaged, the command fails, and an
     existing file is not replaced. If the checks cannot run, for lack of space or because the snapshot has a newer
     format, the backup is saved with a warning that it is unchecked. A new file is readable only by its owner.
+
+    To restore the backup, run `oarlock cluster bootstrap --from FILE`.
 
     Examples:
 
@@ -216,7 +222,8 @@ def salvage(
     elif lost:
         print_result("\n".join(f"{kind}\t{text_field(name)}" for kind, name in lost))
     print_note(
-        f"saved {report.content.keys} keys from {origin} to {file}, and verified the backup; losses: {len(lost)}"
+        f"saved {plural(report.content.keys, 'key')} from {origin} to {file}, and verified the backup;"
+        f" losses: {len(lost)}"
     )
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import re
 from typing import Annotated, Any
 from urllib.parse import quote
 
@@ -39,7 +38,6 @@ auth = typer.Typer(help="Enable or disable client authentication. It is disabled
 token = typer.Typer(help="Manage client tokens and their permissions.", no_args_is_help=True)
 
 NONE: list[str] = []
-SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 24 * 3600}
 
 NameArgument = Annotated[str, typer.Argument(help="Name of the token.", show_default=False)]
 
@@ -65,14 +63,6 @@ def new_token(name: str) -> tuple[str, str]:
     """Generates a client token. Returns the token and its SHA-256 hash. Raises CommandError for an invalid name."""
     secret = generate_client_token(checked_name(name))
     return secret, hashlib.sha256(secret.encode()).hexdigest()
-
-
-def seconds_of(text: str) -> int:
-    """Converts a duration such as `30d`, `12h`, `90m` or `45s` to seconds. Raises CommandError."""
-    match = re.fullmatch(r"([1-9][0-9]{0,5})([smhd])", text.strip())
-    if match is None:
-        raise CommandError(f"--ttl takes a duration such as 30d, 12h or 90m, not {text!r}", USAGE)
-    return int(match[1]) * SECONDS[match[2]]
 
 
 # -- enabling and disabling authentication ----------------------------------------------------------------------------
@@ -197,7 +187,7 @@ def create(
         ),
     ] = False,
     ttl: Annotated[
-        str | None, typer.Option(help="Time until the token expires, such as 30d, 12h or 90m.", show_default="never")
+        float | None, typer.Option(help="Time until the token expires, such as 30d.", min=1, show_default="never")
     ] = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
@@ -229,7 +219,7 @@ def create(
     for permission, names in {"read": read, "write": write, "lock": lock, "call": call}.items():
         body[permission] = [argument_text(target, f"--{permission}") for target in names]
     if ttl is not None:
-        body["ttl_seconds"] = seconds_of(ttl)
+        body["ttl_seconds"] = ttl
     client = connect(endpoint, client_token)
     headers = {"content-type": "application/json"}
     response = client.write("POST", "/v1/tokens", json.dumps(body).encode(), headers=headers, idempotent=True)

@@ -15,6 +15,7 @@ from oarlock.admin.client import AdminClient
 from oarlock.cli.backup.backup_file import LARGE_BYTES, BackupFile
 from oarlock.cli.backup.revision_options import revision_notes
 from oarlock.cli.output import UNKNOWN, CommandError, print_note
+from oarlock.cli.safe_text import plural
 from oarlock.client.diagnostics import call_error, check_port, connect_failed, no_response, problem_of
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, EXTRACTED_NEEDS_JUMP, RevisionJump, legacy_first_revision
 from oarlock.errors import CallError
@@ -41,7 +42,8 @@ def upload(admin: AdminClient, url: str, backup: BackupFile, options: RestoreOpt
     """Uploads the backup, and returns the field `restore` of the bootstrap request. Raises CallError."""
     report, prefix = backup.report, options.prefix
     if backup.has_verified_records:
-        print_note(f"verified the backup: {report.content.keys} keys{f' with the prefix {prefix!r}' if prefix else ''}")
+        selection = f" with the prefix {prefix!r}" if prefix else ""
+        print_note(f"verified the backup: {plural(report.content.keys, 'key')}{selection}")
     if report.archived_revision is not None:
         if options.keep_revision:  # A member of release 0.3.0 does not check this.
             raise CommandError(EXTRACTED_NEEDS_JUMP, reason="bad_backup")

@@ -87,7 +87,7 @@ def recover_cluster(
     ] = False,
     bump_revision: BumpRevisionOption = None,
     min_revision: MinRevisionOption = None,
-    timeout: Annotated[float, typer.Option(help="Maximum time to wait, in seconds.", min=1.0)] = 300.0,
+    timeout: Annotated[float, typer.Option(help="Maximum time to wait.", min=1.0)] = 300.0,
     output: OutputOption = Output.TEXT,
 ) -> None:
     """Recover a cluster that has permanently lost its quorum, or turn a copy of a cluster into an independent cluster.

@@ -125,11 +125,30 @@ def _transaction(saved: bytes) -> bytes:
     """
     utf16 = saved.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # Windows PowerShell saves files this way.
     try:
-        return bytes(msgspec.json.decode(saved.decode("utf-16" if utf16 else "utf-8-sig"), type=msgspec.Raw))
+        text = saved.decode("utf-16" if utf16 else "utf-8-sig")
     except UnicodeDecodeError as e:
-        raise CommandError(f"the transaction is not UTF-8 at byte {e.start}: save it as UTF-8", USAGE) from None
+        position = _position_after(e.object[: e.start].decode(e.encoding, "replace"))
+        raise CommandError(f"the transaction is not UTF-8 at {position}: save it as UTF-8", USAGE) from None
+    if not text.strip():
+        raise CommandError("the transaction is empty: for an example, see `oarlock txn --help`", USAGE)
+    try:
+        return bytes(msgspec.json.decode(text, type=msgspec.Raw))
     except (msgspec.DecodeError, RecursionError) as e:
-        raise CommandError(f"the transaction is not valid JSON: {e}", USAGE) from None
+        raise CommandError(f"the transaction is not valid JSON: {_syntax_error(text, str(e))}", USAGE) from None
+
+
+def _syntax_error(text: str, message: str) -> str:
+    """Replaces the byte offset in a message of msgspec by a line and a column."""
+    if found := re.fullmatch(r"JSON is malformed: (.*) \(byte (\d+)\)", message):
+        return f"{found[1]} at {_position_after(text.encode()[: int(found[2])].decode(errors='ignore'))}"
+    if "truncated" in message:
+        return f"it ends at {_position_after(text.rstrip())}, where a closing bracket or quote is missing"
+    return message
+
+
+def _position_after(text: str) -> str:
+    lines = text.split("\n")
+    return f"line {len(lines)}, column {len(lines[-1]) + 1}"
 
 
 def _lease_id(argument: str) -> str:
@@ -142,7 +161,7 @@ def _lease_id(argument: str) -> str:
 @lease.command("grant", cls=OutputCommand)
 def grant(
     ttl: Annotated[
-        float, typer.Argument(help="Seconds until the lease expires, unless it is kept alive.", show_default=False)
+        float, typer.Argument(help="Time until the lease expires, unless it is kept alive.", show_default=False)
     ],
     endpoint: EndpointOption = DEFAULT_ENDPOINTS,
     client_token: ClientTokenOption = None,
@@ -152,7 +171,7 @@ def grant(
 
     Examples:
 
-      oarlock lease grant 60
+      oarlock lease grant 5m
 
       oarlock put services/web/1 10.0.0.7:80 --lease $(oarlock lease grant 60)
     """

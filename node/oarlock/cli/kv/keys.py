@@ -14,16 +14,19 @@ import typer
 
 from oarlock.base.stdio import printable
 from oarlock.cli.connections import connect
-from oarlock.cli.inputs import argument_bytes, read_body, too_large
-from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
-from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_result, stdout_is_terminal
-from oarlock.cli.safe_text import json_text, number, text_field
+from oarlock.cli.inputs import argument_bytes, read_body, stdin_is_terminal, too_large
+from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, ImpliedPrefixOption, OutputOption
+from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_note, print_result, stdout_is_terminal
+from oarlock.cli.safe_text import json_text, number, plural, text_field
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import key_path, query_of
 from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES, KEY_BYTES
+from oarlock.errors import CallError
 
 PAGE_KEYS = 1000  # A member returns at most this many keys in one response.
+PREVIEW_KEYS = 20
+_KEY_AND_VALUE = "To give a key and a value, separate them with a space."
 
 KeyArgument = Annotated[str, typer.Argument(help="The key. It may contain slashes.", show_default=False)]
 StaleOption = Annotated[
@@ -116,13 +119,22 @@ def get(
     headers = {"accept": "application/json"} if output is Output.JSON else {}
     response = connect(endpoint, client_token).read(path, headers=headers)
     if response.status_code != 200:
-        raise call_error(response, write=False)
+        raise _with_prefix_advice(call_error(response, write=False), key, "list them with `oarlock list PREFIX`")
     if output is Output.JSON:
         print_result(json_text(response.content))
     elif stdout_is_terminal():
         print_result(printable(response.content.decode("utf-8", "backslashreplace"), keep="\n\t"))
     else:
         print_result(response.content)
+
+
+def _with_prefix_advice(error: CallError, key: str, advice: str) -> CallError:
+    """Extends the error for a missing key that looks like a prefix."""
+    if error.problem.get("code") != "key_not_found" or not key.endswith(("/", "*")):
+        return error
+    return CommandError(
+        f"{str(error).rstrip('.')}. If you mean all keys with a prefix, {advice}.", problem=error.problem
+    )
 
 
 def put(
@@ -139,7 +151,7 @@ def put(
         str | None,
         typer.Option("--lease", help="Attach the key to this lease ID. The key is deleted when the lease expires."),
     ] = None,
-    ttl: Annotated[float | None, typer.Option("--ttl", help="Delete the key after this many seconds.", min=1)] = None,
+    ttl: Annotated[float | None, typer.Option("--ttl", help="Delete the key after this time.", min=1)] = None,
     idempotency_key: IdempotencyOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
@@ -161,7 +173,11 @@ def put(
         raise CommandError("give a value or --file, not both", code=2)
     if create and if_match is not None:
         raise CommandError("--create and --if-match are mutually exclusive", code=2)
+    if value is None and file is None and "=" in key and stdin_is_terminal():
+        print_note(f"warning: the key is {key!r}. {_KEY_AND_VALUE}")
     content = _value(value, file)
+    if value is None and file is None and "=" in key and not content and not stdin_is_terminal():
+        print_note(f"warning: the key is {key!r}, and its value is empty. {_KEY_AND_VALUE}")
     headers = {"content-type": "application/octet-stream"}
     if if_match is not None:
         headers["if-match"] = f'"{if_match}"'
@@ -192,17 +208,36 @@ def delete(
     client_token: ClientTokenOption = None,
     if_match: IfMatchOption = None,
     idempotent: Annotated[bool, typer.Option("--idempotent", help="Succeed even if the key does not exist.")] = False,
+    prefix: Annotated[bool, typer.Option("--prefix", help="Delete all keys that start with KEY.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="With --prefix, print the keys, and delete nothing.")
+    ] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="With --prefix, do not ask for confirmation.")] = False,
     idempotency_key: IdempotencyOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """Delete a key.
+    """Delete a key, or all keys with a prefix.
+
+    With --prefix, the command shows the keys and asks for confirmation. It then deletes all keys that have the prefix
+    at that moment, at one revision, and prints their number.
 
     Examples:
 
       oarlock delete app/config
 
       oarlock delete app/config --if-match 42
+
+      oarlock delete app/ --prefix
     """
+    if prefix:
+        if if_match is not None:
+            raise CommandError(
+                "--if-match applies to one key: to delete a prefix conditionally, use `oarlock txn`", USAGE
+            )
+        _delete_prefix(connect(endpoint, client_token), key, idempotency_key, output, dry_run=dry_run, yes=yes)
+        return
+    if dry_run:
+        raise CommandError("--dry-run works only with --prefix", USAGE)
     headers = {}
     if if_match is not None:
         headers["if-match"] = f'"{if_match}"'
@@ -210,7 +245,43 @@ def delete(
     client = connect(endpoint, client_token)
     response = client.write("DELETE", path, headers=headers | _idempotency(idempotency_key, client))
     if response.status_code != 204:
+        raise _with_prefix_advice(call_error(response, write=True), key, "add --prefix")
+
+
+def _delete_prefix(
+    client: CommandClient, prefix: str, idempotency_key: str | None, output: Output, *, dry_run: bool, yes: bool
+) -> None:
+    if not prefix:  # It usually comes from an unset variable in a script.
+        raise CommandError("the prefix is empty, so it would match every key: give a prefix", USAGE)
+    path = "/v1/kv" + query_of({"prefix": key_text(prefix, "the prefix")})
+    headers = _idempotency(idempotency_key, client)
+    if dry_run:
+        _print_items(client, f"{path}&keys_only=true", None, output, keys_only=True)
+        return
+    if not yes and not stdin_is_terminal():
+        raise CommandError(
+            "stdin is not a terminal, so the deletion cannot be confirmed: add --yes or --dry-run", USAGE
+        )
+    if not yes and not _confirm_deletion(client, path):
+        raise CommandError("the deletion was not confirmed, so nothing was changed", reason="declined")
+    response = client.write("DELETE", path, headers=headers)
+    if response.status_code != 200:
         raise call_error(response, write=True)
+    result = response.json()
+    if result["deleted"]:
+        print_note(
+            f"Deleted {plural(result['deleted'], 'key')}. The state before is revision {result['revision'] - 1}."
+        )
+    print_change(str(result["deleted"]), result, output)
+
+
+def _confirm_deletion(client: CommandClient, path: str) -> bool:
+    count = _count(client, f"{path}&count_only=true")
+    for item in _items(client, f"{path}&keys_only=true&limit={PREVIEW_KEYS}", PREVIEW_KEYS):
+        print_note(_format_item(msgspec.json.decode(item), keys_only=True))
+    if count > PREVIEW_KEYS:
+        print_note("... To see all keys, add --dry-run.")
+    return typer.confirm(f"Delete all keys with this prefix (now {plural(count, 'key')})?", err=True)
 
 
 def list_keys(
@@ -224,6 +295,7 @@ def list_keys(
     limit: Annotated[int | None, typer.Option("--limit", "-n", help="Maximum number of keys to list.", min=1)] = None,
     revision: Annotated[int | None, typer.Option(help="List the keys as they were at this revision.", min=1)] = None,
     stale: StaleOption = False,
+    is_prefix: ImpliedPrefixOption = False,
     output: OutputOption = Output.TEXT,
 ) -> None:
     """List keys and their values by prefix.
@@ -249,11 +321,19 @@ def list_keys(
     path = "/v1/kv" + query_of(_omit_none(parameters))
     client = connect(endpoint, client_token)
     if count:
-        response = client.read(path)
-        if response.status_code != 200:
-            raise call_error(response, write=False)
-        print_result(str(response.json()["count"]))
-        return
+        print_result(str(_count(client, path)))
+    else:
+        _print_items(client, path, limit, output, keys_only=keys_only)
+
+
+def _count(client: CommandClient, path: str) -> int:
+    response = client.read(path)
+    if response.status_code != 200:
+        raise call_error(response, write=False)
+    return int(response.json()["count"])
+
+
+def _print_items(client: CommandClient, path: str, limit: int | None, output: Output, *, keys_only: bool) -> None:
     # Fetch all pages before printing. Otherwise, their revision could be compacted while a slow reader blocks stdout.
     for item in list(_items(client, path, limit)):
         print_result(json_text(item) if output is Output.JSON else _format_item(msgspec.json.decode(item), keys_only))

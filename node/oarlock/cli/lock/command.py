@@ -22,13 +22,13 @@ from oarlock.client.sync import Lock
 
 WaitOption = Annotated[
     float | None,
-    typer.Option("--wait", help="Give up after this many seconds. By default, wait indefinitely.", min=0.0),
+    typer.Option("--wait", help="Give up after this time. By default, wait indefinitely.", min=0.0),
 ]
 TtlOption = Annotated[
     float,
     typer.Option(
         "--ttl",
-        help="Seconds until the lock or leadership expires if oarlock is killed, suspended or disconnected.",
+        help="Time until the lock or leadership expires if oarlock is killed, suspended or disconnected.",
         min=1.0,
     ),
 ]
@@ -40,6 +40,8 @@ CommandArgument = Annotated[
 
 class WrapperCommand(OutputCommand):
     """Parses options only up to the first word of the wrapped command. All later words belong to that command."""
+
+    wraps_command = True
 
     def make_parser(self, ctx: Any) -> Any:
         parser = super().make_parser(ctx)

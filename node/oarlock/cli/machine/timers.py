@@ -8,11 +8,11 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from oarlock.cli.command_base import OutputCommand
+from oarlock.cli.command_base import Group, OutputCommand
 from oarlock.cli.connections import connect
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note, print_result
-from oarlock.cli.safe_text import escaped, json_text, table
+from oarlock.cli.safe_text import escaped, json_text, plural, table
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import query_of
@@ -29,7 +29,7 @@ IdArgument = Annotated[
 ]
 AllOption = Annotated[bool, typer.Option("--all", help="Select all timers that have failed so far.")]
 
-app = typer.Typer(help="List, retry or discard failed timers.", no_args_is_help=True)
+app = typer.Typer(help="List, retry or discard failed timers.", cls=Group, no_args_is_help=True)
 
 
 class _Page(msgspec.Struct):
@@ -91,7 +91,7 @@ def retry(
       oarlock machine timers retry --all
     """
     count = _run_batches(connect(endpoint, client_token), "retry", _selection(timer_id, select_all))
-    print_change(f"scheduled {_timers(count)} to run again", {"count": count}, output)
+    print_change(f"scheduled {plural(count, 'timer')} to run again", {"count": count}, output)
 
 
 @app.command("discard", cls=OutputCommand)
@@ -111,7 +111,7 @@ def discard(
       oarlock machine timers discard --all
     """
     count = _run_batches(connect(endpoint, client_token), "discard", _selection(timer_id, select_all))
-    print_change(f"discarded {_timers(count)}", {"count": count}, output)
+    print_change(f"discarded {plural(count, 'timer')}", {"count": count}, output)
 
 
 def _selection(timer_id: int | None, select_all: bool) -> dict[str, str]:
@@ -129,7 +129,9 @@ def _run_batches(client: CommandClient, action: str, parameters: dict[str, str])
         except CallError as error:
             if not count:
                 raise
-            message = f"the command stopped after {_timers(count)}; run it again. The next batch failed: {error}"
+            message = (
+                f"the command stopped after {plural(count, 'timer')}; run it again. The next batch failed: {error}"
+            )
             raise CommandError(message, UNKNOWN, reason=error.reason) from None
         count += page.count
         if not page.next_cursor:
@@ -143,9 +145,7 @@ def _request(client: CommandClient, path: str, *, write: bool) -> _Page:
     except WrongEndpoint as error:
         if error.unknown or "oarlock-member" not in client.read("/v1/status").headers:
             raise
-        message = (
-            "the member cannot serve failed timers, because it runs the key-value store, or Oarlock 0.3.0 or earlier"
-        )
+        message = "the member does not serve failed timers: they exist only for a custom state machine (--machine)"
         raise CommandError(message, reason="no_such_route") from None
     if response.status_code != 200:
         raise call_error(response, write=write)
@@ -163,7 +163,3 @@ def _row(timer: dict[str, Any]) -> tuple[object, ...]:
         json_text(msgspec.json.encode(timer["arguments"])) if "arguments" in timer else f"({timer['size']:,} bytes)"
     )
     return timer["id"], failed_at, timer["attempts"], timer["command"], key, escaped(timer["error"]), arguments
-
-
-def _timers(count: int) -> str:
-    return "1 timer" if count == 1 else f"{count:,} timers"

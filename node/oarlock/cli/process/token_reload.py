@@ -7,7 +7,6 @@ logged once.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -64,6 +63,8 @@ def read_tokens(sent: Path, accepted: Sequence[Path]) -> tuple[str, ...]:
 
 async def reload_tokens(tokens: ClusterTokens, sent: Path, accepted: Sequence[Path]) -> None:
     """Reloads the token files periodically until the task is canceled."""
+    import asyncio  # Every command reads tokens with this module, but only a member needs an event loop.
+
     from oarlock.base.event_logging import log
 
     reported = ""

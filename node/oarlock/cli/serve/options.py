@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from oarlock.api.limits import Limits
+from oarlock.cli.connections import split_endpoints, with_scheme
 from oarlock.cli.inputs import argument_text, ip_argument
 from oarlock.cli.keep_revisions import KEEP_REVISIONS_HELP, parse_keep_revisions
 from oarlock.cli.output import USAGE, CommandError
@@ -113,12 +114,12 @@ class MemberOptions:
         "IP address of this member. Peers try this address before they resolve the host name in --peer-url.",
         default="",
     )
-    peers: str = option(
+    peers: list[str] | None = option(
         "--peers",
         Section.ADDRESSES,
-        "Additional peer URLs, separated by commas. If another member has moved and does not respond at its"
-        " configured URL, this member looks for it at these URLs.",
-        default="",
+        "Additional peer URLs. Repeat the option, or separate the URLs with commas. If another member has moved and"
+        " does not respond at its configured URL, this member looks for it at these URLs.",
+        default=None,
     )
     scope: str = option(
         "--scope",
@@ -278,8 +279,8 @@ def read_configuration(values: Mapping[str, Any]) -> ServeConfiguration:
     name = _checked_name(options.name, options.data_dir)
     if values["heartbeat_ms"] * 3 > values["election_timeout_ms"]:
         raise CommandError("--heartbeat-ms must be at most a third of --election-timeout-ms", USAGE)
-    peer_url = _checked_url(options.peer_url or listen[1].url(modes[1]), "--peer-url")
-    client_url = _checked_url(options.client_url or listen[0].url(modes[0]), "--client-url")
+    peer_url = _checked_url(options.peer_url or listen[1].url(modes[1]), "--peer-url", modes[1])
+    client_url = _checked_url(options.client_url or listen[0].url(modes[0]), "--client-url", modes[0])
     certificates = tls.load(client_url, peer_url)
     token, *further_tokens = read_tokens(options.cluster_token_file, options.accept_token_file or [])
     settings = from_options(
@@ -297,19 +298,15 @@ def read_configuration(values: Mapping[str, Any]) -> ServeConfiguration:
         request_memory_bytes=_checked_budget(options.request_memory_mib),
         pod_uid=argument_text(options.pod_uid, "--pod-uid"),
         scope=_checked_scope(options.scope),
-        further_peers=_parse_peers(options.peers),
+        further_peers=_parse_peers(options.peers or [], modes[1]),
     )
     _check_request_limits(limits, settings.request_memory_bytes, options.machine)
     return ServeConfiguration(options, settings, limits, listen, modes, certificates)
 
 
-def _parse_peers(peers: str) -> tuple[str, ...]:
+def _parse_peers(peers: list[str], mode: Mode) -> tuple[str, ...]:
     """Parses the value of --peers. Raises CommandError."""
-    if not peers.strip(" ,"):
-        return ()
-    from oarlock.cli.connections import split_endpoints
-
-    return tuple(split_endpoints([peers]))
+    return tuple(split_endpoints(peers, tls=mode is Mode.REQUIRED)) if "".join(peers).strip(" ,") else ()
 
 
 def _tls_host(url: str, mode: Mode) -> str | None:
@@ -383,8 +380,8 @@ def _checked_directory(path: Path) -> Path:
     return path
 
 
-def _checked_url(url: str, flag: str) -> str:
-    url = argument_text(url, flag).rstrip("/")
+def _checked_url(url: str, flag: str, mode: Mode) -> str:
+    url = with_scheme(argument_text(url, flag).rstrip("/"), tls=mode is Mode.REQUIRED)
     if not URL.fullmatch(url):
         raise CommandError(f"{flag} takes http://HOST:PORT, not {url!r}", USAGE)
     return url

@@ -46,7 +46,7 @@ def top(
         typer.Option(
             min=MIN_SECONDS,
             max=MAX_SECONDS,
-            help=f"With --callers, average the rates over this many seconds. The default is {DEFAULT_SECONDS}.",
+            help=f"With --callers, average the rates over this time. The default is {DEFAULT_SECONDS}s.",
         ),
     ] = None,
     output: OutputOption = Output.TEXT,

@@ -14,7 +14,7 @@ from oarlock.cli.backup.archive_access import IdentityOption, TimelineOption
 from oarlock.cli.backup.download_target import exit_on_signals
 from oarlock.cli.connections import connect
 from oarlock.cli.inputs import argument_bytes, stdin_is_terminal
-from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
+from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, ImpliedPrefixOption, OutputOption
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, print_change, print_note, print_result
 from oarlock.cli.undo.differences import disjoint
 from oarlock.cli.undo.execution import check_deletions, execute
@@ -29,7 +29,7 @@ PREVIEW_KEYS = 20
 STALE_MINUTES = 10
 
 PrefixesArgument = Annotated[
-    list[str] | None, typer.Argument(metavar="PREFIX...", help="Prefixes of the keys.", show_default=False)
+    list[str] | None, typer.Argument(metavar="PREFIX", help="Prefixes of the keys.", show_default=False)
 ]
 AllOption = Annotated[bool, typer.Option("--all", help="Select every key instead of prefixes.")]
 RevisionOption = Annotated[int | None, typer.Option("--revision", help="Revision of the earlier state.", min=0)]
@@ -52,6 +52,7 @@ OtherClusterOption = Annotated[
 
 def diff(
     prefixes: PrefixesArgument = None,
+    is_prefix: ImpliedPrefixOption = False,
     all_keys: AllOption = False,
     revision: RevisionOption = None,
     time: TimeOption = None,
@@ -93,6 +94,7 @@ def diff(
 
 def undo(
     prefixes: PrefixesArgument = None,
+    is_prefix: ImpliedPrefixOption = False,
     all_keys: AllOption = False,
     revision: RevisionOption = None,
     time: TimeOption = None,

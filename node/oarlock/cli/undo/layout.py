@@ -6,7 +6,7 @@ import json
 from collections import Counter
 
 from oarlock.cli.output import Output
-from oarlock.cli.safe_text import json_field, text_field
+from oarlock.cli.safe_text import json_field, plural, text_field
 from oarlock.cli.undo.differences import Difference
 
 _COUNTS = {
@@ -39,4 +39,4 @@ def summary(earlier: str, revision: int, counts: Counter[str]) -> str:
 
 
 def keys(count: int) -> str:
-    return "1 key" if count == 1 else f"{count:,} keys"
+    return plural(count, "key")

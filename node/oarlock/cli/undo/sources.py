@@ -113,6 +113,12 @@ def revision_at(times: Iterable[tuple[int, int]], time_ms: int) -> tuple[int, in
             found = entry
     if found:
         return found
+    if later and later[0] == 1:
+        raise CommandError(
+            f"{format_time(time_ms)} is before the cluster's first write, which is {_describe(*later)}. Give a later"
+            " time, or --revision 0 for the empty store",
+            reason="compacted",
+        )
     known = f"its first recorded time is that of {_describe(*later)}" if later else "it has no recorded times"
     message = (
         f"the retained history does not cover {format_time(time_ms)}: {known}. {_OLDER_STATES}. If `oarlock history`"

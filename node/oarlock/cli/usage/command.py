@@ -10,7 +10,7 @@ import typer
 from oarlock.cli.connections import connect
 from oarlock.cli.inputs import argument_bytes
 from oarlock.cli.kv.keys import StaleOption, key_text
-from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
+from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, ImpliedPrefixOption, OutputOption
 from oarlock.cli.output import Output, print_result
 from oarlock.cli.safe_text import json_text
 from oarlock.cli.usage.from_cluster import cluster_usage
@@ -20,6 +20,7 @@ from oarlock.wire.usage_models import DEFAULT_DEPTH, DEFAULT_LIMIT, MAX_DEPTH, M
 
 def usage(
     prefix: Annotated[str, typer.Argument(help="Count only the keys with this prefix.", show_default=False)] = "",
+    is_prefix: ImpliedPrefixOption = False,
     depth: Annotated[
         int, typer.Option(help="Number of levels to show below the prefix.", min=1, max=MAX_DEPTH)
     ] = DEFAULT_DEPTH,

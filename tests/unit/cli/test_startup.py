@@ -1,0 +1,53 @@
+"""The command starts without needless imports, and Ctrl-C during the start is quiet."""
+
+from __future__ import annotations
+
+import signal
+import socket
+import subprocess
+import sys
+
+import pytest
+
+pytestmark = pytest.mark.slow
+
+INTERRUPT_AT_IMPORT = """
+import os, runpy, signal, sys
+signal.signal(signal.SIGINT, signal.default_int_handler)
+_, imported, program, *sys.argv[1:] = sys.argv
+sys.addaudithook(lambda event, details: event == "import" and details[0] == imported and os.kill(os.getpid(), 2))
+runpy.run_module(program, run_name="__main__")
+"""
+LIST_MODULES = """
+import atexit, sys, time
+from oarlock.cli import main
+time.sleep = lambda seconds: None  # the pauses between the attempts
+atexit.register(lambda: print(*(name for name, module in sys.modules.items() if module)))
+main()
+"""
+
+
+@pytest.mark.parametrize(
+    ("imported", "line", "status"),
+    [
+        ("oarlock.base.child_process", "oarlock.cli get --help", 130),
+        ("typer", "oarlock.cli serve --help", 130),
+        ("httpx", "oarlock.cli get --help", 130),
+        ("oarlock.cli.help_page", "oarlock.cli get --help", 130),
+        ("typer", "oarlock.cli --token x lock --help", -signal.SIGINT),
+        ("typer", "oarlock_kubectl --help", 130),
+    ],
+)
+def test_ctrl_c_during_the_start_is_quiet(imported: str, line: str, status: int) -> None:
+    result = subprocess.run([sys.executable, "-c", INTERRUPT_AT_IMPORT, imported, *line.split()], capture_output=True)
+    assert (result.returncode, result.stdout, result.stderr) == (status, b"", b"")
+
+
+@pytest.mark.parametrize("line", ["get k --json", "put k v --ttl 1m"])
+def test_a_simple_command_imports_no_large_library_that_it_does_not_use(line: str) -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        command = [sys.executable, "-c", LIST_MODULES, "-e", f"127.0.0.1:{closed.getsockname()[1]}", *line.split()]
+        result = subprocess.run(command, capture_output=True, text=True)
+    assert "cannot be reached" in result.stderr
+    assert {"asyncio", "click", "cryptography", "pydantic", "rich", "oarlock.kv"} & set(result.stdout.split()) == set()
