@@ -51,10 +51,7 @@ class OarlockStore:
             self.start_member(name)
         for name in HOSTS:
             self.await_probe(name, "live")
-        first, *others = PEERS.values()
-        self.command("cluster", "bootstrap", "--peer", first, "--min-voters", len(HOSTS), *bootstrap_options)
-        for peer in others:
-            self.command("member", "add", peer, "--peer", first)
+        self.command("cluster", "bootstrap", "--peer", ",".join(PEERS.values()), *bootstrap_options)
         for name in HOSTS:
             self.await_probe(name, "ready")
         (self.directory / "ready").touch()

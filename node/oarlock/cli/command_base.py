@@ -221,6 +221,11 @@ class OutputCommand(Command):
             fail(e, ctx.params["output"])
 
 
+def is_on_command_line(context: typer.Context, parameter: str) -> bool:
+    source = context.get_parameter_source(parameter)
+    return source is not None and source.name == "COMMANDLINE"
+
+
 def _remove_guards(value: Any) -> Any:
     if isinstance(value, str):
         return value.removeprefix(_GUARD)

@@ -20,6 +20,7 @@ from threading import Event
 import httpx
 
 from oarlock.admin.client import AdminClient, http_client
+from oarlock.admin.first_member import member_to_bootstrap
 from oarlock.admin.membership_edits import add_learners, member_of, update_urls
 from oarlock.base.event_logging import log
 from oarlock.errors import CallError, WrongEndpoint
@@ -127,12 +128,14 @@ class Discovery:
         replies = await asyncio.gather(
             *(asyncio.to_thread(admin.status, peer) for peer in others), return_exceptions=True
         )
-        statuses = [peer for peer in replies if isinstance(peer, StatusResponse)]
-        if any(peer.cluster_id is not None for peer in statuses):
+        statuses = {
+            peer: reply for peer, reply in zip(others, replies, strict=True) if isinstance(reply, StatusResponse)
+        }
+        if any(peer.cluster_id is not None for peer in statuses.values()):
             await asyncio.to_thread(admin.change, add_learners([member_of(own_status, promote=True)]))
             return True
-        first = not self._urls or self._urls[0] == url
-        if self._bootstrap and first and len(statuses) == len(others):
+        first = member_to_bootstrap(self._urls or [url], statuses | {url: own_status}) == url
+        if self._bootstrap and first:
             await node.bootstrap(secrets.token_hex(8), node.machine.name.lower(), 1)
             return True
         if errors := [peer for peer in replies if isinstance(peer, CallError)]:

@@ -72,15 +72,11 @@ class Store:
 
     async def import_from_etcd(self) -> None:
         """Creates the cluster from the file etcd.snapshot, as in docs/guides/migrate-from-etcd.md."""
-        first, *others = (self.cluster.add(name) for name in NAMES)
+        peers = ",".join(self.cluster.add(name).peer_url for name in NAMES)
         for name in NAMES:
             await self.cluster.answering(name)
-        commands = [
-            f"export OARLOCK_TOKEN_FILE=token OARLOCK_PEERS={first.peer_url}",
-            "oarlock cluster bootstrap --from etcd.snapshot --keep-revision --keep-tokens --min-voters 3",
-            *(f"oarlock member add {member.peer_url}" for member in others),
-        ]
-        await self.shell("\n".join(commands))
+        options = f"--from etcd.snapshot --keep-revision --keep-tokens --peer {peers}"
+        await self.shell(f"OARLOCK_TOKEN_FILE=token oarlock cluster bootstrap {options}")
         await self.cluster.ready(*NAMES)
 
     async def enable_authentication(self) -> None:

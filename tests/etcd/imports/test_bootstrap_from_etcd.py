@@ -47,9 +47,7 @@ def restored(root: Path, voters: int, *options: str) -> Iterator[tuple[Shell, st
     """Yields a shell, and the client URL of the member that joined last."""
     with running(root, voters) as members:
         shell = Shell(root, members)
-        shell("cluster", "bootstrap", "--peer", members[0].peer_url, "--min-voters", str(voters), *options)
-        for member in members[1:]:
-            shell("member", "add", member.peer_url)
+        shell("cluster", "bootstrap", "--peer", shell.environment["OARLOCK_PEERS"], *options)
         eventually(lambda: httpx.get(f"{members[-1].ops_url}/healthz/ready", trust_env=False).is_success)
         yield shell, members[-1].client_url
 

@@ -33,9 +33,7 @@ def test_new_cluster_is_restored_from_a_backup(tmp_path: pathlib.Path) -> None:
         shell = Shell(tmp_path, members)
 
         def bootstrap(*options: str) -> None:
-            shell("cluster", "bootstrap", "--peer", members[0].peer_url, "--min-voters", "3", *options)
-            for member in members[1:]:
-                shell("member", "add", member.peer_url)
+            shell("cluster", "bootstrap", "--peer", shell.environment["OARLOCK_PEERS"], *options)
 
         def items(member: MemberProcess) -> object:
             return httpx.get(f"{member.client_url}/v1/kv", trust_env=False).json()["items"]

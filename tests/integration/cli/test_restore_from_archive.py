@@ -22,7 +22,7 @@ from tests.unit.cli.support import run
 
 from oarlock.archive.reading import extract
 from oarlock.cli.backup import archive_access
-from oarlock.cli.cluster import bootstrap_from_archive, bootstrap_from_backup
+from oarlock.cli.cluster import bootstrap_from_backup, formation
 from oarlock.errors import CallError
 
 
@@ -61,9 +61,7 @@ def test_one_command_restores_a_destroyed_cluster_and_resumes(tmp_path, monkeypa
     archive, ledger = tmp_path / "archive", []
     with support.running(tmp_path, 3) as members:
         shell, first = support.Shell(tmp_path, members), members[0]
-        shell("cluster", "bootstrap", "--peer", first.peer_url)
-        for member in members[1:]:
-            shell("member", "add", member.peer_url)
+        shell("cluster", "bootstrap", "--peer", shell.environment["OARLOCK_PEERS"])
         with archiving(archive, tmp_path, shell.environment, "--interval", "50ms", "--owner", "prod") as archiver:
             archiver.catch_up()
             with httpx.Client(headers={"authorization": shell("auth", "enable")}, trust_env=False) as http:
@@ -94,11 +92,12 @@ def test_one_command_restores_a_destroyed_cluster_and_resumes(tmp_path, monkeypa
                 monkeypatch.setenv(name, value)
         later_and_later = (datetime.fromtimestamp(chosen + seconds, UTC) for seconds in itertools.count())
         monkeypatch.setattr(archive_access, "parse_time", lambda text, now: next(later_and_later))
-        command = ("cluster", "bootstrap", "--archive", str(archive), "--time", "10m ago")
+        peers = shell.environment["OARLOCK_PEERS"]
+        command = ("cluster", "bootstrap", "--peer", peers, "--archive", str(archive), "--time", "10m ago")
         for module, name in (
             (extract, "extract"),
             (bootstrap_from_backup, "request"),
-            (bootstrap_from_archive, "add_member"),
+            (formation, "add_member"),
         ):
             with patch.object(module, name, failing_after(getattr(module, name))):
                 assert "interrupted" in run(*command).stderr
@@ -124,7 +123,8 @@ def test_a_member_of_another_cluster_is_rejected_before_anything_changes(tmp_pat
         shell = support.Shell(tmp_path, [idle, other])
         shell.environment["TMPDIR"] = str(tmp_path)
         shell("cluster", "bootstrap", "--peer", other.peer_url)
-        code, error = shell.fails("cluster", "bootstrap", "--archive", str(tmp_path / "absent"), "--latest")
+        peers = ("--peer", idle.peer_url, "--peer", other.peer_url)
+        code, error = shell.fails("cluster", "bootstrap", *peers, "--archive", str(tmp_path / "absent"), "--latest")
         assert (code, f"{other.peer_url} already belongs to the cluster" in error) == (1, True)
         assert json.loads(shell("member", "status", "--json"))[idle.peer_url]["state"] == "Idle"
 

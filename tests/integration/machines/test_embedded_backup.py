@@ -51,7 +51,7 @@ def test_backup_of_three_members_is_restored_into_three_new_members(tmp_path: Pa
         until(lambda: all(member._lifecycle.running_node().status().state != "Replaying" for member in members))
         with pytest.raises(Error, match="waiting for `oarlock cluster bootstrap`"):
             members[0].ready(1.5)
-        oarlock(f"cluster bootstrap --from backup --min-voters 3 --peer {urls[1]} --token-file token")
+        oarlock(f"cluster bootstrap --from backup --peer {','.join(urls)} --token-file token")
         for member in members:
             member.ready(PATIENCE_SECONDS)
             with member.read() as tally:

@@ -17,7 +17,7 @@ import typer
 from oarlock.cli.backup.backup_file import open_backup
 from oarlock.cli.backup.checked_download import CheckedDownload, checked_download
 from oarlock.cli.backup.snapshot_export import export
-from oarlock.cli.command_base import OutputCommand
+from oarlock.cli.command_base import OutputCommand, is_on_command_line
 from oarlock.cli.connections import connect, connect_admin
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, TOKEN_FILE_VARIABLES, ClientTokenOption, EndpointOption, OutputOption
@@ -98,7 +98,7 @@ def save(
       oarlock snapshot save - | gzip > backup.snapshot.gz     # bash: set -o pipefail
     """
     if peer:
-        if _is_on_command_line(context, "endpoint"):
+        if is_on_command_line(context, "endpoint"):
             raise CommandError("--peer and --endpoint cannot be combined: give only one of them", USAGE)
         if token_file is None:
             raise CommandError("--peer requires the cluster token: give its file with --token-file", USAGE)
@@ -108,7 +108,7 @@ def save(
             path = "/admin/snapshot" + ("?fresh=false" if last else "")
             size, index = _fetch(http, admin.urls, path, out, admin.check)
     else:
-        if _is_on_command_line(context, "token_file"):
+        if is_on_command_line(context, "token_file"):
             raise CommandError("--token-file applies only to a peer URL: give that URL with --peer", USAGE)
         with connect(endpoint, client_token) as client, checked_download(file, scratch_dir) as out:
             urls, path = client.ordered_urls(), "/v1/snapshot" + ("" if last else "?fresh=true")
@@ -225,11 +225,6 @@ def salvage(
         f"saved {plural(report.content.keys, 'key')} from {origin} to {file}, and verified the backup;"
         f" losses: {len(lost)}"
     )
-
-
-def _is_on_command_line(context: typer.Context, parameter: str) -> bool:
-    source = context.get_parameter_source(parameter)
-    return source is not None and source.name == "COMMANDLINE"
 
 
 def _check_client_port(url: str, response: httpx.Response) -> None:

@@ -5,6 +5,6 @@ token. `recover_cluster` performs the requests that `oarlock.recovery` yields, a
 
 Invariants:
 * A membership change never overwrites a concurrent change. See safety rule 12 (conditional membership changes).
-* A restore and a quorum recovery can be interrupted and run again.
+* The formation of a cluster, a restore and a quorum recovery can be interrupted and run again.
 * A new client token is generated locally, and only its digest is sent, so a lost response loses no secret.
 """

@@ -1,6 +1,4 @@
-"""Implements `oarlock cluster bootstrap --archive`, which restores a point of an archive into all of its members.
-
-The first member is bootstrapped from the point, and rejects writes until the others have joined as voters.
+"""Implements `oarlock cluster bootstrap --archive`, which bootstraps the first member from a point of an archive.
 
 A plan in TMPDIR lets the same command resume. It holds the resolved point, because "10m ago" and the latest point move.
 It belongs to the first member's node ID, so it is never used for a later restore into other or emptied members.
@@ -9,8 +7,7 @@ It belongs to the first member's node ID, so it is never used for a later restor
 from __future__ import annotations
 
 import hashlib
-import uuid
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -27,11 +24,11 @@ from oarlock.cli.backup.archive_access import reading
 from oarlock.cli.backup.backup_file import open_backup
 from oarlock.cli.cluster import bootstrap_from_backup
 from oarlock.cli.cluster.bootstrap_from_backup import RestoreOptions
-from oarlock.cli.cluster.member import add_member
+from oarlock.cli.cluster.formation import Created, FirstMember, not_empty
 from oarlock.cli.output import CommandError, print_note
 from oarlock.cli.private_directory import private_directory
 from oarlock.errors import CallError
-from oarlock.wire.admin_models import BootstrapResponse, State, StatusResponse
+from oarlock.wire.admin_models import BootstrapResponse
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,65 +41,29 @@ class ArchivePoint:
 
 
 class _Plan(msgspec.Struct):
-    request_id: str
     target: Target
     timeline: str | None
     restore: dict[str, Any] | None = None  # the parameters of the last bootstrap request that may have been sent
     advice: list[str] = []
 
 
-def restore_cluster(
-    admin: AdminClient, urls: Sequence[str], point: ArchivePoint, body: dict[str, Any], options: RestoreOptions
-) -> tuple[BootstrapResponse, list[str]]:
-    """Returns the first member's response, and what the user must still do. Raises CallError.
-
-    `body` is the bootstrap request, whose `request_id` may be None.
-    """
-    members = _read_statuses(admin, urls)
-    first = members[urls[0]]
-    key = ascii((first.node_id, point.url, point.spelling, point.timeline, body, options))
+def restore_point(
+    admin: AdminClient, point: ArchivePoint, options: RestoreOptions, first: FirstMember, body: dict[str, Any]
+) -> Created:
+    """Sends the bootstrap request `body` with the data of the point. Raises CallError."""
+    key = ascii((first.status.node_id, point.url, point.spelling, point.timeline, body, options))
     path = private_directory("restore") / f"{hashlib.sha256(key.encode()).hexdigest()[:32]}.json"
     plan = _load(path)
-    if first.state is State.IDLE or plan is None or plan.restore is None:
-        _check_members(members, None)
+    if first.status.cluster_id is not None and (plan is None or plan.restore is None):
+        raise not_empty(first.url, first.status)
     if plan is None:
-        plan = _Plan(body["request_id"] or str(uuid.uuid4()), point.target, point.timeline)
+        plan = _Plan(point.target, point.timeline)
     else:
         print_note(f"resuming the restore of {plan.target}, which an earlier run has chosen and saved in {path}")
-    body = body | {"request_id": plan.request_id}
-    response = _repeat_request(admin, urls[0], body, plan) or _bootstrap(
-        admin, urls[0], point, body, options, plan, path
+    response = _repeat_request(admin, first.url, body, plan) or _bootstrap(
+        admin, first.url, point, body, options, plan, path
     )
-    _check_members(members, response.cluster_id)
-    for number, url in enumerate(urls[1:], 2):
-        print_note(f"adding member {number} of {len(urls)}, which copies the data")
-        try:
-            add_member(admin, url, as_learner=False, advice="run the same command again to resume the restore")
-        except CallError:
-            print_note("the data is restored, but the cluster rejects writes until every member has joined")
-            raise
     return response, plan.advice
-
-
-def _read_statuses(admin: AdminClient, urls: Sequence[str]) -> dict[str, StatusResponse]:
-    members = {url: admin.status(url) for url in urls}
-    if len({status.node_id for status in members.values()}) < len(urls):
-        raise CommandError("two of the peer URLs lead to the same member: give each member once")
-    return members
-
-
-def _check_members(members: dict[str, StatusResponse], cluster_id: str | None) -> None:
-    """Raises CommandError unless every member is Idle, or belongs to the cluster that this restore has created."""
-    for url, status in members.items():
-        if status.cluster_id not in (None, cluster_id):
-            raise CommandError(
-                f"{url} already belongs to the cluster {status.cluster_id}. To resume an interrupted restore, repeat"
-                " exactly its command, with the same host, user and TMPDIR. A new restore needs members with empty data"
-                " directories",
-                reason="other_cluster",
-            )
-        if status.cluster_id is None and status.state is not State.IDLE:
-            raise CommandError(f"{url} is {status.state}, but a restore needs Idle members. {status.reason}")
 
 
 def _repeat_request(admin: AdminClient, url: str, body: dict[str, Any], plan: _Plan) -> BootstrapResponse | None:

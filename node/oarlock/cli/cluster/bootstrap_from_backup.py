@@ -21,6 +21,12 @@ from oarlock.cluster.revision_jump import DEFAULT_JUMP, EXTRACTED_NEEDS_JUMP, Re
 from oarlock.errors import CallError
 from oarlock.wire.admin_models import BootstrapResponse, RestoreModel, State, StatusResponse
 
+NOT_EMPTY_CODES = ("already_bootstrapped", "not_idle")
+EMBEDDED_ADVICE = (
+    "An embedded member creates or joins a cluster when it starts. To restore a backup, start every member with an"
+    " empty data directory and `Member(..., bootstrap=False)`"
+)
+
 
 class RestoreOptions(NamedTuple):
     prefix: str
@@ -72,13 +78,10 @@ def request(admin: AdminClient, url: str, body: dict[str, Any], restore: dict[st
     try:
         return admin.post(url, "/admin/bootstrap", {**body, "restore": restore}, BootstrapResponse, what=description)
     except CallError as e:
-        if e.problem.get("code") not in ("already_bootstrapped", "not_idle") or not _is_embedded(admin, url):
+        status = admin.try_status(url) if e.problem.get("code") in NOT_EMPTY_CODES else None
+        if status is None or not is_embedded(status):
             raise
-        text = (
-            f"{e} An embedded member creates or joins a cluster when it starts. To restore a backup, start every member"
-            " with an empty data directory and `Member(..., bootstrap=False)`"
-        )
-        raise CallError(text, reason=e.reason, problem=e.problem) from None
+        raise CallError(f"{e} {EMBEDDED_ADVICE}", reason=e.reason, problem=e.problem) from None
 
 
 def check_result(response: BootstrapResponse, backup: BackupFile, options: RestoreOptions) -> None:
@@ -174,8 +177,8 @@ def _missing_tokens_note(*, has_users: bool) -> str:
 def _send(admin: AdminClient, url: str, backup: BackupFile) -> None:
     """Uploads the backup if the member is Idle.
 
-    If the member is not Idle, an earlier attempt may already have restored the backup. The response to the bootstrap
-    request will show whether it did.
+    If the member is not Idle, an earlier or concurrent attempt may already have restored the backup. The response to
+    the bootstrap request will show whether it did.
     """
     while (status := admin.status(url)).state is State.IDLE:
         try:
@@ -189,16 +192,15 @@ def _send(admin: AdminClient, url: str, backup: BackupFile) -> None:
         if problem_of(response)["code"] == "no_such_route":
             raise _too_old_error(url, status)
         check_port(url, response, admin=True)
-        if response.status_code == 200:
+        if response.status_code == 200 or problem_of(response)["code"] == "not_idle":
             return
         if not problem_of(response).get("retryable") or not admin.pause():
             raise call_error(response, write=True, url=url)
 
 
-def _is_embedded(admin: AdminClient, url: str) -> bool:
+def is_embedded(status: StatusResponse) -> bool:
     """Returns True if the member is embedded in a user's application. Such a member has no separate client port."""
-    status = admin.try_status(url)
-    return status is not None and status.client_url == status.peer_url
+    return status.client_url == status.peer_url
 
 
 def _too_old_error(url: str, status: StatusResponse) -> CommandError:

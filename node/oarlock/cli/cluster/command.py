@@ -21,10 +21,11 @@ from oarlock.cli.backup.archive_access import (
 from oarlock.cli.backup.backup_file import open_backup
 from oarlock.cli.backup.revision_options import BumpRevisionOption, MinRevisionOption
 from oarlock.cli.cluster import bootstrap_from_backup
-from oarlock.cli.cluster.bootstrap_from_archive import ArchivePoint, restore_cluster
+from oarlock.cli.cluster.bootstrap_from_archive import ArchivePoint, restore_point
 from oarlock.cli.cluster.bootstrap_from_backup import RestoreOptions, verifies_like_this_command
+from oarlock.cli.cluster.formation import Created, form_cluster
 from oarlock.cli.cluster.recover import recover_cluster
-from oarlock.cli.command_base import OutputCommand
+from oarlock.cli.command_base import OutputCommand, is_on_command_line
 from oarlock.cli.connections import connect_admin, split_endpoints
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
@@ -47,6 +48,7 @@ app.command("recover", cls=OutputCommand)(recover_cluster)
 
 @app.command("bootstrap", cls=OutputCommand)
 def bootstrap(
+    context: typer.Context,
     token_file: TokenFileOption,
     peer: Annotated[
         list[str],
@@ -54,7 +56,8 @@ def bootstrap(
             "--peer",
             "-p",
             envvar="OARLOCK_PEERS",
-            help="Peer URL of the Idle member that becomes the first voter. With --archive, list all members.",
+            help="Peer URLs of all members of the new cluster. Repeat the option or separate them with commas. The"
+            " environment variable is accepted only if it names a single member.",
         ),
     ] = DEFAULT_PEERS,
     cluster_id: Annotated[
@@ -62,7 +65,11 @@ def bootstrap(
     ] = "oarlock",
     min_voters: Annotated[
         int,
-        typer.Option(help="Reject writes until the new cluster has grown to this many voters.", min=1, max=MAX_VOTERS),
+        typer.Option(
+            help="Reject writes until the new cluster has this many voters, and at least all listed members.",
+            min=1,
+            max=MAX_VOTERS,
+        ),
     ] = 1,
     request_id: Annotated[
         str | None, typer.Option(help="To safely retry an attempt whose outcome is unknown, give its request ID.")
@@ -101,18 +108,22 @@ def bootstrap(
     timeout: Annotated[
         float | None,
         typer.Option(
-            help="Timeout for the whole command, in seconds.", min=1.0, show_default="30, or a day for a restore"
+            help="Timeout for the whole command, in seconds.",
+            min=1.0,
+            show_default="30, 120 for several members, or a day for a restore",
         ),
     ] = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
     """Create a cluster, optionally from a backup or an archive.
 
-    Run this command once for one member, and then add the other members with `oarlock member add`.
+    List all members with --peer. Each must be running and have an empty data directory. The command bootstraps the
+    member with the lowest node ID, and adds the others. The cluster accepts writes when they have joined. After an
+    interruption, run the same command again to resume. Never run it automatically when the members start, because it
+    would replace a cluster that has lost its disks with an empty one.
 
-    With --archive, the command restores a time, a revision or the latest point, and adds all members itself. The
-    cluster accepts writes when they have joined. After an interruption, the same command resumes the same restore. It
-    needs twice the size of the data in TMPDIR.
+    With --archive, the command restores a time, a revision or the latest point. It needs twice the size of the data in
+    TMPDIR.
 
     With --from, the backup is verified and then restored into the new cluster. If authentication was enabled in the
     backup, it stays enabled. Run `oarlock auth enable` afterward to issue a new administrator token. The new cluster
@@ -123,13 +134,13 @@ def bootstrap(
 
       oarlock cluster bootstrap --token-file token
 
-      oarlock cluster bootstrap -p http://10.0.0.1:2380 --min-voters 3 --token-file token
+      oarlock cluster bootstrap -p http://10.0.0.1:2380,http://10.0.0.2:2380,http://10.0.0.3:2380 --token-file token
 
-      oarlock cluster bootstrap --from backup.snapshot --min-voters 3 --token-file token
+      oarlock cluster bootstrap --from backup.snapshot -p URL1,URL2,URL3 --token-file token
 
       oarlock cluster bootstrap --archive /mnt/archive --time '10m ago' -p URL1,URL2,URL3 --token-file token
 
-      oarlock cluster bootstrap --from etcd.snapshot --keep-revision --min-voters 3 --token-file token
+      oarlock cluster bootstrap --from etcd.snapshot --keep-revision -p URL1,URL2,URL3 --token-file token
     """
     request_id = argument_text(request_id, "--request-id") if request_id else None
     cluster_id, urls = argument_text(cluster_id, "--cluster-id"), split_endpoints(peer)
@@ -138,21 +149,27 @@ def bootstrap(
     if archive is None and (latest or (time, revision, timeline) != (None, None, None)):
         raise CommandError("--latest, --time, --revision and --timeline need an archive: name it with --archive", USAGE)
     _check_options(options, urls, backup, archive)
-    admin = connect_admin(urls[:1], token_file, timeout or (30.0 if backup is None and archive is None else 86_400.0))
+    if len(urls) > 1 and not is_on_command_line(context, "peer"):
+        raise CommandError(
+            "OARLOCK_PEERS names several peers, but the members of a new cluster must be given explicitly: list them"
+            " with --peer",
+            USAGE,
+        )
+    default_seconds = 86_400.0 if backup is not None or archive is not None else 120.0 if len(urls) > 1 else 30.0
+    admin = connect_admin(urls, token_file, timeout or default_seconds)
     min_voters = max(min_voters, len(urls))
-    advice: list[str] = []
     body = {"request_id": request_id, "cluster_id": cluster_id, "min_voters": min_voters}
     if archive is not None:
         target = parse_target(latest=latest, time=time, revision=revision)
         point = ArchivePoint(archive, time or str(target), target, timeline, identity)
-        response, advice = restore_cluster(admin, urls, point, body, options)
+        response, advice = form_cluster(admin, urls, body, partial(restore_point, admin, point, options))
+    elif len(urls) > 1:
+        response, advice = form_cluster(
+            admin, urls, body, lambda first, request: _create(admin, first.url, backup, request, options)
+        )
     else:
         body["request_id"] = request_id or str(uuid.uuid4())
-        if backup is None:
-            what = f"bootstrap (--request-id {body['request_id']})"
-            response = admin.post(urls[0], "/admin/bootstrap", body, BootstrapResponse, what=what)
-        else:
-            response, advice = _restore_backup(admin, urls[0], backup, body, options)
+        response, advice = _create(admin, urls[0], backup, body, options)
     if len(urls) > 1:
         print_note(f"cluster {response.cluster_id} has {len(urls)} voters")
     else:
@@ -170,10 +187,6 @@ def _check_options(options: RestoreOptions, urls: Sequence[str], backup: str | N
     restores = backup is not None or archive is not None
     contradictions = (
         (backup is not None and archive is not None, "give either --from or --archive"),
-        (
-            len(urls) > 1 and archive is None,
-            "several peers were given: use --peer to name only the member to bootstrap",
-        ),
         (len(urls) > MAX_VOTERS, f"a cluster can have at most {MAX_VOTERS} voters: give fewer peers"),
         (
             not restores and (options.prefix or options.keep_tokens),
@@ -198,9 +211,11 @@ def _check_options(options: RestoreOptions, urls: Sequence[str], backup: str | N
             raise CommandError(message, USAGE)
 
 
-def _restore_backup(
-    admin: AdminClient, url: str, name: str, body: dict[str, Any], options: RestoreOptions
-) -> tuple[BootstrapResponse, list[str]]:
+def _create(admin: AdminClient, url: str, name: str | None, body: dict[str, Any], options: RestoreOptions) -> Created:
+    """Bootstraps one member, with the backup `name` if there is one."""
+    if name is None:
+        what = f"bootstrap (--request-id {body['request_id']})"
+        return admin.post(url, "/admin/bootstrap", body, BootstrapResponse, what=what), []
     verifies = partial(verifies_like_this_command, admin, url)
     with open_backup(name, options.prefix, with_users=options.keep_tokens, receiver_verifies=verifies) as backup:
         restore = bootstrap_from_backup.upload(admin, url, backup, options)

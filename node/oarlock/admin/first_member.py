@@ -1,0 +1,16 @@
+"""Decides which member creates a new cluster. Embedded members and `oarlock cluster bootstrap` share this rule."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from oarlock.wire.admin_models import StatusResponse
+
+
+def member_to_bootstrap(urls: Sequence[str], statuses: Mapping[str, StatusResponse]) -> str | None:
+    """Returns the first URL if every listed member has reported that it belongs to no cluster, and otherwise None.
+
+    Callers that use the same order choose the same member, and a member can be bootstrapped only once, so they create
+    one cluster. A member that has not responded may hold the data of an existing cluster.
+    """
+    return urls[0] if all(url in statuses and statuses[url].cluster_id is None for url in urls) else None
