@@ -266,7 +266,10 @@ TIERS = (
     Tier(
         name="unit-3.13",
         minutes=1,
-        paths=("tests/golden", "tests/unit/codec", "tests/unit/typed", "tests/unit/test_private_names.py"),
+        paths=(
+            *("tests/golden", "tests/unit/codec", "tests/unit/typed", "tests/unit/test_private_names.py"),
+            "tests/unit/service/machines/test_slow_queries.py",
+        ),
         long_paths=("tests/golden", "tests/unit"),
         options=PARALLEL,
         command=pytest_313,

@@ -3,6 +3,7 @@
 The service passes a `QueryJob` to `QueryRunner.submit` on the event loop. `WaitingJobs` selects the next batch, and
 `QueryThreads` runs it while the event loop waits briefly. A batch that takes longer continues in the background, where
 `Preemption` pauses it regularly, because a thread that only computes would take the GIL from the event loop.
+After the time limit, `AbortPoints` chooses where the query gets its exception.
 
 Invariants:
 * A query reads one transaction, which starts after the query was submitted.

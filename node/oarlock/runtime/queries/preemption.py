@@ -9,7 +9,6 @@ A request can be missed, so the caller must repeat it until it has had its effec
 
 from __future__ import annotations
 
-import dis
 import functools
 import sys
 import threading
@@ -19,30 +18,10 @@ from traceback import walk_stack
 from types import CodeType, FrameType
 
 
-def is_repeating(frame: FrameType) -> bool:
-    """Returns True at the jump of a loop, or at the start of a recursive call. Any endless code reaches such a point.
-
-    An exception at an arbitrary point could skip the end of a `with` block, and leave a lock held.
-    """
-    code = frame.f_code
-    loops, start = _offsets(code)
-    if frame.f_lasti == start and frame.f_back is not None:
-        return any(caller.f_code is code for caller, _ in walk_stack(frame.f_back))
-    return frame.f_lasti in loops
-
-
-@functools.lru_cache(256)
-def _offsets(code: CodeType) -> tuple[set[int], int]:
-    """Returns the bytecode offsets of both ends of each backward jump, and the offset at which the code starts."""
-    instructions = list(dis.get_instructions(code))
-    loops = {end for one in instructions if "JUMP_BACKWARD" in one.opname for end in (one.offset, one.argval)}
-    return loops, next((one.offset for one in instructions if one.opname == "RESUME"), 0)
-
-
 class Preemption:
     """Create this object in the target thread.
 
-    `callback` receives the interrupted frame, and may raise. If it returns True, it is called again at the next event.
+    `callback` receives the interrupted frame. If it raises or returns True, it is called again at the next event.
     """
 
     def __init__(self, callback: Callable[[FrameType], bool]) -> None:
@@ -52,21 +31,25 @@ class Preemption:
         """Any thread may call this method, but the target thread must not end during the call."""
         self._hook.install()
 
+    def step(self, frame: FrameType) -> None:
+        """Makes every instruction of `frame` and its caller an event. Only the callback may call this method."""
+        self._hook.step(frame)
+        if frame.f_back is not None:
+            self._hook.step(frame.f_back)
+
     def cancel(self) -> None:
         """Only the target thread may call this method."""
         self._hook.remove()
 
     def _on_event(self, frame: FrameType) -> None:
-        repeats = False
-        try:
-            repeats = self._callback(frame)
-        finally:
-            if not repeats:
-                self.cancel()
+        if not self._callback(frame):
+            self.cancel()
 
 
 if sys.version_info >= (3, 12):
-    _EVENTS = [getattr(sys.monitoring.events, name) for name in ("JUMP", "PY_START", "PY_RETURN", "PY_YIELD")]
+    _events = sys.monitoring.events
+    _EVENTS = (_events.JUMP, _events.PY_START, _events.PY_RETURN, _events.PY_YIELD)
+    _STEP_EVENTS = (_events.INSTRUCTION, _events.PY_START)  # An exception in a jump event can miss its handler.
     _TOOL_IDS = (4, 3, 5, 2)  # Python assigns no purpose to the first two.
     _hooks: dict[int, _Hook] = {}  # the installed hooks, by thread ID
     _lock = threading.RLock()
@@ -77,34 +60,56 @@ if sys.version_info >= (3, 12):
         def __init__(self, on_event: Callable[[FrameType], None]) -> None:
             self.on_event, self._thread_id = on_event, threading.get_ident()
             self.codes: dict[int, CodeType] = {}  # by identity
+            self.is_stepping = False
 
         def install(self) -> None:
             with _lock:
                 if (tool := _tool_id()) is not None and (top := sys._current_frames().get(self._thread_id)):
                     _hooks[self._thread_id] = self
                     for frame, _ in walk_stack(top):
-                        if id(code := frame.f_code) not in self.codes and frame.f_globals is not globals():
-                            self.codes[id(code)] = code
-                            sys.monitoring.set_local_events(tool, code, sum(_EVENTS))
+                        self._monitor(tool, frame)
+
+        def step(self, frame: FrameType) -> None:
+            if self.is_stepping and id(frame.f_code) in self.codes:
+                return
+            with _lock:
+                if (tool := _tool_id()) is not None:
+                    if not self.is_stepping:
+                        self.is_stepping = True
+                        for code in self.codes.values():
+                            _select_events(tool, code)
+                    self._monitor(tool, frame)
 
         def remove(self) -> None:
             with _lock:
                 if _hooks.pop(self._thread_id, None) and (tool := _tool_id()) is not None:
-                    for key, code in self.codes.items():
-                        if not any(key in other.codes for other in _hooks.values()):
-                            sys.monitoring.set_local_events(tool, code, 0)
+                    for code in self.codes.values():
+                        _select_events(tool, code)
                     self.codes.clear()
+
+        def _monitor(self, tool: int, frame: FrameType) -> None:
+            if id(code := frame.f_code) not in self.codes and frame.f_globals is not globals():
+                self.codes[id(code)] = code
+                _select_events(tool, code)
+
+    def _select_events(tool: int, code: CodeType) -> None:
+        """All threads that run a function share its events."""
+        hooks = [hook for hook in _hooks.values() if id(code) in hook.codes]
+        events = _STEP_EVENTS if any(hook.is_stepping for hook in hooks) else _EVENTS
+        sys.monitoring.set_local_events(tool, code, sum(events) if hooks else 0)
 
     def _dispatch(*_: object) -> None:
         if hook := _hooks.get(threading.get_ident()):
-            hook.on_event(sys._getframe(1))
+            frame = sys._getframe(1)
+            if not hook.is_stepping or id(frame.f_code) in hook.codes:  # The event may be meant for another thread.
+                hook.on_event(frame)
 
     @functools.cache
     def _tool_id() -> int | None:
         for tool in _TOOL_IDS:
             with suppress(ValueError):  # Another tool has this ID.
                 sys.monitoring.use_tool_id(tool, "oarlock")
-                for event in _EVENTS:
+                for event in {*_EVENTS, *_STEP_EVENTS}:
                     sys.monitoring.register_callback(tool, event, _dispatch)
                 return tool
         return None
@@ -121,6 +126,9 @@ else:
         def install(self) -> None:
             with suppress(RuntimeError):  # Another thread may be setting a trace function.
                 self._trace(self)
+
+        def step(self, frame: FrameType) -> None:
+            frame.f_trace_opcodes = True
 
         def remove(self) -> None:
             with suppress(RuntimeError):

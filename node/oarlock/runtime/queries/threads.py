@@ -25,8 +25,9 @@ from typing import Any, Final
 
 from oarlock.machine import interruption
 from oarlock.runtime.errors import thread_failure_as_os_error
+from oarlock.runtime.queries.abort_points import AbortPoints
 from oarlock.runtime.queries.jobs import Batch, QueryJob
-from oarlock.runtime.queries.preemption import Preemption, is_repeating
+from oarlock.runtime.queries.preemption import Preemption
 
 INLINE_SECONDS: Final = 0.005
 TURN_SECONDS: Final = 0.003
@@ -58,7 +59,8 @@ class QueryThread(threading.Thread):
         self._on_done, self._on_pause = on_done, on_pause
         self._turns: queue.SimpleQueue[None] = queue.SimpleQueue()
         self._is_in_query = False
-        self._turn_ends_at = self._cpu_before_turn = 0.0
+        self._abort_points = AbortPoints()
+        self._turn_ends_at = self._cpu_before_turn = self._paused_seconds = 0.0
 
     def run(self) -> None:
         self._preemption = Preemption(self._on_preempted)
@@ -85,6 +87,9 @@ class QueryThread(threading.Thread):
         try:
             self._is_in_query = True
             return job.context.run(job.work, prepared)
+        except QueryInterrupted as error:
+            traceback.clear_frames(error.__traceback__)  # This closes the query's generators, which may hold locks.
+            raise
         finally:
             self._is_in_query = False
 
@@ -93,13 +98,16 @@ class QueryThread(threading.Thread):
 
     def _on_preempted(self, frame: FrameType) -> bool:
         if not self._is_in_query:
-            return False
+            return self.is_aborted
         if frame.f_globals is globals() or self._reader_lock.locked():
             return True
         self._check_turn()
-        if self.is_aborted and is_repeating(frame):
+        if not self.is_aborted:
+            return False
+        self._preemption.step(frame)
+        if self._abort_points.is_due(frame, time.perf_counter() - self._paused_seconds):
             raise QueryInterrupted
-        return self.is_aborted
+        return True
 
     def _on_read(self) -> None:
         """A query that reads often pauses itself before the pacer can preempt it, so it must also abort itself."""
@@ -114,8 +122,10 @@ class QueryThread(threading.Thread):
         if time.thread_time() - self._cpu_before_turn >= MIN_CPU_SECONDS:
             try:
                 self._is_in_query, self.is_paused = False, True
+                paused_at = time.perf_counter()
                 self._on_pause()
                 self._turns.get()
+                self._paused_seconds += time.perf_counter() - paused_at
                 self._start_turn(TURN_SECONDS)
             finally:
                 self._is_in_query = True
@@ -153,7 +163,7 @@ class QueryThreads:
         return False
 
     def abort(self, batch: Batch) -> str:
-        """Interrupts a slow batch in its next read, loop or recursion, and returns its innermost frames as text."""
+        """Interrupts a slow batch in its next read or lasting repetition, and returns its innermost frames as text."""
         with self._lock:
             if (thread := self._slow.get(batch)) is None:
                 return ""

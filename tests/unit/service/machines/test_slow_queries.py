@@ -13,12 +13,14 @@ import pytest
 import pytest_asyncio
 from structlog.testing import capture_logs
 from tests.support import slow_queries
+from tests.support.endless_code import ENDLESS
 from tests.support.in_process_member import install, running_member
 from tests.support.live_board import LiveBoard, Recorder
 from tests.support.slow_queries import Control, Reports
 from tests.support.waiting import async_wait_until
 
 from oarlock.runtime.queries.jobs import Group, Outcome, QueryJob
+from oarlock.runtime.queries.threads import QueryInterrupted
 from oarlock.runtime.queries.waiting import MAX_GROUP_THREADS, MAX_THREADS, WaitingJobs, may_start
 from oarlock.service.auth import ANONYMOUS
 from oarlock.typed import TypedMachine
@@ -105,6 +107,24 @@ async def test_endless_queries_are_paused_and_then_interrupted(bench: Bench, kin
     bench.expire()
     assert {response.json()["code"] for response in await asyncio.gather(*requests)} == {"query_timeout"}
     await bench.ended()
+    assert not bench.control.lock.locked()
+
+
+@pytest.mark.parametrize("name", ENDLESS)
+async def test_aborted_query_ends_and_cleans_up(bench: Bench, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    monkeypatch.setattr("oarlock.runtime.queries.abort_points.GRACE_SECONDS", 0.05)
+
+    def work(_: object) -> None:
+        bench.control.started.append(threading.current_thread())
+        ENDLESS[name](bench.control.lock)
+
+    outcomes: list[Outcome] = []
+    bench.node.queries.submit(QueryJob(Group("ann", name), id, work, outcomes.append))
+    await bench.started()
+    (batch,) = bench.node.queries._slow
+    bench.expire()
+    await bench.ended()
+    assert (outcomes[0].error.code, type(batch.outcomes[0].error)) == ("query_timeout", QueryInterrupted)
     assert not bench.control.lock.locked()
 
 
