@@ -6,6 +6,7 @@ As a program, it archives histories with the sources on PYTHONPATH, which may be
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import random
 import sys
 from contextlib import ExitStack, closing
@@ -19,7 +20,7 @@ from tests.support.state_machine_driver import WALL_MS, Driver
 
 from oarlock.archive.objects import create_object, load_catalog
 from oarlock.archive.writing import follower, maintenance, state
-from oarlock.archive.writing.members import Members
+from oarlock.archive.writing.members import Download, Members
 from oarlock.archive.writing.pack_base import pack_base
 from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.archive.writing.spool import Spool
@@ -113,7 +114,7 @@ class Cluster(Members):
 
     async def download(self, url, timeline, path):
         self.driver.environment.copy_to(path)
-        return self.clock_ms("archiver")
+        return Download(self.clock_ms("archiver"), hashlib.sha256(path.read_bytes()).hexdigest())
 
 
 async def run_inline(function, *arguments, **options):

@@ -6,6 +6,7 @@ The real archiver runs in virtual time against a directory and a real state. Eac
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import random
 import re
 import shutil
@@ -30,7 +31,7 @@ from oarlock.archive.reading.extract import extract
 from oarlock.archive.reading.reader import Reporter, open_archive
 from oarlock.archive.reading.targets import LATEST, Target
 from oarlock.archive.writing import archiver, follower, maintenance, state
-from oarlock.archive.writing.members import Members
+from oarlock.archive.writing.members import Download, Members
 from oarlock.archive.writing.pack_base import pack_base
 from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.base import system
@@ -74,7 +75,7 @@ class World(Members):
 
     async def download(self, url, timeline, path):
         self.driver.environment.copy_to(path)
-        return self.now_ms
+        return Download(self.now_ms, hashlib.sha256(path.read_bytes()).hexdigest())
 
     async def write(self, count: int = 2) -> None:
         for _ in range(count):

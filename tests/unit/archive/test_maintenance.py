@@ -11,7 +11,7 @@ import pytest
 from oarlock.archive.formats import compress
 from oarlock.archive.names import BaseName, ChunkName
 from oarlock.archive.writing import maintenance
-from oarlock.archive.writing.members import Members
+from oarlock.archive.writing.members import Download, Members
 from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.archive.writing.state import ArchiverState, now_ms
 from oarlock.errors import CallError
@@ -35,12 +35,14 @@ class Scene(Members):
     async def page(self, url, after=None):
         return SimpleNamespace(is_confirmed=self.has_quorum, is_leader=True, wall_ms=self.wall_ms)
 
+    announced_digest = DIGEST
+
     async def download(self, url, timeline, path):
         self.downloads += 1
         if self.downloads_fail:
             raise CallError("the download failed")
         path.write_bytes(CONTENT)
-        return now_ms()
+        return Download(now_ms(), self.announced_digest)
 
     def store(self, timeline, name):
         path = self.root / timeline / name.path
@@ -142,3 +144,12 @@ async def test_an_outage_that_interrupts_a_base_does_not_lengthen_the_pauses(sce
     await until(lambda: scene.downloads)
     scene.has_quorum = False
     await until(lambda: scene.state.failures > 20)  # Doubling pauses would take 17 minutes.
+
+
+async def test_download_that_differs_from_the_members_digest_is_not_stored(scene):
+    scene.announced_digest = "f" * 64
+    scene.maintenance.on_uploaded(*scene.chunk())
+    await until(lambda: scene.downloads > 1)
+    assert not list(scene.root.glob("main/base/*"))
+    scene.announced_digest = DIGEST + "f" * 32
+    await until(lambda: list(scene.root.glob("main/base/*")))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -63,12 +64,20 @@ async def prepare_base(url: str, path: Path, time_ms: int, recipients: tuple[str
 async def store_base(store: BackupStore, timeline: str, base: BaseName, path: Path, key: str) -> None:
     """Uploads a base and reads it back. It can be called again after a StoreError. `key` is a fingerprint."""
     local, (directory, name) = Folder(path.parent, str(path.parent)), locate(store, f"{timeline}/{base.path}")
-    digest = await compute_digest(local, path.name, base.size, hashlib.sha256())
     if base.encrypted:
+        digest = await compute_digest(local, path.name, base.size, hashlib.sha256())
         await create_object(store, f"{timeline}/{Receipt(base.size, digest, key).path_for(base)}", b"")
     if await directory.size(name) is None:
         await directory.write(name, local.read(path.name, base.size), base.size)
-    is_complete = await directory.size(name) == base.size
-    if not is_complete or await compute_digest(directory, name, base.size, hashlib.sha256()) != digest:
+    if await directory.size(name) != base.size or not await _equals_file(directory.read(name, base.size), path):
         await directory.delete(name)
         raise StoreError(f"{directory.location}/{name} does not match the data that was written")
+
+
+async def _equals_file(parts: AsyncIterator[bytes], path: Path) -> bool:
+    """Compares the bytes, which is several times faster than hashing them."""
+    with await asyncio.to_thread(path.open, "rb") as file:
+        async for part in parts:
+            if await asyncio.to_thread(file.read, len(part)) != part:
+                return False
+        return not await asyncio.to_thread(file.read, 1)

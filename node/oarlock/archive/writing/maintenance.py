@@ -266,9 +266,12 @@ class Maintenance:
         request, cleanup = self._request if self._is_base_requested() else self._served_request, ExitStack()
         try:
             path = await asyncio.to_thread(cleanup.enter_context, scratch_directory(self._scratch)) / "base"
-            time_ms = min(await self._members.download(url, timeline, path), self._state.steady_ms())
+            download = await self._members.download(url, timeline, path)
+            time_ms = min(download.time_ms, self._state.steady_ms())
             time_ms = max(archived_ms, await limit_to_member_clocks(self._members, time_ms))
             base = await prepare_base(url, path, time_ms, self._settings.recipients)
+            if not download.digest.startswith(base.digest):  # The name's digest covers the same bytes.
+                raise ArchiveError(f"the backup from {url} does not match its digest")
             await self._wait_for_log(base.time_ms)
             if timeline != self._state.timeline:
                 raise ArchiveError("the timeline changed while a base was taken")

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import hashlib
+import re
 import shutil
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import NamedTuple
 from urllib.parse import unquote
 
 import httpx
@@ -32,6 +33,11 @@ from oarlock.version import __version__
 
 PAGE_SECONDS = 3.0
 PIECE_BYTES = 1 << 20
+
+
+class Download(NamedTuple):
+    time_ms: int  # a time at which the backup existed
+    digest: str  # the SHA-256 digest that the member announced, in hexadecimal
 
 
 class Members:
@@ -63,12 +69,12 @@ class Members:
             )
         return page
 
-    async def download(self, url: str, timeline: str, path: Path) -> int:
-        """Saves a new backup of the cluster of `timeline`, and returns a time at which it existed. Raises OSError."""
+    async def download(self, url: str, timeline: str, path: Path) -> Download:
+        """Saves a new backup of the cluster of `timeline`. The caller must check its digest. Raises OSError."""
         async with self._get(url, "/admin/status", PAGE_SECONDS) as response:
             state_bytes = msgspec.json.decode(await response.aread())["state_bytes"]
         async with self._get(url, "/admin/snapshot", copy_seconds(state_bytes)) as response:
-            time_ms, digest = now_ms(), hashlib.sha256()
+            time_ms = now_ms()
             if timeline_name(unquote(response.headers.get(CLUSTER_HEADER, ""))) != split_timeline(timeline)[0]:
                 raise CallError(f"{url} belongs to a different cluster than the timeline {timeline}")
             needed = 2 * int(response.headers.get("content-length", 0))
@@ -76,11 +82,11 @@ class Members:
                 raise CallError(f"a base needs {needed} bytes in TMPDIR, but only {free} are free: provide more space")
             with await asyncio.to_thread(path.open, "wb") as file:
                 async for piece in response.aiter_bytes(PIECE_BYTES):
-                    digest.update(piece)
                     await asyncio.to_thread(file.write, piece)
-        if response.headers.get("repr-digest") != f"sha-256=:{base64.b64encode(digest.digest()).decode()}:":
-            raise CallError(f"the backup from {url} does not match its digest")
-        return time_ms
+        digest = re.fullmatch(r"sha-256=:([A-Za-z0-9+/]{43}=):", response.headers.get("repr-digest", ""))
+        if digest is None:
+            raise CallError(f"the backup from {url} has no digest: check that no proxy removes the header Repr-Digest")
+        return Download(time_ms, base64.b64decode(digest[1]).hex())
 
     @asynccontextmanager
     async def _get(self, url: str, path: str, seconds: float) -> AsyncIterator[httpx.Response]:
