@@ -15,7 +15,13 @@ from oarlock.wire.admin_models import ConfigurationModel, Role, State, StatusRes
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.status import Condition, Status
-from oarlock_operator.state.pod_status import find_container_obstacle, find_scheduling_obstacle, split_status
+from oarlock_operator.state.pod_status import (
+    describe_deletion,
+    describe_failing_init_container,
+    find_container_obstacle,
+    find_scheduling_obstacle,
+    split_status,
+)
 from oarlock_operator.state.timing import Timing, slowest_timing, timing_of_pod
 
 EXEC = "pods/exec"  # If this key is in `denied`, no member was queried.
@@ -176,9 +182,11 @@ def explain_pod_absence(pod: ReadOnlyManifest | None) -> str:
         return "the Pod does not exist"
     status, _ = split_status(pod.get("status", {}))
     if pod["metadata"].get("deletionTimestamp"):
-        return "the Pod is being deleted"
+        return describe_deletion(pod).replace("its Pod", "the Pod", 1)
     if status.get("phase") == "Failed":
         return ": ".join(filter(None, (status.get("reason", "Failed"), status.get("message", ""))))
+    if clause := describe_failing_init_container(status):
+        return clause
     if obstacle := find_scheduling_obstacle(status) or find_container_obstacle(status):
         last = obstacle.last_exit
         suffix = f"; last exit code: {last['exitCode']} {last.get('reason', '')}".rstrip() if last else ""

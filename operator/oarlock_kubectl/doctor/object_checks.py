@@ -13,7 +13,13 @@ from oarlock_kubectl.observed_state import ObservedCluster, explain_pod_absence,
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.label_selectors import selects
-from oarlock_operator.state.pod_status import Crash, find_last_crash, find_member_container, split_status
+from oarlock_operator.state.pod_status import (
+    Crash,
+    find_last_crash,
+    find_member_container,
+    find_scheduling_obstacle,
+    split_status,
+)
 
 SKEW_SECONDS = 30.0  # A Node renews its Lease every 10 s.
 _IMAGE_ERRORS = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
@@ -141,7 +147,7 @@ def check_claims(observed: ObservedCluster) -> Iterator[Finding]:
                 (format_kubectl(observed, f"describe pvc {name}"),),
                 "docs/guides/troubleshooting.md#lost-disks-and-volumes",
             )
-        elif phase in ("Pending", "Lost"):
+        elif phase == "Lost" or (phase == "Pending" and not _waits_for_its_pod(observed, claim)):
             why = (
                 f"The PVC is {phase}, because its storage class has not provisioned a volume"
                 if phase == "Pending"
@@ -155,6 +161,13 @@ def check_claims(observed: ObservedCluster) -> Iterator[Finding]:
                 (inspect_command,),
                 "docs/guides/troubleshooting.md#lost-disks-and-volumes",
             )
+
+
+def _waits_for_its_pod(observed: ObservedCluster, claim: ReadOnlyManifest) -> bool:
+    """Returns whether the PVC's Pod cannot be scheduled for another reason. A volume may be created only afterward."""
+    pod = observed.pod(claim["metadata"]["name"].removeprefix("data-"))
+    obstacle = find_scheduling_obstacle((pod or {}).get("status", {}))
+    return obstacle is not None and not any(word in obstacle.message.lower() for word in ("volume", "storage"))
 
 
 def check_drains(observed: ObservedCluster) -> Iterator[Finding]:

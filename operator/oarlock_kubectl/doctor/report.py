@@ -10,7 +10,7 @@ from oarlock_kubectl.doctor.finding import Finding
 from oarlock_kubectl.doctor.remedies import suggest_remedies
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator.api.archive import ARCHIVING
-from oarlock_operator.api.status import Condition
+from oarlock_operator.api.status import PLANNED_RESTART, Condition
 
 Check = Callable[[ObservedCluster], Iterator[Finding]]
 
@@ -77,6 +77,8 @@ def examine(observed: ObservedCluster) -> list[Finding]:
         for check in (CHECKS_WITHOUT_MEMBERS if _is_hibernated(observed) else CHECKS)
         for finding in check(observed)
     ]
+    if observed.managed and (degraded := observed.condition("Degraded")) and degraded.reason == PLANNED_RESTART:
+        findings = [finding for finding in findings if finding.code not in ("MemberAway", "PodNotRunning")]
     findings += _check_conditions(observed, {finding.code for finding in findings})
     return [*findings, *(finding for check in DEPENDENT_CHECKS for finding in check(observed))]
 

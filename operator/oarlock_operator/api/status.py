@@ -435,6 +435,7 @@ class Status(Model):
 
 # With these reasons, a schedule or a RaftUser is inactive on purpose.
 INTENDED_REASONS = ("Suspended", "ClusterPaused", "ClusterHibernated")
+PLANNED_RESTART = "PlannedRestart"
 AUTH_LEFT_ENABLED = "AuthLeftEnabled"
 AUTH_LEFT_ENABLED_MESSAGE = (
     "Authentication is still enabled, because removing spec.auth does not disable it. Clients still need a token. To "

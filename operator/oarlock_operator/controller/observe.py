@@ -39,6 +39,7 @@ from ..state.observed import (
     Volume,
 )
 from ..state.pod_status import (
+    describe_deletion,
     describe_unready_sidecar,
     explain_not_running,
     find_container_error,
@@ -268,14 +269,17 @@ async def _read_good_template(kube: Kube, cluster: Cluster, live: Manifest | Non
 async def read_surroundings(kube: Kube, world: ObservedState) -> Surroundings | None:
     """Reads warning events, the Pods that use each PVC, and the Nodes that hold the volumes of unreachable members.
 
-    Returns None if all members respond and no PVC is being deleted or replaced. Nodes and PersistentVolumes are
-    cluster-scoped. If the operator cannot read them, the result omits them, and its field `hidden` says why.
+    Returns None if all members respond, no Pod is overdue, and no PVC is being deleted or replaced. Nodes and
+    PersistentVolumes are cluster-scoped. If the operator cannot read them, the result omits them, and its field
+    `hidden` says why.
     """
     replicas = world.live_replicas or 0
     answered = {observation.pod.ordinal for observation in world.observations if observation.status is not None}
     silent = [volume for volume in world.volumes if volume.ordinal < replicas and volume.ordinal not in answered]
-    if len(answered) >= replicas and not any(
-        volume.terminating or needs_new_class(world, volume) for volume in world.volumes
+    if (
+        len(answered) >= replicas
+        and not any(pod.is_overdue(world.now) for pod in world.pods)
+        and not any(volume.terminating or needs_new_class(world, volume) for volume in world.volumes)
     ):
         return None
     # Listing all Pods is expensive, and no volume is replaced while no member responds.
@@ -293,9 +297,11 @@ async def read_surroundings(kube: Kube, world: ObservedState) -> Surroundings | 
 
 
 async def _read_nodes(kube: Kube, world: ObservedState, known: list[KubeNode]) -> tuple[KubeNode, ...]:
-    """Returns the Nodes of the started Pods whose members are unreachable. `known` need not be read again."""
+    """Returns the Nodes of the started Pods that are unreachable or overdue. `known` need not be read again."""
     wanted = {
-        seen.pod.node for seen in world.observations if seen.status is None and seen.pod.node and not seen.pod.why
+        seen.pod.node
+        for seen in world.observations
+        if (seen.status is None or seen.pod.is_overdue(world.now)) and seen.pod.node and not seen.pod.why
     }
     missing = sorted(wanted - {node.name for node in known})
     found = await asyncio.gather(*(kube.list("v1", "Node", "", fields=f"metadata.name={name}") for name in missing))
@@ -303,11 +309,13 @@ async def _read_nodes(kube: Kube, world: ObservedState, known: list[KubeNode]) -
 
 
 async def _read_warnings(kube: Kube, world: ObservedState) -> dict[str, str]:
-    """Returns the warning events that explain missing Pods and unbound PVCs, for example an exceeded quota."""
+    """Returns the warning events that explain missing Pods, unbound PVCs and Pods that cannot mount a volume."""
     cluster = world.cluster
     subjects = [("PersistentVolumeClaim", volume.name) for volume in world.volumes if volume.pending]
     if len(world.pods) < (world.live_replicas or 0):
         subjects.append(("StatefulSet", cluster.name))
+    uids = {pod.name: pod.uid for pod in world.pods if pod.node and not pod.ip and pod.is_overdue(world.now)}
+    subjects += [("Pod", name) for name in uids]
     warnings = {}
     for kind, name in subjects:
         fields = f"type=Warning,involvedObject.kind={kind},involvedObject.name={name}"
@@ -316,6 +324,8 @@ async def _read_warnings(kube: Kube, world: ObservedState) -> dict[str, str]:
         except KubeError as error:
             log.warning("events_not_read", cluster=cluster.name, why=error.why)
             break
+        if kind == "Pod":  # The events of an earlier Pod with this name remain for an hour.
+            events = [event for event in events if event["involvedObject"].get("uid") == uids[name]]
         if last := max(
             events, key=lambda event: str(event.get("lastTimestamp") or event.get("eventTime")), default=None
         ):
@@ -410,7 +420,9 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
     ordinal = names.ordinal_of_pod(cluster_name, meta["name"])
     if ordinal is None:
         return None
-    ready = next((c for c in status.get("conditions", []) if c["type"] == "Ready" and c["status"] == "True"), None)
+    readiness: Manifest = next((c for c in status.get("conditions", []) if c["type"] == "Ready"), {})
+    is_ready, created = readiness.get("status") == "True", parse_timestamp(meta.get("creationTimestamp"))
+    changed = parse_timestamp(readiness.get("lastTransitionTime"))
     member, sidecars = split_status(status)
     crashes = (
         f"{crash.description} in container {name}" for name in sidecars if (crash := find_last_crash(sidecars[name]))
@@ -420,16 +432,20 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
         uid=meta["uid"],
         ordinal=ordinal,
         ip=status.get("podIP", ""),
-        ready=ready is not None,
+        ready=is_ready,
         terminating="deletionTimestamp" in meta,
         revision=meta.get("labels", {}).get("controller-revision-hash", ""),
         why=explain_not_running(member),
         node=raw.get("spec", {}).get("nodeName", ""),
         waiting=find_container_error(status),
-        created=parse_timestamp(meta.get("creationTimestamp")),
+        created=created,
         resource_version=meta.get("resourceVersion", ""),
         labels=meta.get("labels", {}),
-        ready_since=parse_timestamp(ready.get("lastTransitionTime")) if ready is not None else 0.0,
+        ready_since=changed if is_ready else 0.0,
+        unready_since=0.0 if is_ready else changed or created,
+        unready_message=readiness.get("message", ""),
+        deletion_due=parse_timestamp(meta.get("deletionTimestamp")),
+        deletion=describe_deletion(raw) if "deletionTimestamp" in meta else "",
         crash=find_last_crash(member) if "deletionTimestamp" not in meta else None,
         sidecar_crash=next(crashes, ""),
         unready_sidecar=describe_unready_sidecar(status) if "deletionTimestamp" not in meta else "",

@@ -6,7 +6,7 @@ crash is named even if the container is running again, because the failed reques
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 
 from oarlock.cluster import problems
@@ -30,8 +30,12 @@ def explain_unreachable(world: ObservedState, ordinal: int) -> str:
         return ": ".join(filter(None, ("its Pod does not exist yet", claim_warning or warnings.get(cluster, ""))))
     if node := _find_unready_node(world, ordinal):
         return f"its Node {node} is not ready"
-    why = observation.why
-    if (crash := _find_recent_crash(world, observation.pod)) is not None:
+    pod, why = observation.pod, observation.why
+    if pod.terminating and pod.is_overdue(world.now):
+        why = pod.deletion
+    elif pod.name in warnings:
+        why = f"{why}: {warnings[pod.name].rstrip('.')}"
+    if (crash := _find_recent_crash(world, pod)) is not None:
         why = f"it crashed with {crash.description}; now {why}" if why else f"it crashed with {crash.description}"
     return ". ".join(filter(None, (why, claim_warning)))
 
@@ -51,7 +55,7 @@ def explain_absence(world: ObservedState, ordinals: Iterable[int]) -> str:
         if status is None:
             sentences.append(f"{name} is unreachable: {explain_unreachable(world, ordinal)}.")
         elif observation is not None and observation.pod.terminating:
-            sentences.append(f"The Pod {name} is being deleted.")
+            sentences.append(f"{name} is stopping: {observation.pod.deletion or 'its Pod is being deleted'}.")
         elif status.state is not State.LAGGING and status.reason:  # The reason of a lag has a changing number.
             sentences.append(f"{name} is {status.state}: {status.reason.rstrip('.')}.")
         else:
@@ -59,6 +63,29 @@ def explain_absence(world: ObservedState, ordinals: Iterable[int]) -> str:
         if status is not None and observation is not None and _find_recent_crash(world, observation.pod):
             sentences.append(_describe_crash(observation.pod))
         remedies += _list_remedies(world, ordinal)
+    return " ".join((*sentences, *dict.fromkeys(remedies)))
+
+
+def describe_operator_cut_off(world: ObservedState) -> str:
+    """Returns a message if no member responds to the operator, although all of them respond to their kubelets."""
+    seen = world.observations
+    if not seen or not world.token or any(one.status is not None or not one.pod.ready for one in seen):
+        return ""
+    return (
+        "All Pods are Ready, so the cluster may be serving clients, but the operator cannot query any member. "
+        f"{describe_unreachable(world)} If the requests get no response, check that no NetworkPolicy blocks port 2380 "
+        "for the operator."
+    )
+
+
+def describe_unready(world: ObservedState, pods: Sequence[Pod]) -> str:
+    """Explains why these Pods serve no clients although their members respond, and then gives the remedies."""
+    sentences = []
+    for pod in pods:
+        node = _find_unready_node(world, pod.ordinal)
+        why = pod.deletion or pod.unready_sidecar or pod.unready_message.rstrip(".") or "its readiness probe fails"
+        sentences.append(f"{pod.name} is not Ready: {f'its Node {node} is not ready' if node else why}.")
+    remedies = (remedy for pod in pods for remedy in _list_remedies(world, pod.ordinal))
     return " ".join((*sentences, *dict.fromkeys(remedies)))
 
 
@@ -102,7 +129,9 @@ def _find_recent_crash(world: ObservedState, pod: Pod) -> Crash | None:
 def _find_unready_node(world: ObservedState, ordinal: int) -> str:
     """Returns the Node of the member's Pod, or else of its local volume, if that Node is known not to be ready."""
     surroundings, observation, volume = world.surroundings, world.member_at(ordinal), world.volume(ordinal)
-    if surroundings is None or observation is None or observation.status is not None:
+    if surroundings is None or observation is None:
+        return ""
+    if observation.status is not None and not observation.pod.is_overdue(world.now):
         return ""
     hosts = surroundings.hosts.get(volume.disk, ()) if volume is not None else ()
     nodes = [node for node in surroundings.nodes if node.name == observation.pod.node] or hosts

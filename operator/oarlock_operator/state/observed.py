@@ -84,6 +84,9 @@ class Endpoint:
     timing: Timing = DEFAULT_TIMING  # determines the timeouts of the calls
 
 
+RESTART_SECONDS = 60.0  # A planned restart that takes longer is reported as a problem.
+
+
 @dataclass(frozen=True, slots=True)
 class Pod:
     name: str
@@ -100,6 +103,10 @@ class Pod:
     resource_version: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)
     ready_since: float = 0.0  # Unix seconds; meaningful only while the Pod is Ready
+    unready_since: float = 0.0  # Unix seconds; meaningful only while the Pod is not Ready
+    unready_message: str = ""  # why the Pod is not Ready, as reported by Kubernetes
+    deletion_due: float = 0.0  # the end of a terminating Pod's grace period, in Unix seconds
+    deletion: str = ""  # a clause that says what a terminating Pod waits for
     crash: Crash | None = None  # the last crash of the member's container
     sidecar_crash: str = ""  # how another container last crashed, and its name
     unready_sidecar: str = ""  # a clause about another container that keeps the Pod of a ready member unready
@@ -117,6 +124,12 @@ class Pod:
         The Pod's IP address indicates this, because a Pod gets its address only after its volumes are mounted.
         """
         return bool(self.ip) and not self.terminating
+
+    def is_overdue(self, now: float) -> bool:
+        """Returns whether the Pod has been terminating or unready for longer than in an ordinary restart."""
+        if self.terminating:
+            return now - self.deletion_due > RESTART_SECONDS
+        return not self.ready and now - self.unready_since > RESTART_SECONDS
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,7 +194,7 @@ class KubeNode:
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """Kubernetes objects that are fetched only if a member is unreachable or a PVC is being deleted or replaced.
+    """Kubernetes objects that are fetched only if a member is unreachable or unready, or a PVC is deleted or replaced.
 
     If a PersistentVolume is tied to a single Node, `hosts` maps the volume to a one-element tuple with that Node. The
     tuple is empty if the Node was deleted.
@@ -189,9 +202,9 @@ class Surroundings:
 
     hosts: Mapping[str, tuple[KubeNode, ...]] = field(default_factory=dict)
     mounts: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # Pod names, by the PVC that they use
-    warnings: Mapping[str, str] = field(default_factory=dict)  # the last Warning event, by StatefulSet or PVC name
+    warnings: Mapping[str, str] = field(default_factory=dict)  # the last Warning event, by StatefulSet, Pod or PVC name
     hidden: str = ""  # a message that explains which objects could not be read, and the consequence
-    nodes: tuple[KubeNode, ...] = ()  # the Nodes of the Pods whose members are unreachable
+    nodes: tuple[KubeNode, ...] = ()  # the Nodes of the Pods whose members are unreachable or unready
 
 
 @dataclass(frozen=True, slots=True)

@@ -76,10 +76,41 @@ def split_status(status: ReadOnlyManifest) -> tuple[ReadOnlyManifest, dict[str, 
 def describe_unready_sidecar(status: ReadOnlyManifest) -> str:
     """Returns a clause that names an unready sidecar, or an empty string unless the member's container is ready."""
     member, sidecars = split_status(status)
-    for name, sidecar in sidecars.items():
-        if member["containerStatuses"][0].get("ready") and not sidecar["containerStatuses"][0].get("ready"):
+    containers = member.get("containerStatuses", ())
+    if not containers or not containers[0].get("ready"):
+        return ""
+    for name, sidecar in (sidecars | _split_unfinished_init_containers(status)).items():
+        if not sidecar["containerStatuses"][0].get("ready"):
             return ": ".join(filter(None, (f"its container {name} is not ready", find_container_error(sidecar))))
     return ""
+
+
+def _split_unfinished_init_containers(status: ReadOnlyManifest) -> dict[str, ReadOnlyManifest]:
+    """Works like `split_status`. Once the member has started, these containers are native sidecars."""
+    return {
+        container["name"]: {**status, "containerStatuses": [container]}
+        for container in status.get("initContainerStatuses", ())
+        if container.get("state", {}).get("terminated", {}).get("exitCode") != 0
+    }
+
+
+def describe_failing_init_container(status: ReadOnlyManifest) -> str:
+    """Returns a clause that names an init container which keeps the member from starting, or an empty string."""
+    if status.get("phase") != "Pending":
+        return ""
+    for name, container in _split_unfinished_init_containers(status).items():
+        if crash := find_last_crash(container):
+            return f"its init container {name} has failed with {crash.description}"
+        if error := _describe_container_error(container):
+            return f"its init container {name} is waiting: {error}"
+    return ""
+
+
+def describe_deletion(pod: ReadOnlyManifest) -> str:
+    """Returns a clause that says what a terminating Pod waits for."""
+    if finalizers := pod["metadata"].get("finalizers"):
+        return f"its Pod is being deleted, and waits for the finalizers {', '.join(finalizers)}"
+    return "its Pod is being deleted"
 
 
 def find_scheduling_obstacle(status: ReadOnlyManifest) -> StartObstacle | None:
@@ -108,10 +139,20 @@ def find_container_error(status: ReadOnlyManifest) -> str:
     return "ImagePullBackOff" if obstacle.reason == "ErrImagePull" else obstacle.reason
 
 
+def _describe_container_error(status: ReadOnlyManifest) -> str:
+    """Adds Kubernetes' message if it names a cause, such as a missing Secret. That of a back-off keeps changing."""
+    error, obstacle = find_container_error(status), find_container_obstacle(status)
+    return f"{error} ({obstacle.message})" if obstacle is not None and error.startswith("CreateContainer") else error
+
+
 def explain_not_running(status: ReadOnlyManifest) -> str:
     """Returns a clause that explains why a Pod is not running, or an empty string if it is running."""
-    if reason := find_container_error(status):
-        return f"its container is waiting: {reason}"
+    if error := _describe_container_error(status):
+        return f"its container is waiting: {error}"
+    if clause := describe_failing_init_container(status):
+        return clause
+    if status.get("phase") == "Failed" and status.get("reason"):
+        return f"its Pod is Failed: {status['reason']} ({status.get('message', 'no message').strip(' .')})"
     if obstacle := find_scheduling_obstacle(status):
         return f"its Pod is not scheduled: {obstacle.message}"
     return "" if status.get("phase") == "Running" else f"its Pod is {status.get('phase', 'Unknown')}"

@@ -1,7 +1,7 @@
 """Lists the rules of the condition Available. The first rule that applies decides. This module is pure.
 
 The condition is True if the leader has proven its quorum with a barrier (a linearizable read), the cluster accepts
-writes, and a Pod is Ready.
+writes, and its Service exists and has a Ready Pod.
 """
 
 from __future__ import annotations
@@ -13,7 +13,13 @@ from oarlock.wire.admin_models import State
 from oarlock.wire.health_rules import rejects_puts
 
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis, holds_data, iter_statuses
-from ..diagnosis.pod_diagnostics import advise_on_unreachable, describe_unreachable, explain_unreachable
+from ..diagnosis.pod_diagnostics import (
+    advise_on_unreachable,
+    describe_operator_cut_off,
+    describe_unreachable,
+    describe_unready,
+    explain_unreachable,
+)
 from ..planner.actions import Decision, Wait
 from ..planner.children import explain_name_conflicts
 from ..planner.rules import wait_for_detach
@@ -57,7 +63,12 @@ def _with_leader(world: ObservedState, diagnosis: Diagnosis, decision: Decision)
         effect = "The cluster rejects writes, except for deletes. Reads still work."
         return Verdict(False, problems.DISK_FULL.reasons[0], join(effect, describe_full_disks(world, diagnosis)))
     if not any(pod.ready for pod in world.pods):
-        return Verdict(False, "NoReadyPods", f"{leader.pod.name} is the leader, but no Pod is Ready for clients yet.")
+        causes = describe_unready(world, [pod for pod in world.pods if pod.is_overdue(world.now)])
+        summary = f"{leader.pod.name} is the leader, but no Pod is Ready for clients{'' if causes else ' yet'}."
+        return Verdict(False, "NoReadyPods", join(summary, causes))
+    if f"Service/{world.cluster.name}" not in world.children:
+        remedy = "Resume the operator to recreate it." if world.cluster.paused else "The operator tries to recreate it."
+        return Verdict(False, "ServiceMissing", f"Clients cannot connect, because the Service is missing. {remedy}")
     return Verdict(True, "QuorumHealthy", f"{leader.pod.name} is the leader and has a quorum.")
 
 
@@ -73,6 +84,13 @@ def _planner_waits(world: ObservedState, diagnosis: Diagnosis, decision: Decisio
             return Verdict(None, decision.reason, why)
         case _:
             return None
+
+
+def _only_operator_is_cut_off(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Verdict | None:
+    if isinstance(decision, Wait) and decision.reason == "AdminTokenMissing":
+        return None
+    why = describe_operator_cut_off(world)
+    return Verdict(None, "MembersUnreachable", why) if why else None
 
 
 def _only_corrupt_data(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Verdict | None:
@@ -106,6 +124,7 @@ RULES: tuple[Rule, ...] = (
     _hibernated,
     _copied_or_restored,
     _with_leader,
+    _only_operator_is_cut_off,
     _planner_waits,
     _only_corrupt_data,
     _without_leader,

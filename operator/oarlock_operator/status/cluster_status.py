@@ -89,7 +89,7 @@ def build_status(
         selector=",".join(f"{key}={value}" for key, value in names.selector(cluster.name).items()),
         # If no member responds, the membership is unknown. Keep the last value, because `kubectl scale` reads it.
         replicas=len(configuration.voters) if configuration is not None else cluster.status.replicas,
-        ready_replicas=sum(pod.ready for pod in world.pods),
+        ready_replicas=sum(pod.ready and not pod.terminating for pod in world.pods),
         version=min(versions, key=_version_key, default=cluster.status.version),
         cluster_version=(leading or cluster.status).cluster_version or None,
         held_cluster_version=(leading or cluster.status).held_cluster_version or None,

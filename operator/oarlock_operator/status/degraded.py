@@ -15,16 +15,22 @@ from oarlock.wire.health_rules import examine_duplicates, examine_machine
 
 from .. import names
 from ..api.archive import HARMLESS_REASONS
-from ..api.status import AUTH_LEFT_ENABLED, AUTH_LEFT_ENABLED_MESSAGE
+from ..api.status import AUTH_LEFT_ENABLED, AUTH_LEFT_ENABLED_MESSAGE, PLANNED_RESTART
 from ..diagnosis import auth_left_enabled, client_ca, kept_image, snapshots
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis, holds_data, iter_statuses, list_blocked_claims, list_diverged
-from ..diagnosis.pod_diagnostics import describe_crashes, describe_unreachable, explain_absence
+from ..diagnosis.pod_diagnostics import (
+    describe_crashes,
+    describe_operator_cut_off,
+    describe_unreachable,
+    describe_unready,
+    explain_absence,
+)
 from ..diagnosis.storage_class import describe_progress, has_different_class
 from ..planner import certificates, pod_templates
 from ..planner.rules import divergence, wait_for_detach
 from ..planner.rules.volume_replacement import find_obstacle
 from ..resources.pvc import explain_too_small, is_shrink_requested, read_requested_class
-from ..state.observed import ObservedState, voters_of
+from ..state.observed import RESTART_SECONDS, ObservedState, voters_of
 from .verdicts import (
     HIBERNATED,
     Verdict,
@@ -76,6 +82,8 @@ def _no_member_responds(world: ObservedState, diagnosis: Diagnosis) -> Verdict |
         return certificate
     if not holds_data(world):
         return None
+    if why := describe_operator_cut_off(world):
+        return Verdict(True, "MembersUnreachable", why)
     summary = "No member that has the cluster's data is responding."
     return Verdict(True, "NoLeader", join(summary, describe_unreachable(world)))
 
@@ -111,7 +119,9 @@ def _no_leader(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
 
 
 def _members_unhealthy(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
-    """A voter that is absent only because its disk is full is left to the rule for that cause."""
+    """A voter that is absent only because of a full disk or a planned restart is left to the rule for that cause."""
+    if _find_planned_restart(world, diagnosis):
+        return None
     voters = _voters(diagnosis)
     absent = sorted(voters - diagnosis.participating)
     if not set(absent) - {symptom.member for symptom in list_storage_symptoms(world, problems.DISK_FULL)}:
@@ -184,6 +194,13 @@ def _sidecar_not_ready(world: ObservedState, diagnosis: Diagnosis) -> Verdict | 
     return Verdict(True, "SidecarNotReady", join(*unready, effect)) if unready else None
 
 
+def _pods_not_ready(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
+    ordinals = set(map(world.ordinal, _voters(diagnosis)))
+    pods = [pod for pod in world.pods if pod.ordinal in ordinals and pod.is_overdue(world.now)]
+    effect = "The Service sends no clients to an unready Pod."
+    return Verdict(True, "PodsNotReady", join(describe_unready(world, pods), effect)) if pods else None
+
+
 def _shared_node(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
     return Verdict(True, "SharedNode", why) if (why := _explain_shared_node(world, _voters(diagnosis))) else None
 
@@ -244,6 +261,29 @@ def _storage_class_kept(world: ObservedState, diagnosis: Diagnosis) -> Verdict |
     return Verdict(True, "StorageClassKept", why) if (why := _explain_class_kept(world, diagnosis)) else None
 
 
+def _planned_restart(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
+    if not (name := _find_planned_restart(world, diagnosis)):
+        return None
+    summary = f"{name} is restarting for a rolling update."
+    return Verdict(False, PLANNED_RESTART, join(summary, _describe_tolerance(_voters(diagnosis), diagnosis)))
+
+
+def _find_planned_restart(world: ObservedState, diagnosis: Diagnosis) -> str:
+    """Returns the Pod of the only absent voter, if a rolling update is replacing it without an error or a delay."""
+    operation, absent = world.cluster.status.operation, sorted(_voters(diagnosis) - diagnosis.participating)
+    leading = diagnosis.leader.status if diagnosis.leader is not None else None
+    if operation is None or operation.type != "RollingUpdate" or len(absent) != 1 or leading is None:
+        return ""
+    peer = leading.peers.get(absent[0])
+    if peer is None or peer.contact_age_seconds is None or peer.contact_age_seconds > RESTART_SECONDS:
+        return ""
+    name = names.member_name(absent[0])
+    pod = next((pod for pod in world.pods if pod.name == name), None)
+    if pod is None or pod.terminating:
+        return name if pod is None or not pod.is_overdue(world.now) else ""
+    return name if world.now - pod.created <= RESTART_SECONDS and not pod.waiting and pod.crash is None else ""
+
+
 def _healthy(world: ObservedState, diagnosis: Diagnosis) -> Verdict:
     """The members are healthy. The reason is `AllHealthy` only if nothing else deserves attention either."""
     voters, archive = len(_voters(diagnosis)), world.archiver.report if world.archiver is not None else None
@@ -277,6 +317,7 @@ RULES: tuple[Rule, ...] = (
     migration_failed,
     _members_restarted,
     _sidecar_not_ready,
+    _pods_not_ready,
     _volumes_growing,
     _shared_node,
     _cannot_shrink_volumes,
@@ -286,6 +327,7 @@ RULES: tuple[Rule, ...] = (
     _rolled_back,
     _storage_class_kept,
     _machine_problem,
+    _planned_restart,
     _healthy,
 )
 

@@ -257,6 +257,10 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
                 for _, other in sim.running()
                 if other.node_id in group.ids() and other.node_id != disk.node_id
             }
+            sim.heard_at |= dict.fromkeys((*peers, disk.node_id), sim.now)
+            for silent in sorted(set(group.ids()) - {*peers, disk.node_id}):
+                age = sim.now - sim.heard_at[silent] if silent in sim.heard_at else None
+                peers[silent] = admin_models.PeerModel(match_index=0, contact_age_seconds=age, progress="probe")
         else:
             configuration = group.model_at(disk.log)
     return admin_models.StatusResponse(

@@ -62,6 +62,7 @@ class Sim:
         self.cut_off: set[str] = set()  # pods whose member answers us, and cannot reach its peers
         self.full: dict[str, str] = {}  # Pods that are low on space while their PVC has this size
         self.out_of_memory: set[str] = set()  # Pods whose member is killed as soon as it starts
+        self.heard_at: dict[str, float] = {}  # when the leader last heard each member
         self.stuck: set[str] = set()  # pods that do not end
         self.states: dict[str, State] = {}  # pods whose member says this of itself, whatever is true
         self.nodes_off: dict[str, float] = {}  # nodes without power, since when

@@ -15,6 +15,7 @@ from oarlock_operator.api.status import CatchUp, MemberStatus, Status
 from oarlock_operator.controller import observe
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner.plan import plan
+from oarlock_operator.resources.services import build_client_service
 from oarlock_operator.state.observed import ObservedState
 from oarlock_operator.status import cluster_status
 
@@ -23,7 +24,8 @@ NOW = datetime(2026, 1, 1, 12, tzinfo=UTC)
 
 def status_of(found: ObservedState, error: str = "", now: datetime = NOW) -> Status:
     diagnosis = diagnose(found)
-    return cluster_status.build_status(found, diagnosis, plan(found, diagnosis), error, now)
+    with_service = replace(found, children={"Service/demo": build_client_service(found.cluster), **found.children})
+    return cluster_status.build_status(with_service, diagnosis, plan(found, diagnosis), error, now)
 
 
 def condition(found: Status, kind: str) -> tuple[str, str, str]:
@@ -70,6 +72,8 @@ def test_served_is_reported_only_for_clusters_that_are_expected_to_serve() -> No
         return cluster_status.is_serving(status_of(found), replace(found.cluster, **changes))
 
     dark = world(statuses=dict.fromkeys(range(3)))
+    assert served(dark) is None, "only the operator may be cut off"
+    dark = replace(dark, observations=tuple(replace(o, pod=replace(o.pod, ready=False)) for o in dark.observations))
     assert served(world()) is True
     assert served(dark) is False
     assert served(dark, annotations={names.PAUSED_ANNOTATION: "true"}) is None

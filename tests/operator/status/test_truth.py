@@ -188,13 +188,12 @@ async def test_status_is_true_after_any_sequence_of_faults(seed: int) -> None:
 
 @pytest.mark.parametrize("change", [{}, {"replicas": 5}, {"replicas": 1}, {"image": "a:2"}], ids=str)
 async def test_planned_work_raises_nothing(change: dict) -> None:
-    """While a member restarts, the cluster really has less fault tolerance, which only Degraded may say."""
     sim = await Observed(3, nodes=6).start()
     sim.edit(**change)
     for _ in range(60):
         await sim.wait(1, seconds=1.0)
         assert sim.column("Status") == "QuorumHealthy"
-        assert sim.column("Health") in ("AllHealthy", "EvenSize", *(["MembersUnhealthy"] if "image" in change else []))
+        assert sim.column("Health") in ("AllHealthy", "EvenSize", *(["PlannedRestart"] if "image" in change else []))
         assert sim.condition("Stalled")["status"] == "False"
     assert [sim.column(name) for name in ("Progress", "Health", "Archive")] == ["Idle", "AllHealthy", "UpToDate"]
     assert not sim.warnings
