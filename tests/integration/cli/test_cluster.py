@@ -186,6 +186,15 @@ def test_dev_forms_a_cluster_reuses_its_data_and_leaves_no_process_behind(tmp_pa
 
 
 @pytest.mark.long
+def test_dev_adds_a_member_on_the_earlier_ports_of_another_member(tmp_path: pathlib.Path) -> None:
+    port, command = _port_for_dev(), [*OARLOCK, "dev", "--dir", str(tmp_path / "dev")]
+    with _dev([*command, "--members=1", f"--port={port + 10}"], tmp_path / "first"):
+        httpx.put(f"http://127.0.0.1:{port + 10}/v1/kv/a", content=b"kept", timeout=20, trust_env=False)
+    with _dev([*command, "--members=2", f"--port={port}"], tmp_path / "second"):
+        assert httpx.get(f"http://127.0.0.1:{port + 10}/v1/kv/a", timeout=20, trust_env=False).content == b"kept"
+
+
+@pytest.mark.long
 def test_dev_starts_members_again_that_die_while_the_cluster_forms(tmp_path: pathlib.Path) -> None:
     home, port = tmp_path / "dev", _port_for_dev()
     log = tmp_path / "log"

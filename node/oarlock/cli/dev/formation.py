@@ -58,13 +58,20 @@ def _join(admin: AdminClient, first_url: str, statuses: list[StatusResponse]) ->
         body = {"request_id": secrets.token_hex(8), "cluster_id": "dev", "min_voters": len(statuses)}
         admin.post(first_url, "/admin/bootstrap", body, BootstrapResponse, what="the bootstrap")
         newcomers = newcomers[1:]
+    elif newcomers:  # A newcomer may listen on the port that another member had in the previous run.
+        _update_urls(admin, [s for s in statuses if s.state is not State.IDLE])
     if newcomers:
         admin.change(add_learners([member_of(s, promote=True) for s in newcomers]))
     node_ids = {s.node_id for s in statuses}
     admin.wait_until(
         lambda configuration: node_ids <= {m.id for m in configuration.voters}, "the promotion of all members"
     )
-    for status in statuses:  # The members' URLs may have changed since the previous run.
+    _update_urls(admin, statuses)
+
+
+def _update_urls(admin: AdminClient, statuses: list[StatusResponse]) -> None:
+    """Stores the members' URLs, which may have changed since the previous run."""
+    for status in statuses:
         admin.change(update_urls(member_of(status, promote=True)))
 
 
