@@ -3,6 +3,7 @@
 import operator
 
 import pytest
+from tests.support.legacy_member import LegacyMember
 
 from oarlock import Machine, Table, Value, command, query
 from oarlock.testing import LocalMember
@@ -59,3 +60,19 @@ def test_an_operator_on_a_value_shows_get_and_set(apply):
         for operands in ((counter.count, 1), (1, counter.count)):
             with pytest.raises(TypeError, match=r"self.count.get\(\).*self.count.set\("):
                 apply(*operands)
+
+
+def test_a_legacy_command_keeps_the_message_that_its_stored_result_may_contain():
+    class Counter(Machine):
+        count: Value[int] = Value(0)
+
+        @command
+        def increment(self) -> str:
+            try:
+                self.count += 1
+            except TypeError as error:
+                return str(error)
+            return ""
+
+    with LegacyMember(Counter) as member:
+        assert member.do(Counter.increment) == "unsupported operand type(s) for +=: 'Value' and 'int'"
