@@ -13,7 +13,7 @@ Invariants:
 
 from __future__ import annotations
 
-from oarlock.cli import exit_at_once_on_interrupt
+from oarlock.cli.interrupts import exit_at_once_on_interrupt
 
 
 def main() -> None:

@@ -15,19 +15,19 @@ Invariants:
 from __future__ import annotations
 
 import gc
-import os
 import signal
 import sys
 
+from oarlock.cli.interrupts import exit_at_once_on_interrupt, handles_interrupt
+
 LONG_RUNNING = ("serve", "dev")
 WRAPPERS = ("lock", "elect")
-INTERRUPTED = 130
 
 
 def main() -> None:
     """Runs the CLI. Heavy imports are deferred until a command runs, so that `--help` is fast."""
     name = _command_name(sys.argv[1:])
-    if name in WRAPPERS and signal.getsignal(signal.SIGINT) in (signal.default_int_handler, _exit_at_once):
+    if name in WRAPPERS and handles_interrupt():
         signal.signal(signal.SIGINT, signal.SIG_DFL)  # A wrapper is terminated by the signal, as its command would be.
     exit_at_once_on_interrupt()
     gc.set_threshold(100_000)  # Imports create many objects but no garbage.
@@ -45,25 +45,6 @@ def main() -> None:
     app = build_app(name)
     gc.freeze()  # The collections at exit then skip the objects of the imported modules.
     app(prog_name="oarlock")
-
-
-def exit_at_once_on_interrupt() -> None:
-    """Makes Ctrl-C end the process quietly, until `raise_on_interrupt` is called.
-
-    A KeyboardInterrupt during an import would print a traceback. It could also be lost, or become a different error.
-    """
-    if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
-        signal.signal(signal.SIGINT, _exit_at_once)
-
-
-def raise_on_interrupt() -> None:
-    """Restores Python's handling of Ctrl-C, so that a command can clean up."""
-    if signal.getsignal(signal.SIGINT) is _exit_at_once:
-        signal.signal(signal.SIGINT, signal.default_int_handler)
-
-
-def _exit_at_once(*_: object) -> None:
-    os._exit(INTERRUPTED)
 
 
 def _command_name(arguments: list[str]) -> str:

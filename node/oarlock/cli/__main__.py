@@ -1,6 +1,7 @@
 import signal
 
-from oarlock.cli import exit_at_once_on_interrupt, main
+from oarlock.cli import main
+from oarlock.cli.interrupts import exit_at_once_on_interrupt
 
 exit_at_once_on_interrupt()
 

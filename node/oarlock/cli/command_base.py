@@ -18,8 +18,8 @@ from typing import Any, ClassVar
 import typer
 from typer.core import TyperArgument, TyperCommand, TyperGroup
 
-from oarlock.cli import raise_on_interrupt
 from oarlock.cli.flag_values import check_flag_values
+from oarlock.cli.interrupts import raise_on_interrupt
 from oarlock.cli.output import USAGE, CommandError, Output, fail
 from oarlock.cli.parameters import adopt
 from oarlock.cli.redaction import redacted_usage

@@ -108,9 +108,9 @@ def bootstrap(
     timeout: Annotated[
         float | None,
         typer.Option(
-            help="Timeout for the whole command, in seconds.",
+            help="Timeout for the whole command.",
             min=1.0,
-            show_default="30, 120 for several members, or a day for a restore",
+            show_default="30s, 2m for several members, or a day for a restore",
         ),
     ] = None,
     output: OutputOption = Output.TEXT,
