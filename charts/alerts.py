@@ -271,6 +271,14 @@ ALERTS = (
         "A custom state machine has failed timers, which an administrator must retry or discard.",
     ),
     Alert(
+        problems.PERIODIC_COMMAND_FAILS,
+        "warning",
+        5,
+        f"{bridged(by_cluster, 'oarlock_machine_failing_periodic_commands')} > 0",
+        f"In cluster {CLUSTER}, the latest run of {{{{ $value }}}} of the periodic commands failed.",
+        "The latest run of a periodic command of a custom state machine has failed.",
+    ),
+    Alert(
         problems.DUPLICATE_MEMBER,
         "critical",
         1,

@@ -194,6 +194,11 @@ CASES = {
         "In cluster shop/db, 20 of the timers failed. Their work is not done until you retry them.",
         {n: {"oarlock_machine_failed_timers": "20"} for n in NUMBERS},
     ),
+    "a periodic command fails": Case(
+        *("PeriodicCommandFails", "warning", 5),
+        "In cluster shop/db, the latest run of 1 of the periodic commands failed.",
+        {0: {"oarlock_machine_failing_periodic_commands": "1"}},
+    ),
     "a copy dials two members": Case(
         *("DuplicateMember", "critical", 1),
         "Cluster shop/db has rejected duplicates of 2 of its members. "

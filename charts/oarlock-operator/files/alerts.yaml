@@ -47,7 +47,7 @@ groups:
         annotations:
           summary: "Member {{ $labels.peer }} of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has not responded to the leader for 10 minutes."
           runbook_url: docs/runbook.md#oarlockmemberdown
-          description: "A member is not running, or the network does not reach it. On Kubernetes: Inspect the member's Pod and its Node. On hosts: Start the member. If its host is permanently lost, replace the member."
+          description: "A member is not running, or the network does not reach it. On Kubernetes: Inspect the member's Pod and its Node. On hosts: Start the member, or restart it if its process hangs. If its host is permanently lost, replace the member."
       - alert: OarlockQuorumAtRisk
         expr: |-
           ((max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_voters, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
@@ -105,7 +105,7 @@ groups:
         annotations:
           summary: "At the current rate, the disk of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} will be full within 4 hours. It has {{ $value | humanize1024 }}B free."
           runbook_url: docs/runbook.md#oarlockdiskfillingup
-          description: "A member is low on disk space. While half or more of the voters are, only reads and deletes succeed. On Kubernetes: Increase spec.storage.size, or delete keys. On hosts: Enlarge the member's disk, or delete keys."
+          description: "A member is low on disk space. While half or more of the voters are, only reads and deletes of keys succeed, and a custom state machine runs no commands or timers. On Kubernetes: Increase spec.storage.size. In the key-value store, you can also delete keys. On hosts: Enlarge the member's disk. In the key-value store, you can also delete keys."
       - alert: OarlockDiskFillingUp
         expr: |-
           (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_storage_free_bytes, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
@@ -117,7 +117,7 @@ groups:
         annotations:
           summary: "The disk of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} has only {{ $value | humanize1024 }}B free. The cluster rejects puts when half or more of its voters are low on space."
           runbook_url: docs/runbook.md#oarlockdiskfillingup
-          description: "A member is low on disk space. While half or more of the voters are, only reads and deletes succeed. On Kubernetes: Increase spec.storage.size, or delete keys. On hosts: Enlarge the member's disk, or delete keys."
+          description: "A member is low on disk space. While half or more of the voters are, only reads and deletes of keys succeed, and a custom state machine runs no commands or timers. On Kubernetes: Increase spec.storage.size. In the key-value store, you can also delete keys. On hosts: Enlarge the member's disk. In the key-value store, you can also delete keys."
       - alert: OarlockSnapshotFailing
         expr: |-
           max by (namespace, job, pod, instance) (label_replace(label_replace(increase(oarlock_snapshot_failures_total[5m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0
@@ -179,6 +179,16 @@ groups:
           summary: "In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}, {{ $value }} of the timers failed. Their work is not done until you retry them."
           runbook_url: docs/runbook.md#oarlocktimersfailed
           description: "The command of a timer has raised an exception or has exceeded its time limit. On Kubernetes: Correct the cause, and then retry or discard the timers in the console. On hosts: Correct the cause, and then run `oarlock machine timers retry --all`."
+      - alert: OarlockPeriodicCommandFails
+        expr: |-
+          (max by (namespace, cluster) (label_replace(label_replace(oarlock_machine_failing_periodic_commands, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+            or max by (namespace, cluster) (label_replace(label_replace(last_over_time(oarlock_machine_failing_periodic_commands[3m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}, the latest run of {{ $value }} of the periodic commands failed."
+          runbook_url: docs/runbook.md#oarlockperiodiccommandfails
+          description: "A periodic command has raised an exception or has exceeded its time limit. It runs again in its next period. Find the event timer_failed in the leader's log, and correct the cause."
       - alert: OarlockDuplicateMember
         expr: |-
           max by (namespace, cluster) (label_replace(label_replace(oarlock_peer_duplicates, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) > 0
@@ -296,8 +306,8 @@ groups:
           description: "A member holds back a new version of the custom state machine. On Kubernetes: To activate the version, remove spec.holdClassVersion. On hosts: To activate the version, restart the members without --hold-class-version."
       - alert: OarlockClusterDegraded
         expr: |-
-          (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|QuorumUncertain|MembersUnhealthy|StatesDiffer|StateDamaged|RepairChangedResults|DuplicateMember|DiskFull|CertificateExpires|SnapshotFailed|MigrationFailed|TablesRestricted|TimersFailed|RolledBack|StorageClassDiffers"})
-            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|QuorumUncertain|MembersUnhealthy|StatesDiffer|StateDamaged|RepairChangedResults|DuplicateMember|DiskFull|CertificateExpires|SnapshotFailed|MigrationFailed|TablesRestricted|TimersFailed|RolledBack|StorageClassDiffers"}[3m])))
+          (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|QuorumUncertain|MembersUnhealthy|StatesDiffer|StateDamaged|RepairChangedResults|DuplicateMember|DiskFull|CertificateExpires|SnapshotFailed|MigrationFailed|TablesRestricted|TimersFailed|PeriodicCommandFails|RolledBack|StorageClassDiffers"})
+            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|QuorumUncertain|MembersUnhealthy|StatesDiffer|StateDamaged|RepairChangedResults|DuplicateMember|DiskFull|CertificateExpires|SnapshotFailed|MigrationFailed|TablesRestricted|TimersFailed|PeriodicCommandFails|RolledBack|StorageClassDiffers"}[3m])))
         for: 30m
         labels: {severity: warning}
         annotations:

@@ -48,7 +48,7 @@ MEMBER_UNREACHABLE: Final = Problem(
     "OarlockMemberDown",
     "A member is not running, or the network does not reach it.",
     "Inspect the member's Pod and its Node.",
-    "Start the member. If its host is permanently lost, replace the member.",
+    "Start the member, or restart it if its process hangs. If its host is permanently lost, replace the member.",
     reasons=("MembersUnhealthy",),
     findings=("MemberAway",),
 )
@@ -148,9 +148,10 @@ DISK_FULL: Final = Problem(
     "disk_low",
     "critical",
     "OarlockDiskFillingUp",
-    "A member is low on disk space. While half or more of the voters are, only reads and deletes succeed.",
-    "Increase spec.storage.size, or delete keys.",
-    "Enlarge the member's disk, or delete keys.",
+    "A member is low on disk space. While half or more of the voters are, only reads and deletes of keys "
+    "succeed, and a custom state machine runs no commands or timers.",
+    "Increase spec.storage.size. In the key-value store, you can also delete keys.",
+    "Enlarge the member's disk. In the key-value store, you can also delete keys.",
     reasons=("DiskFull",),
     findings=("DiskFull",),
 )
@@ -242,6 +243,16 @@ TIMERS_FAILED: Final = Problem(
     "Correct the cause, and then run `oarlock machine timers retry --all`.",
     reasons=("TimersFailed",),
     findings=("TimersFailed",),
+)
+PERIODIC_COMMAND_FAILS: Final = Problem(
+    "periodic_command_fails",
+    "warning",
+    "OarlockPeriodicCommandFails",
+    "A periodic command has raised an exception or has exceeded its time limit. It runs again in its next period.",
+    "Find the event timer_failed in the leader's log, and correct the cause.",
+    "Find the event timer_failed in the leader's log, and correct the cause.",
+    reasons=("PeriodicCommandFails",),
+    findings=("PeriodicCommandFails",),
 )
 ACTIVATION_HELD: Final = Problem(
     "activation_held",

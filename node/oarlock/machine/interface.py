@@ -229,6 +229,9 @@ class StateMachine(Inspector, Protocol):
     def activation_failure(self) -> str:
         """The reason why this member last failed to activate `class_version`, or an empty string."""
 
+    def failing_periodic_commands(self, time_ms: int) -> tuple[str, ...]:
+        """Returns the periodic commands that failed on this member in the period which includes `time_ms`."""
+
     def declaration(self, version: int) -> bytes:
         """Returns the content of the log entry that activates `version` of a custom state machine's class."""
 
@@ -296,6 +299,9 @@ class WithoutVersions:
         raise AssertionError("this state machine has no class version to declare")
 
     def restricted_tables(self, trees: Trees) -> tuple[str, ...]:
+        return ()
+
+    def failing_periodic_commands(self, time_ms: int) -> tuple[str, ...]:
         return ()
 
     def dry_run_migration(self, trees: Trees, time_ms: int) -> Iterator[None]:

@@ -159,7 +159,10 @@ def out_of_space(full_member: NodeId = NOBODY) -> RequestError:
     `full_member` names a member whose host has no virtual address space left to map a larger state file. If no
     member is named, the error reports that too many voters are low on disk space.
     """
-    why = "too many voters are low on disk space; delete keys or expand the volumes (reads and deletes still work)"
+    why = (
+        "too many voters are low on disk space; expand the volumes, or delete keys of the key-value store (reads and"
+        " deletes of keys still work)"
+    )
     if full_member:
         why = (
             f"the host of {full_member} has no address space (virtual memory) left for a larger state; delete keys, or"

@@ -106,6 +106,7 @@ class NodeStatus:
     member_class_version: int = 0
     held_class_version: int = 0
     restricted_tables: tuple[str, ...] = ()
+    failing_periodic_commands: tuple[str, ...] = ()
 
 
 def status_of(node: Node) -> NodeStatus:
@@ -183,6 +184,9 @@ def status_of(node: Node) -> NodeStatus:
         member_class_version=node.machine.class_version,
         held_class_version=node.machine.class_version if driver and driver.replica.class_version_holders else 0,
         restricted_tables=_restricted_tables(driver),
+        failing_periodic_commands=node.machine.failing_periodic_commands(environment.applied.time_ms)
+        if environment is not None
+        else (),
         pending_class_version=driver.replica.pending_class_version if driver is not None else 0,
         class_version_failure=(node.machine.activation_failure or None)
         if environment is not None and environment.class_version < node.machine.class_version

@@ -57,6 +57,9 @@ class TypedMachine:
         """The reason why this member last failed to activate `class_version`, or an empty string."""
         return self.runtime.activation_failure
 
+    def failing_periodic_commands(self, time_ms: int) -> tuple[str, ...]:
+        return self.runtime.failing_periodic_commands(time_ms)
+
     @property
     def class_version(self) -> int:
         """The `version` of this member's class, which may be higher than the version that is active in the cluster."""

@@ -38,6 +38,7 @@ class CommandTimings:
     slow: int = 0
     timeouts: int = 0
     timer_failures: int = 0
+    failing_until_ms: int = 0  # After a failed periodic run, the cluster time by which any leader has run it again.
 
 
 class RuntimeState:
@@ -63,6 +64,9 @@ class RuntimeState:
         # This holds the name, the index and the start time of the running call from before cluster version 3.
         self.running_legacy_call: tuple[str, int, float] | None = None
         self.on_changes: list[Callable[[ChangedKeys], None]] = []  # called just before a transaction commits
+
+    def failing_periodic_commands(self, time_ms: int) -> tuple[str, ...]:
+        return tuple(name for name in self.cls._commands if time_ms < self.times[name].failing_until_ms)
 
     def record_time(self, name: str, index: int, seconds: float) -> None:
         """Records one execution. Logs `command_slow` if it took 0.1 s or more."""

@@ -420,6 +420,7 @@ class StatusResponse(_Response):
     held_class_version: int = 0  # `member_class_version` if a member holds back its activation, or else 0.
     # The tables on which this member, as the leader, rejects writes because it cannot maintain an active index.
     restricted_tables: list[str] = []
+    failing_periodic_commands: list[str] = []  # The periodic commands whose latest run failed on this member.
     access_rights: bool = False  # Whether this member requires client tokens, and will still do so after a restart.
     certificate: CertificateModel | None = None  # None if the member does not use TLS or runs an older version.
     frozen_by: str | None = None  # The ID of the request that froze this member.

@@ -69,6 +69,9 @@ def examine_machine(leader: StatusResponse) -> Iterator[Symptom]:
     if leader.failed_timers:
         detail = "A failed timer is kept until an administrator retries or discards it."
         yield Symptom(problems.TIMERS_FAILED, None, describe_failed_timers(leader.failed_timers), detail)
+    if leader.failing_periodic_commands:
+        summary = f"The latest periodic run of {', '.join(leader.failing_periodic_commands)} has failed"
+        yield Symptom(problems.PERIODIC_COMMAND_FAILS, None, summary, problems.PERIODIC_COMMAND_FAILS.cause)
 
 
 def examine_duplicates(statuses: Iterable[StatusResponse]) -> Iterator[Symptom]:

@@ -181,6 +181,22 @@ def test_a_periodic_command_runs_at_its_interval_and_once_for_missed_runs():
             assert state.runs.get() == [60, 120, 1130, 1190]
 
 
+def test_failed_periodic_run_is_reported_until_the_next_run():
+    class Flaky(Machine):
+        @command(every=60)
+        def tidy(self) -> None:
+            if self.context.time == 60:
+                raise ValueError("broken")
+
+    with LocalMember(Flaky) as member:
+        failing = member._machine.failing_periodic_commands
+        with pytest.raises(MachineError, match="tidy"):
+            member.advance(61)
+        assert (failing(119_000), failing(126_000)) == (("tidy",), ()), "another leader may have run it since"
+        member.advance(61)
+        assert failing(120_000) == ()
+
+
 def test_a_periodic_command_cannot_require_arguments():
     with pytest.raises(TypeError, match=r"Wrong\.tidy: .* give a default to limit"):
 

@@ -160,6 +160,13 @@ MACHINE_METRICS: Sequence[Metric[MachineScrape]] = (
         read=lambda scrape: scrape.status.held_class_version,
     ),
     Metric(
+        "oarlock_machine_failing_periodic_commands",
+        "gauge",
+        "Number of periodic commands whose latest run failed on the member.",
+        unit="commands",
+        read=lambda scrape: len(scrape.status.failing_periodic_commands),
+    ),
+    Metric(
         "oarlock_machine_restricted_tables",
         "gauge",
         "Number of tables on which the leader may reject writes, because its class changes or removes an index of the "

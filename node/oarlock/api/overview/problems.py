@@ -6,6 +6,7 @@ Every problem is an entry of `oarlock.cluster.problems`. Unlike an alert, a prob
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from typing import Final
 
 from oarlock.api.overview.observation import MemberReport, Observation, apply_lag, certificate_expiry_ms
@@ -96,9 +97,14 @@ def _machine_problems(observation: Observation) -> Iterator[Symptom]:
 
 
 def _notices(now_ms: int, events: Sequence[OverviewEvent], samples: Sequence[OverviewSample]) -> Iterator[Symptom]:
-    elections = sum(event.kind == "elected" and now_ms - event.time_ms <= ELECTION_WINDOW_MS for event in events)
+    # A leadership transfer is an election that does not follow the loss of a leader.
+    changes = sorted((event.time_ms, event.kind) for event in events if event.kind in ("leader_lost", "elected"))
+    elections = sum(
+        (before, kind) == ("leader_lost", "elected") and now_ms - time_ms <= ELECTION_WINDOW_MS
+        for (_, before), (time_ms, kind) in pairwise(changes)
+    )
     if elections > MAX_ELECTIONS:
-        summary = f"There were {elections} elections in the last {format_duration(ELECTION_WINDOW_MS / 1000)}"
+        summary = f"The leader was lost {elections} times in the last {format_duration(ELECTION_WINDOW_MS / 1000)}"
         yield Symptom(problems.LEADER_CHANGES, None, summary, "")
     recent = [sample for sample in samples if now_ms - sample.time_ms <= SLOW_COMMIT_WINDOW_MS]
     slowest = max((sample.commit_latency_ms or 0 for sample in recent), default=0)
@@ -113,10 +119,10 @@ def _missing_status(observation: Observation, report: MemberReport) -> Symptom:
         detail = f"{cause} However, {report.name} still participates in replication."
         return Symptom(problems.STATUS_UNAVAILABLE, report.id, f"{report.name} does not report its status", detail)
     view = observation.leader_view(report.id)
-    if report.age_seconds is not None:
-        cause += f" Its last report is {format_duration(report.age_seconds)} old."
-    elif view is not None and view.contact_age_seconds is not None:
+    if view is not None and view.contact_age_seconds is not None:
         cause += f" It last responded to the leader {format_duration(view.contact_age_seconds)} ago."
+    elif report.age_seconds is not None:  # This dates the last request, which only a viewer causes.
+        cause += f" Its last report is {format_duration(report.age_seconds)} old."
     if report.client_url:
         cause += f" Check the member at {report.client_url}."
     return Symptom(problems.MEMBER_UNREACHABLE, report.id, f"{report.name} is unreachable", cause)

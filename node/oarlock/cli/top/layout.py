@@ -61,7 +61,7 @@ def _lines(overview: OverviewResponse, *, charts: bool, width: int) -> Iterator[
         yield from (Line(""), Line("PROBLEMS", "heading"))
     for problem in overview.problems:
         yield Line(f"{problem.severity}: {problem.summary}", problem.severity)
-        yield Line(f"  {problem.detail} See {problem.runbook}" if problem.detail else f"  See {problem.runbook}")
+        yield Line("  " + " ".join(filter(None, (problem.detail, problem.remedy, f"See {problem.runbook}"))))
     if charts:
         yield Line("")
         recent = overview.samples[-max(1, min(SAMPLES_SHOWN, width - _CHART_LABEL_WIDTH)) :]

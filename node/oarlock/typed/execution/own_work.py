@@ -48,6 +48,7 @@ NO_ARGUMENTS: Final = b"\x80"
 
 ERROR_CHARACTERS: Final = 500
 # Oarlock raises these rejections, so they do not mean that the command has decided against its work.
+LATE_RUN_MS: Final = 5000  # A periodic command normally runs within this time after it is due.
 UNEXPECTED_REJECTIONS: Final = (
     "invalid_argument",
     "invalid_page",
@@ -153,6 +154,9 @@ class OwnWork:
             outcome = runner.invoke(call, arguments, context, before, keyed=False)
         if outcome.status is Status.UNKNOWN_COMMAND:
             return False
+        if timer is None:
+            until_ms = self._time_ms + call.every_ms + LATE_RUN_MS if _is_unexpected(outcome) else 0
+            runner.machine.times[call.name].failing_until_ms = until_ms
         self._record(call.name, context.index, outcome, own_changes, timer)
         return True
 
@@ -167,6 +171,13 @@ class OwnWork:
             machine.timer_failed(name, index, outcome.error, "the command runs again in its next period")
         self._rows.write(changes)
         writer.add_own(name, changes)
+
+
+def _is_unexpected(outcome: Outcome) -> bool:
+    """Returns whether the command has failed, and did not itself decide against the work."""
+    if outcome.status is Status.REJECTED:
+        return decode_failure(outcome.body).code in UNEXPECTED_REJECTIONS
+    return outcome.error is not None
 
 
 def _decode_time_ms(data: bytes) -> int:
@@ -187,7 +198,7 @@ def _handle_failure(
         return _rescheduled(timer, assignment.time_ms + max(pause_ms, MIN_RETRY_MS), index)
     if (timings := machine.times.get(timer.name)) is not None:
         timings.timer_failures += 1
-    if outcome.status is Status.REJECTED and decode_failure(outcome.body).code not in UNEXPECTED_REJECTIONS:
+    if not _is_unexpected(outcome):
         machine.timer_failed(
             timer.name, index, error, "the command rejected the timer, which was removed", key=timer.key
         )

@@ -21,6 +21,7 @@ FAILED = {"pending_class_version": 2, "class_version_failure": "two rows would h
         ({"pending_class_version": 2}, [], "healthy", "The leader is activating version 2."),
         ({"held_class_version": 2}, ["activation_held"], "healthy", "The activation of version 2 is held."),
         ({"restricted_tables": ["users"]}, ["tables_restricted"], "warning", "may reject writes to users"),
+        ({"failing_periodic_commands": ["tidy"]}, ["periodic_command_fails"], "warning", ""),
         ({"failed_timers": 1200}, ["timers_failed"], "warning", "1,200 timers have failed."),
     ],
 )

@@ -152,14 +152,15 @@ def test_unreachable_member_keeps_its_last_report_with_its_age() -> None:
 
 
 def test_frequent_elections_and_slow_commits_are_notices_until_they_are_old() -> None:
-    def codes(age_ms: int) -> list[tuple[str, str]]:
-        events = [OverviewEvent(time_ms=NOW_MS - age_ms, kind="elected", text="")] * 4
+    def codes(age_ms: int, kinds: tuple[str, ...] = ("elected", "leader_lost")) -> list[tuple[str, str]]:
+        events = [OverviewEvent(time_ms=NOW_MS - age_ms - n, kind=kind, text="") for n, kind in enumerate(kinds * 4)]
         rates = {"writes_per_second": 1, "commit_latency_ms": 1500, "commit_lag": 0, "apply_lag": 0}
         problems = find_problems(observe(), events, [OverviewSample(time_ms=NOW_MS - age_ms, **rates)])
         return [(problem.code, problem.severity) for problem in problems]
 
     assert codes(1000) == [("slow_commits", "notice"), ("leader_changes", "notice")]
     assert codes(600_001) == []
+    assert codes(1000, ("elected",)) == [("slow_commits", "notice")], "transfers are planned"
 
 
 def test_every_problem_refers_to_a_section_of_the_runbook() -> None:
