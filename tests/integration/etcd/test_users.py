@@ -174,3 +174,12 @@ def test_passwords_and_hashes_are_validated(single: tuple[SharedCluster, EtcdCli
     admin.call("UserChangePassword", name="hashed")
     for password in ("given", ""):
         assert status_of(admin.call, "Authenticate", name="hashed", password=password) == WRONG_PASSWORD
+
+
+def test_a_burst_of_identical_logins_is_served(single: tuple[SharedCluster, EtcdClient]) -> None:
+    shared, admin = single
+    slow_hash = base64.b64encode(bcrypt.hashpw(PASSWORD.encode(), bcrypt.gensalt(12))).decode()
+    admin.call("UserAdd", name="fleet", hashedPassword=slow_hash)
+    with EtcdClient(shared.urls[0]) as client:
+        logins = [client.start("Authenticate", name="fleet", password=PASSWORD) for _ in range(300)]
+        assert len({login.result().token for login in logins}) == 1

@@ -483,7 +483,8 @@ async def test_stream_gains_added_permissions_and_ends_when_it_loses_one(member,
         assert keys(await reader.take()) == [[key]]
     await set_permissions(member, read=["a/"])
     await member.node.propose(encode_put(b"b/1", b"secret"), by=MEMBER)
-    assert (await reader.take(), reader.error.code) == ([], Code.UNAVAILABLE)
+    assert await reader.take() == []
+    assert reader.error.code == Code.UNAVAILABLE
 
 
 @pytest.mark.parametrize("cause", ["new secret", "issued again", "new expiry", "lost while disabled"])

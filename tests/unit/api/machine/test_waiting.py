@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 
 import pytest
 from tests.support.in_process_member import running_member, until
@@ -149,3 +150,14 @@ async def test_invalid_options_are_rejected_without_running_the_command(member):
 async def test_openapi_describes_waiting(member):
     operation = (await member.client.get("/openapi.json")).json()["paths"]["/v1/commands/take"]["post"]
     assert {"wait_seconds", "wait_order", "last_attempt"} < {one["name"] for one in operation["parameters"]}
+
+
+async def test_waiter_continues_after_its_token_has_gained_a_permission(member):
+    admin = (await member.peer.post("/admin/access", json={"enabled": True})).json()["token"]
+    token = {"name": "worker", "sha256": hashlib.sha256(b"worker.secret").hexdigest(), "replace": True}
+    (await member.peer.post("/admin/tokens", json=token | {"call": ["take"]})).raise_for_status()
+    waiter = take(member, authorization="Bearer worker.secret")
+    await parked(member, 1)
+    (await member.peer.post("/admin/tokens", json=token | {"call": ["take", "add"]})).raise_for_status()
+    await add(member, {"authorization": f"Bearer {admin}"})
+    assert await outcome(waiter) == 0
