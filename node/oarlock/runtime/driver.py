@@ -62,7 +62,7 @@ from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.sharing.confirmed_reads import serve_reads
 from oarlock.runtime.sharing.scheduler import CHECKING, Scheduler
 from oarlock.runtime.sharing.usage import RequestUsage
-from oarlock.runtime.sharing.write_admission import SECONDS_PER_BYTE, SECONDS_PER_STEP, WriteAdmission
+from oarlock.runtime.sharing.write_admission import SECONDS_PER_STEP, WriteAdmission
 from oarlock.runtime.startup.crash_recovery import StartupState
 from oarlock.runtime.state.state_file import StateFile
 from oarlock.storage.directory import DataDirectory
@@ -171,7 +171,7 @@ class Driver:
         """Queues a write. A client's write, which has `usage`, needs admission (safety rule 53, fair sharing)."""
         writes, admission, now, seconds = self.replica.writes, self.admission, self.now(), 0.0
         if usage is not None and waiter is not None:
-            seconds = usage.write_steps * SECONDS_PER_STEP + usage.request_bytes * SECONDS_PER_BYTE
+            seconds = usage.write_steps * SECONDS_PER_STEP + usage.request_bytes * admission.seconds_per_byte
             if usage.flow[1] != admission.last_caller:
                 if admission.last_caller is not None:
                     admission.caller_changed_at = now
@@ -181,7 +181,7 @@ class Driver:
                     admission.start_sample(waiter, seconds, now)
                 if seconds > admission.free_seconds:
                     admission.update(now)
-            if admission.waiting or seconds > admission.free_seconds:
+            if admission.waiting or seconds > admission.free_seconds or not writes.has_room(command):
                 admission.add(command, waiter, grows, usage, seconds, now)
                 self.wake()
                 return

@@ -71,6 +71,11 @@ class Deadlines:
         if self._timer is None:
             self._timer = loop.call_later(TICK_SECONDS, self._tick, loop, loop.time() + TICK_SECONDS)
 
+    def restart(self, waiter: Cancellable) -> None:
+        """Gives a watched `waiter` the full timeout again."""
+        if self._waiting.pop(waiter, None) is not None:
+            self.watch(waiter)
+
     def forget(self, waiter: Cancellable) -> None:
         self._waiting.pop(waiter, None)
 

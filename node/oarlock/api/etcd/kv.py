@@ -34,8 +34,8 @@ from oarlock.kv.commands import DeleteRange
 from oarlock.kv.leases.lease_ids import unsigned
 from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.clients.cold_reads import ColdRead
-from oarlock.runtime.sharing.memory import out_of_memory
-from oarlock.runtime.sharing.usage import LARGE_BYTES
+from oarlock.runtime.sharing.memory import WAITING, out_of_memory
+from oarlock.runtime.sharing.usage import LARGE_BYTES, RequestUsage
 from oarlock.service.auth import check_still_valid
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError
@@ -78,7 +78,7 @@ class KvService:
 
     # -- without a task ---------------------------------------------------------------------------------------------
 
-    def prepare_range(self, rpc: Rpc, request: pb.RangeRequest) -> PreparedRead[bytes] | bytes | None:
+    def prepare_range(self, rpc: Rpc, request: pb.RangeRequest) -> PreparedRead[bytes | Remainder] | bytes | None:
         key = request.key
         if not 0 < len(key) <= MAX_KEY_BYTES or not _reads_one_item(request):
             return None
@@ -87,26 +87,32 @@ class KvService:
         except ServiceError:
             return None  # `range` reports the missing permission.
         if not request.serializable:
-            return PreparedRead(partial(self._one_key, read))
+            return PreparedRead(partial(self._finish_range, rpc.usage, request, read))
         self._node.apply_now()
         if self._node.revision < self._headers.highest_revision or self._has_read_enough():
             return None
         try:
-            response = self._one_key(read, 0)
+            item = read(0)
         except ColdRead:
             return None  # `range` can wait for the disk.
+        response = one_key_response(self._header(self._node.revision), item)
         self._was_large = len(response) > LARGE_BYTES
         if self._was_large:
             self._node.scheduler.occupy()
+        return None if self._was_large and _must_wait(rpc.usage, response) else response
+
+    def _finish_range(
+        self, usage: RequestUsage, request: pb.RangeRequest, read: Callable[[int], KeyValue | None], index: int
+    ) -> bytes | Remainder:
+        item = read(index)
+        response = one_key_response(self._header(self._node.revision), item)
+        if len(response) > LARGE_BYTES and _must_wait(usage, response):
+            return partial(self.range, request=request)
         return response
 
     def _has_read_enough(self) -> bool:
         """Keeps a burst of serializable reads of large values from blocking the event loop."""
         return self._was_large and self._node.scheduler.must_wait()
-
-    def _one_key(self, read: Callable[[int], KeyValue | None], index: int) -> bytes:
-        item = read(index)
-        return one_key_response(self._header(self._node.revision), item)
 
     def prepare_put(self, rpc: Rpc, request: pb.PutRequest) -> PreparedWrite[bytes] | None:
         key, lease = request.key, request.lease
@@ -236,6 +242,11 @@ def _plan(request: pb.TxnRequest, context: RequestContext, max_operations: int) 
     if plan.steps > 2 and not usage.has_grant and not usage.reserve(plan.steps * OPERATION_BYTES):
         raise out_of_memory()
     return plan
+
+
+def _must_wait(usage: RequestUsage, response: bytes) -> bool:
+    """Returns True if a large response should be read again by `range`, which can wait for memory."""
+    return not usage.account.allows(len(response), WAITING)
 
 
 def _kind_of_range(request: pb.RangeRequest) -> Kind:

@@ -75,6 +75,8 @@ class Output:
         """
         size = sum(map(len, pieces))
         if size <= PART_BYTES and (message := join_pieces(pieces)) is not None:
+            if self._rpc.usage.has_grant:  # The grant would otherwise pass to the next read while this one is unsent.
+                await self._rpc.wait_until_writable()
             if not self._rpc.context.took_effect:
                 self._rpc.usage.check_response(size)
             return message

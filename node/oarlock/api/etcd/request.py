@@ -117,6 +117,7 @@ class Rpc:
         self.context = RequestContext()
         self.usage = usage = self.context.usage
         usage.account, usage.flow, usage.waits_on_purpose = call.account, call.account.flow, streams
+        usage.restart_timeout = owner.deadlines.restart  # The client's own deadline limits the wait in a burst.
         self.has_task = False  # A task keeps the call's memory until it returns, even if the call is canceled.
         self.pin: Pin | None = None  # It is released when the call ends.
         self.closing: RequestError | None = None  # See `close_soon`.
@@ -302,6 +303,7 @@ class Rpc:
             return
         self._ended = True
         self.call.listener = self._writable_callback = None  # Reference cycles would keep the request in memory.
+        self.usage.restart_timeout = None
         self._owner.deadlines.forget(self)
         if self.pin is not None:
             self.pin.release()

@@ -66,6 +66,7 @@ class Proposals:
         self.is_stalled = False  # This member cannot apply entries, because its state is damaged.
         self.needs_trial = False  # The state is damaged, so the leader's queue is emptied by `take`.
         self.in_flight_bytes = 0
+        self.finished_batches = 0  # This number grows while the cluster completes this member's writes.
         self._core, self._limits, self._outputs, self._reports = core, limits, outputs, reports
         self._pause, self._queue_leader_request = pause, queue_leader_request
         self.queue: deque[PendingWrite] = deque()
@@ -77,6 +78,8 @@ class Proposals:
         self._forwards = Forwards(first_number)
         # a leader that is unreachable or has stepped down; nothing is sent to it
         self._unreachable_leader: NodeId = NOBODY
+        self._leader_is_full = False  # whether that leader has returned writes because it has too many
+        self._log_is_full = False  # The Raft core has rejected a batch, which waits for the next commit or tick.
         # The next four attributes concern state machines whose commands the leader executes (runtime/execution).
         self.may_conflict = False  # whether the leader can execute the commands of this state machine
         self.executes = False  # If this is set, the leader's queue is emptied by `take` instead of `flush`.
@@ -105,9 +108,8 @@ class Proposals:
         if self.is_stalled:
             raise DamagedState("this member or its leader cannot apply writes, because its state is damaged")
         size = len(command.payload) + COMMAND_OVERHEAD_BYTES
-        if self.in_flight_bytes + size > self._limits.in_flight_bytes + (
-            self._limits.leader_request_bytes if is_leader_request else 0
-        ):
+        total = self.in_flight_bytes + size
+        if total > self._limits.in_flight_bytes and total > self._extended_limit(waiter, is_leader_request):
             raise overloaded(
                 f"{self.in_flight_bytes >> 20} MiB of writes are in flight at this member; retry at a lower rate"
             )
@@ -115,6 +117,16 @@ class Proposals:
         (self.leader_requests if is_leader_request else self.queue).append(
             PendingWrite(command, waiter, grows, now, size, is_leader_request, None, seconds)
         )
+
+    def has_room(self, command: Command) -> bool:
+        """Returns True if a local write is within the limit on the bytes in flight."""
+        return self.in_flight_bytes + len(command.payload) + COMMAND_OVERHEAD_BYTES <= self._limits.in_flight_bytes
+
+    def _extended_limit(self, waiter: Waiter, is_leader_request: bool) -> int:
+        """Forwarded writes have twice the limit, because a member of release 0.4.0 passes a rejection to its client."""
+        is_doubled = isinstance(waiter, ForwardSlot) or (is_leader_request and self._core.role is Role.LEADER)
+        extra_bytes = self._limits.leader_request_bytes if is_leader_request else 0
+        return self._limits.in_flight_bytes * (2 if is_doubled else 1) + extra_bytes
 
     def requeue_leader_request(self, pending: PendingWrite, now: float) -> bool:
         """Requeues a local leader-only request that this member could not serve because it lost its leadership.
@@ -149,7 +161,7 @@ class Proposals:
             pending = self.leader_requests.popleft()
             self.in_flight_bytes -= pending.size
             self._queue_leader_request(pending, now)
-        if self.queue and not self._delays_batch and not self.executes and not self.needs_trial:
+        if self.queue and not (self._delays_batch or self.executes or self.needs_trial or self._log_is_full):
             self._propose(now, wall_ms())
 
     @property
@@ -169,7 +181,8 @@ class Proposals:
     @property
     def has_work(self) -> bool:
         """Whether `flush` would do anything now."""
-        is_blocked = (self.executor_busy if self.executes else self.needs_trial) and self._core.role is Role.LEADER
+        is_waiting = self.executor_busy if self.executes else self.needs_trial or self._log_is_full
+        is_blocked = is_waiting and self._core.role is Role.LEADER
         ready = (self.leader_requests and self._leader_requests_due) or (
             self.queue and not is_blocked and not self._delays_batch
         )
@@ -273,9 +286,9 @@ class Proposals:
             return
         try:
             self.append(batch, encode_batch(Batch(wall_ms, tuple([p.command for p in batch]))), now)
-        except Busy as e:
-            for pending in batch:
-                self._reject(pending, overloaded(str(e)))
+        except Busy:
+            self.requeue(batch)
+            self._log_is_full = True
 
     def _admit(self, batch: list[PendingWrite]) -> list[PendingWrite]:
         """Rejects the commands that the leader must not propose, and returns the rest.
@@ -332,6 +345,7 @@ class Proposals:
         self._proposed[index] = ProposedBatch(term, self._core.node_id, batch, size, now, self._proposed.get(index))
 
     def complete(self, pending: PendingWrite, result: Result) -> None:
+        self.finished_batches += 1
         self.in_flight_bytes -= pending.size
         self._outputs.resolve(pending.waiter, result)
 
@@ -421,13 +435,17 @@ class Proposals:
                 self._outputs.resolve(pending.waiter, Result(result.status, result.revision, result.body))
                 continue
             error = from_wire(result)
-            if error.code in ("no_leader", "stopping") and error.outcome == "not_applied":
+            is_full = error.code == "overloaded" and not pending.is_leader_request
+            if (is_full or error.code in ("no_leader", "stopping")) and error.outcome == "not_applied":
+                self._leader_is_full = is_full
                 self.in_flight_bytes += pending.size
                 unproposed.append(pending)
             else:
                 self._outputs.reject(pending.waiter, error)
         if unproposed:
             self._requeue_forwarded(unproposed, message.sender)
+        elif not batch.pending[0].is_leader_request:
+            self.finished_batches += 1
         why = "the leader's response did not include a result for this write; the write may have been applied"
         for pending in batch.pending[len(message.results) :]:
             self._outputs.reject(pending.waiter, unknown_outcome("forward_broken", why))
@@ -472,6 +490,8 @@ class Proposals:
         that overwritten entry fail.
         """
         batch = self._proposed.pop(entry.index, None)
+        self._log_is_full = False
+        self.finished_batches += batch is not None
         while batch is not None:
             if batch.term == entry.term and self.may_conflict:
                 self._complete_executed(batch.pending, results)
@@ -499,13 +519,20 @@ class Proposals:
         if not self.has_leader:
             for queue in (self.queue, self.leader_requests):
                 while queue and self._has_waited_too_long(queue[0], now):
-                    self._reject(queue.popleft(), no_leader())
+                    self._reject(queue.popleft(), self.timeout_error())
         # Try again, because the transport may have buffer space or an open stream by now.
         self._unreachable_leader = NOBODY
+        self._leader_is_full = self._log_is_full = False
         why = "the leader did not respond in time; the write may have been applied"
         for batch in self._forwards.pop_overdue(now - self._limits.undecided_seconds):
             self._reject_batch(batch, unknown_outcome("timeout", why))
         self._expire_proposals(now)
+
+    def timeout_error(self) -> RequestError:
+        """Returns the error for a write that has waited too long to be proposed or forwarded."""
+        if self.has_leader or (self._leader_is_full and self._core.leader == self._unreachable_leader):
+            return overloaded("this write waited too long for earlier writes to be applied; retry at a lower rate")
+        return no_leader()
 
     def _expire_proposals(self, now: float) -> None:
         """Fails the proposals that have timed out, with the outcome `unknown`.

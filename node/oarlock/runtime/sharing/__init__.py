@@ -1,8 +1,9 @@
 """Shares a member's event loop, memory and log among its callers, and records who uses them.
 
 `Scheduler` runs long work in steps, within one time budget for each event loop iteration. `MemoryBudget` charges
-requests and responses to the `Account` of their connection. `WriteAdmission` limits the estimated apply time of
-unfinished writes. A `RequestUsage` accompanies each request, and `LoadTable` adds up the usage by caller.
+requests and responses to the `Account` of their connection. An `Upload` lets a large request wait at its client.
+`WriteAdmission` limits the estimated apply time of unfinished writes. A `RequestUsage` accompanies each request, and
+`LoadTable` adds up the usage by caller.
 
 Invariants, from safety rule 53 (fair sharing):
 * Resources are divided among callers first, and then among the connections of each caller.

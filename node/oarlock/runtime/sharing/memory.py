@@ -13,8 +13,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Hashable
 from itertools import count
-from typing import Final
+from typing import Final, Protocol
 from weakref import WeakValueDictionary
 
 from oarlock.runtime.errors import RequestError, overloaded
@@ -49,18 +50,27 @@ def budget_for(memory_limit_bytes: int | None) -> int:
 
 
 class CallerMemory:
-    __slots__ = ("__weakref__", "grants", "name", "used_bytes")
+    __slots__ = ("__weakref__", "grants", "name", "upload_bytes", "used_bytes")
 
     def __init__(self, name: str) -> None:
         self.name, self.used_bytes, self.grants = name, 0, 0
+        self.upload_bytes = 0  # See `uploads.py`.
+
+
+class Claim(Protocol):
+    """A request for memory that can wait. `take` completes `ready` if it returns True."""
+
+    ready: asyncio.Future[None]
+
+    def take(self) -> bool: ...
 
 
 class MemoryBudget:
     def __init__(self, limit_bytes: int) -> None:
         self.limit_bytes = limit_bytes
-        self.used_bytes = self.forced_grants = 0
+        self.used_bytes = self.forced_grants = self.upload_bytes = 0
         self.callers: WeakValueDictionary[str, CallerMemory] = WeakValueDictionary()
-        self.waiting: dict[Account, deque[Grant]] = {}
+        self.waiting: dict[Hashable, deque[Claim]] = {}  # A connection has one line for each kind of claim.
         self._numbers = count()
 
     def account(self, name: str) -> Account:
@@ -71,23 +81,23 @@ class MemoryBudget:
         """Returns True if three quarters of the budget would remain free. No weight then exceeds the free memory."""
         return 4 * (self.used_bytes + size_bytes) <= self.limit_bytes
 
-    def enqueue(self, grant: Grant) -> None:
+    def enqueue(self, line: Hashable, claim: Claim) -> None:
         if not self.waiting:
             asyncio.get_running_loop().call_later(POLL_SECONDS, self._serve_waiting)
-        self.waiting.setdefault(grant.account, deque()).append(grant)
+        self.waiting.setdefault(line, deque()).append(claim)
 
     def _serve_waiting(self) -> None:
         """Offers memory to each waiting connection in turn. A connection that received some moves to the end."""
-        accounts = deque(self.waiting)
-        while accounts:
-            account = accounts.popleft()
-            grants = self.waiting[account]
-            if grants[0].ready.done() or grants[0].take():
-                grants.popleft()
-                del self.waiting[account]
-                if grants:
-                    self.waiting[account] = grants
-                    accounts.append(account)
+        lines = deque(self.waiting)
+        while lines:
+            line = lines.popleft()
+            claims = self.waiting[line]
+            if claims[0].ready.done() or claims[0].take():
+                claims.popleft()
+                del self.waiting[line]
+                if claims:
+                    self.waiting[line] = claims
+                    lines.append(line)
         if self.waiting:
             asyncio.get_running_loop().call_later(POLL_SECONDS, self._serve_waiting)
 
@@ -95,13 +105,13 @@ class MemoryBudget:
 class Account:
     """The memory and the flow of one connection. Both belong to the caller of its latest request."""
 
-    __slots__ = ("_number", "budget", "caller", "connection_name", "flow", "token_name", "used_bytes")
+    __slots__ = ("_number", "budget", "caller", "connection_name", "flow", "token_name", "upload_bytes", "used_bytes")
 
     flow: Flow
 
     def __init__(self, budget: MemoryBudget, name: str, number: int) -> None:
         self.budget, self.connection_name, self._number = budget, name, number
-        self.used_bytes = 0
+        self.used_bytes = self.upload_bytes = 0
         self.caller = CallerMemory(name)
         self.identify("")
 
@@ -170,7 +180,7 @@ class Grant:
         self._is_forced = False
         self.ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         if account in account.budget.waiting or not self.take():
-            account.budget.enqueue(self)
+            account.budget.enqueue(account, self)
 
     def take(self) -> bool:
         account, budget = self.account, self.account.budget

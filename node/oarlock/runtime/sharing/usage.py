@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Callable
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -27,6 +28,8 @@ class RequestUsage(Struct, gc=False):
     write_steps: int = 1  # the estimated cost of applying the request's command, in puts
     waits_on_purpose: bool = False  # True for streams, long polls and waiting locks, which are never slow
     is_prepared: bool = False  # True if the request has no task, so that it waits only for admission and for Raft
+    # If this is set, a write waits for admission as long as earlier writes complete. It is called with the waiter.
+    restart_timeout: Callable[[Any], None] | None = None
     # These fields hold the time for which the request has waited, by cause.
     queue_seconds: float = 0.0
     memory_seconds: float = 0.0

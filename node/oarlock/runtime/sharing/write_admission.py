@@ -6,6 +6,7 @@ the estimated apply time of its clients' unfinished writes to a window. Further 
 Invariants:
 * The writes of one caller on one connection keep their order.
 * A waiting write has not been proposed, so its rejection has the outcome `not_applied` (safety rule 8, write outcomes).
+* A write that may wait until its client gives up is rejected only if no write has completed for the time limit.
 * A member's own commands, such as lease expiries, and writes that a peer has already admitted never wait.
 """
 
@@ -13,12 +14,12 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Callable
-from itertools import count
+from itertools import count, takewhile
 from math import inf
 from typing import Final, NamedTuple
 
 from oarlock.machine.command import Command
-from oarlock.runtime.errors import RequestError, no_leader, overloaded
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.replica.types import ResultWaiter
 from oarlock.runtime.sharing.fair_queue import FairQueue
@@ -31,6 +32,7 @@ WINDOW_SECONDS: Final = 0.003  # The window also includes a round trip, so that 
 LONE_WINDOW_SECONDS: Final = 0.016  # Larger batches are cheaper, so this window applies while only one caller writes.
 SHARED_SECONDS: Final = 10.0  # how long the small window applies after a write of a different caller
 MAX_ROUND_TRIP_SECONDS: Final = 0.1
+MAX_WINDOW_BYTES: Final = 8 << 20  # The windows of seven members fit into the leader's limit on bytes in flight.
 LARGEST_SHARE: Final = 0.6  # A write counts as at most this share of the window, so small writes fit beside it.
 STUCK_SECONDS: Final = 1.0  # While nothing is being applied, an older write does not count, because it may be lost.
 SAMPLE_SECONDS: Final = 0.25
@@ -44,6 +46,7 @@ class _Write(NamedTuple):
     usage: RequestUsage
     seconds: float
     at: float
+    timed_from: float  # the start of its current time limit
 
 
 class WriteAdmission:
@@ -54,8 +57,10 @@ class WriteAdmission:
         self._round_trip_seconds = 0.0
         self._sync_seconds = 0.0  # the log's recent sync time, which shows a disk that becomes slow during a flood
         self._window_seconds = WINDOW_SECONDS
+        self.seconds_per_byte = SECONDS_PER_BYTE
+        self._finished_batches, self._progress_at = 0, -inf
         self.free_seconds = 0.0  # This is a lower bound, because only `admit` notices that writes have finished.
-        self.waiting: OrderedDict[int, _Write] = OrderedDict()  # oldest first
+        self.waiting: OrderedDict[int, _Write] = OrderedDict()  # ordered by `timed_from`
         self._order: FairQueue[int] = FairQueue()
         self._numbers = count()
         self.sample: tuple[ResultWaiter, float] | None = None
@@ -67,7 +72,9 @@ class WriteAdmission:
         self, command: Command, waiter: ResultWaiter, grows: bool, usage: RequestUsage, seconds: float, now: float
     ) -> None:
         number = next(self._numbers)
-        self.waiting[number] = _Write(command, waiter, grows, usage, seconds, now)
+        if not self.waiting:
+            self._finished_batches = self._replica.writes.finished_batches
+        self.waiting[number] = _Write(command, waiter, grows, usage, seconds, now, now)
         self._order.push(usage.flow[1:], number)
         usage.account.add(usage.request_bytes)  # The command stays here even if its request is canceled.
 
@@ -76,22 +83,26 @@ class WriteAdmission:
         delay_seconds = max(self._round_trip_seconds, self._sync_seconds)
         base_seconds = WINDOW_SECONDS if now - self.caller_changed_at < SHARED_SECONDS else LONE_WINDOW_SECONDS
         self._window_seconds = base_seconds + min(delay_seconds, MAX_ROUND_TRIP_SECONDS)
+        self.seconds_per_byte = max(SECONDS_PER_BYTE, self._window_seconds / MAX_WINDOW_BYTES)
         since = -inf if self._is_applying() else now - STUCK_SECONDS
         self.free_seconds = self._window_seconds - self._replica.writes.admitted_seconds(since)
 
     def admit(self, now: float) -> None:
         """Submits the waiting writes that fit into the window, and rejects those that have waited for too long."""
-        replica, order = self._replica, self._order
+        replica, writes, order = self._replica, self._replica.writes, self._order
         self.update(now)
-        oldest = now - (self._wait_seconds if replica.writes.has_leader else replica.limits.leaderless_seconds)
-        if max(next(iter(self.waiting.values())).at, replica.pause.resumed_at) < oldest:
-            why = "this write waited too long for earlier writes to be applied; retry at a lower rate"
-            self.reject(overloaded(why) if replica.writes.has_leader else no_leader(), now, before=oldest)
+        if self._finished_batches != writes.finished_batches:
+            self._finished_batches, self._progress_at = writes.finished_batches, now
+        oldest = now - (self._wait_seconds if writes.has_leader else replica.limits.leaderless_seconds)
+        if max(next(iter(self.waiting.values())).timed_from, replica.pause.resumed_at) < oldest:
+            self._expire(oldest, now)
         while order:
             write = self.waiting.get(order.peek())
             seconds = 0.0 if write is None or write.waiter.done() else write.seconds
+            if write is not None and seconds:  # The window may have grown since the write arrived.
+                seconds = max(seconds, write.usage.request_bytes * self.seconds_per_byte)
             share = min(seconds, LARGEST_SHARE * self._window_seconds)
-            if seconds and share > self.free_seconds:
+            if write is not None and seconds and not (share <= self.free_seconds and writes.has_room(write.command)):
                 return
             flow, number = order.pop()
             order.charge(flow, seconds)
@@ -100,22 +111,30 @@ class WriteAdmission:
                 if seconds:
                     self._submit(write, share, now)
 
-    def reject(self, error: RequestError, now: float, before: float = inf) -> None:
-        """Rejects the writes that arrived before the given time."""
-        overdue = []
-        for number, write in self.waiting.items():
-            if write.at >= before:
-                break
-            overdue.append(number)
-        for number in overdue:
+    def _expire(self, before: float, now: float) -> None:
+        """Rejects the writes whose time limit started before the given time, or starts that limit again."""
+        error = self._replica.writes.timeout_error()
+        for number, write in list(takewhile(lambda item: item[1].timed_from < before, self.waiting.items())):
+            if write.usage.restart_timeout is not None and self._progress_at >= before:
+                write.usage.restart_timeout(write.waiter)
+                self.waiting[number] = write._replace(timed_from=now)
+                self.waiting.move_to_end(number)
+            else:
+                self._replica.outputs.reject(self._remove(number, now).waiter, error)
+
+    def reject(self, error: RequestError, now: float) -> None:
+        """Rejects all waiting writes."""
+        for number in list(self.waiting):
             self._replica.outputs.reject(self._remove(number, now).waiter, error)
 
     def _submit(self, write: _Write, share: float, now: float) -> None:
         writes = self._replica.writes
-        try:  # Without a leader, the time that the write has already waited counts toward its time limit.
-            writes.submit(
-                write.command, write.waiter, now if writes.has_leader else write.at, grows=write.grows, seconds=share
-            )
+        if write.usage.restart_timeout is not None and self._progress_at > write.at:
+            write.usage.restart_timeout(write.waiter)
+        # Without a leader, the time that the write has already waited counts toward its time limit.
+        at = now if writes.has_leader else max(write.at, self._progress_at)
+        try:
+            writes.submit(write.command, write.waiter, at, grows=write.grows, seconds=share)
         except RequestError as error:
             self._replica.outputs.reject(write.waiter, error.with_traceback(None))
         else:

@@ -202,6 +202,18 @@ async def test_incomplete_requests_of_streams_share_a_budget_and_time_out(server
     assert responses[429]["error"]["message"] == "etcdserver: too many requests"
 
 
+async def test_large_requests_wait_for_their_turn(server: Server) -> None:
+    server.memory.limit_bytes = 1 << 20
+    connections = [await server.connect() for _ in range(12)]
+    for connection in connections:
+        connection.post("/v3/kv/put", b'{"value":"' + b"A" * 36_000 + b'"}')
+    await until(lambda: len(server.memory.waiting) + server.started.qsize() == 12)
+    assert server.started.qsize() <= 3
+    for _ in connections:
+        (await server.started.get()).call.reply(b"")
+    assert [(await connection.response())[0] for connection in connections] == [200] * 12
+
+
 async def test_a_stream_delivers_requests_while_its_body_is_open_and_can_pause_them(server: Server) -> None:
     connection, procedure = await server.call("/v3/lease/keepalive", None)
     connection.send_chunk(b'{"ID":1}{"I')

@@ -83,12 +83,14 @@ async def test_rejected_request_leaves_no_reference_cycles(
     assert member.node.driver is not None
     replica = member.node.driver.replica
     monkeypatch.setattr(replica.writes, "in_flight_bytes", replica.limits.in_flight_bytes)
+    monkeypatch.setattr(member.node.driver.admission, "_wait_seconds", 0)
     gc.collect()
     gc.freeze()  # `get_objects` then omits the objects of earlier tests.
     gc.disable()
     try:
         for size, status in ((100_000, 429), (2 << 20, 413)):  # refused by the driver, and while it is read
             assert (await member.client.put("/v1/kv/refused", content=b"x" * size)).status_code == status
+        await asyncio.sleep(0)  # The application has run in this task, whose current step holds the last future.
         kept = [error for error in gc.get_objects() if issubclass(type(error), (ApiError, RequestError))]
     finally:
         gc.enable()

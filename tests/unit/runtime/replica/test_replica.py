@@ -628,19 +628,46 @@ def test_small_commands_cost_more_than_their_payload() -> None:
 
 
 def test_uncommitted_bound_without_quorum() -> None:
-    """L13: the core's bound is reported as 429, and what was refused was not appended."""
+    """L13: writes beyond the core's limit stay queued without being appended, and follow after the next commit."""
     cluster = ReplicaCluster("abc", options=Options(max_uncommitted_bytes=1000))
     leader = cluster.elect()
     cluster.split(*"abc")
     for number in range(5):
         cluster.submit(leader, b"%d" % number * 400)
         cluster.run(2 * cluster[leader].limits.batch_delay_seconds)  # an entry each
-    assert cluster.rejections
-    assert {(r.code, to_problem(r).status, r.outcome) for r in cluster.rejections.values()} == {
-        ("overloaded", 429, "not_applied")
-    }
+    assert (len(cluster[leader].writes.queue), cluster[leader].has_work()) == (3, False)
     cluster.heal()
+    assert cluster.until(lambda: len(cluster.results) == 5)
     cluster.settle()
+    cluster.check_outcomes()
+
+
+def fill_leader(cluster: ReplicaCluster, leader: str) -> None:
+    """Leaves room for only one forwarded write of 400 bytes at a leader whose limit is 1,000 bytes."""
+    cluster[leader].writes.in_flight_bytes += 1400
+
+
+def test_writes_that_a_full_leader_returns_are_forwarded_again_and_applied_once() -> None:
+    cluster = ReplicaCluster("abc", limits=ReplicaLimits(in_flight_bytes=1000))
+    leader = cluster.elect()
+    fill_leader(cluster, leader)
+    for name in "abc".replace(leader, ""):
+        cluster.submit(name, name.encode() * 400)
+    assert cluster.until(lambda: len(cluster.results) == 2, 2.0)
+    assert cluster[leader].outputs.rejection_counts == {"overloaded": 1}
+    cluster.settle()
+    cluster.check_outcomes()
+
+
+def test_a_write_that_a_full_leader_keeps_returning_is_rejected_as_overloaded() -> None:
+    cluster = ReplicaCluster("abc", limits=ReplicaLimits(in_flight_bytes=1000))
+    leader = cluster.elect()
+    fill_leader(cluster, leader)
+    cluster.submit(cluster.follower(leader), bytes(800))
+    cluster.run(2.9)
+    assert not cluster.rejections
+    cluster.run(0.7)
+    assert [(error.code, error.outcome) for error in cluster.rejections.values()] == [("overloaded", "not_applied")]
     cluster.check_outcomes()
 
 

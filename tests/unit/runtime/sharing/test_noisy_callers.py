@@ -58,6 +58,28 @@ async def test_writes_that_are_rejected_or_canceled_while_they_wait_are_never_ap
     assert (await kv.call("Put", account=kv.noisy, key=b"a")).header.revision == before + admitted + 1
 
 
+async def test_a_write_waits_for_room_among_the_bytes_in_flight(kv):
+    replica = kv.node.driver.replica
+    replica.writes.in_flight_bytes += replica.limits.in_flight_bytes
+    call = kv.start("Put", key=b"a")
+    await until(kv.node, lambda: kv.admission.waiting or call.ended)
+    replica.writes.in_flight_bytes -= replica.limits.in_flight_bytes
+    assert (await call.response()).header.revision == kv.node.revision
+
+
+@pytest.mark.parametrize("serializable", [False, True])
+async def test_a_read_of_one_large_value_waits_while_unread_responses_fill_the_budget(kv, serializable):
+    await kv.call("Put", key=b"k", value=bytes(MIB))
+    kv.noisy.add(30 * MIB)
+    calls = [kv.start("Range", account=kv.noisy, slow=True, key=b"k", serializable=serializable) for _ in range(4)]
+    await until(kv.node, lambda: kv.node.memory.waiting or any(call.ended for call in calls))
+    kv.noisy.add(-30 * MIB)
+    for call in calls:
+        if not call.ended:
+            call.resume()
+    assert [len((await call.response()).kvs[0].value) for call in calls] == [MIB] * 4
+
+
 async def test_a_stopping_member_rejects_its_waiting_writes(kv):
     calls = flood(kv, 20)
     kv.node.driver.halt()

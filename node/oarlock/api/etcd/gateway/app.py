@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from contextlib import ExitStack
 from time import perf_counter
 from typing import Final
 
@@ -45,11 +46,14 @@ from oarlock.api.http.json_body import max_txn_parts, reserve_parts
 from oarlock.api.limits import Limits
 from oarlock.api.rpc import Code, Method, RpcError
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.runtime.sharing.scheduler import Scheduler
-from oarlock.runtime.sharing.usage import RequestUsage
+from oarlock.runtime.sharing.uploads import Upload
+from oarlock.runtime.sharing.usage import LARGE_BYTES, RequestUsage
 from oarlock.service.long_operations import Disconnected, run_steps, share_loop
 
 JSON_OVERHEAD_BYTES: Final = 64 << 10
+READ_AHEAD_BYTES: Final = 320 << 10  # the most that an HTTP/1.1 connection reads of a body before it pauses
 _METADATA_PREFIX: Final = b"grpc-metadata-"
 
 
@@ -67,7 +71,8 @@ class Gateway:
         writer = scope.pop(WRITER_KEY, None)  # The writer refers to the scope, so it would create a reference cycle.
         route = ROUTES.get(scope["raw_path"])
         label = route.label if route is not None and scope["method"] == "POST" else OTHER
-        status = await self._serve(scope, route, receive, send, writer)
+        with ExitStack() as at_end:
+            status = await self._serve(scope, route, receive, send, writer, at_end)
         self._counts.add(label, status, perf_counter() - started)
 
     async def reject(self, send: Send, error: RpcError) -> None:
@@ -76,7 +81,13 @@ class Gateway:
         await respond(send, http_status(error), error_headers(error), error_body(error))
 
     async def _serve(
-        self, scope: Scope, route: Route | None, receive: Receive, send: Send, writer: DirectWriter | None
+        self,
+        scope: Scope,
+        route: Route | None,
+        receive: Receive,
+        send: Send,
+        writer: DirectWriter | None,
+        at_end: ExitStack,
     ) -> int:
         """Serves a request, and returns its HTTP status."""
         headers: dict[bytes, bytes] = dict(reversed(scope["headers"]))  # The first of several values is used.
@@ -95,7 +106,7 @@ class Gateway:
                 scope[NO_BODY_TIMEOUT] = True
                 request = b""
             else:
-                request = await self._request(route, headers, receive, usage_of(scope))
+                request = await self._request(route, headers, receive, usage_of(scope), at_end)
         except Disconnected:
             return CLIENT_CLOSED
         except BodyRejected as rejection:
@@ -131,11 +142,16 @@ class Gateway:
                 reader.cancel()
 
     async def _request(
-        self, route: Route, headers: Mapping[bytes, bytes], receive: Receive, usage: RequestUsage
+        self, route: Route, headers: Mapping[bytes, bytes], receive: Receive, usage: RequestUsage, at_end: ExitStack
     ) -> bytes:
-        if int(headers.get(b"content-length", 0)) > self._max_body_bytes:
+        size_bytes = int(headers.get(b"content-length", 0))
+        if size_bytes > self._max_body_bytes:
             raise body_too_large(self._max_body_bytes)
         try:
+            if size_bytes > LARGE_BYTES:
+                upload = Upload(usage.account, size_bytes)
+                at_end.callback(upload.end_turn)
+                await _wait_for_turn(upload, size_bytes, usage)
             body = await read_body(receive, self._max_body_bytes, BodyBudget(usage, self._counts))
             if len(body) <= SMALL_BODY_BYTES:
                 return parse_request(body, route.request_type)
@@ -162,6 +178,18 @@ class Gateway:
             call.cancel(_status_of(error) if isinstance(error, BodyRejected) else to_status(error))
         await until_disconnected(receive)
         call.disconnect()
+
+
+async def _wait_for_turn(upload: Upload, size_bytes: int, usage: RequestUsage) -> None:
+    """Leaves most of a large body with the client. Afterward, `read_body` reserves the memory, or refuses the body."""
+    try:
+        if not upload.ready.done():
+            if not usage.reserve(min(size_bytes, READ_AHEAD_BYTES)):
+                raise BodyRejected("overloaded", out_of_memory().message, retryable=True, wait=True)
+            await upload.ready
+    finally:
+        usage.release()
+        upload.release_memory()
 
 
 def _check_client(headers: Mapping[bytes, bytes]) -> None:

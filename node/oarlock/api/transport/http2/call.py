@@ -4,6 +4,7 @@
   limits of the calls that have pending work.
 * A method that takes a single request does not start until the request has arrived and the client has closed its side
   of the stream.
+* A large single request gets flow control credit only when it is its turn (`runtime/sharing/uploads.py`).
 * Once a method has started, the request may have taken effect. Any later error from the transport therefore has the
   outcome `unknown`.
 """
@@ -32,7 +33,9 @@ from oarlock.api.transport.http2.encoding import (
 from oarlock.api.transport.http2.port import SMALL_BYTES, GrpcPort
 from oarlock.api.transport.http2.session import Session
 from oarlock.base.event_logging import log
-from oarlock.runtime.sharing.memory import EVICTION_SECONDS, Account
+from oarlock.runtime.sharing.memory import EVICTION_SECONDS, FIRST, NEEDED, REQUEST_COPIES, Account
+from oarlock.runtime.sharing.uploads import Upload
+from oarlock.runtime.sharing.usage import LARGE_BYTES
 
 MAX_BACKLOG_BYTES: Final = 256 << 10  # A call with this much queued output has no room.
 MAX_COPIED_BYTES: Final = 32 << 10  # Copying a larger message costs more than queuing its prefix separately.
@@ -48,19 +51,25 @@ class RequestBuffer:
     These bytes count toward the member's memory budget, so the call must release them with `clear`.
     """
 
-    __slots__ = ("_account", "_data", "_encoding", "_port", "_reserved")
+    __slots__ = ("_account", "_counted", "_data", "_encoding", "_is_single", "_port", "_reserved", "upload")
 
-    def __init__(self, port: GrpcPort, account: Account, encoding: bytes | None) -> None:
-        self._port, self._account, self._encoding = port, account, encoding
+    def __init__(self, port: GrpcPort, account: Account, encoding: bytes | None, *, is_single: bool) -> None:
+        self._port, self._account, self._encoding, self._is_single = port, account, encoding, is_single
         self._data = bytearray()
-        self._reserved = 0
+        self._counted = self._reserved = 0
+        self.upload: Upload | None = None  # It is set when the prefix of a single request announces a large size.
 
     def __len__(self) -> int:
         return len(self._data)
 
     def append(self, data: bytes) -> bool:
         """Appends `data` to the buffer. Returns False if that exceeds the member's memory budget."""
+        had_prefix = len(self._data) >= PREFIX_BYTES
         self._data += data
+        if self._is_single and not had_prefix and len(self._data) >= PREFIX_BYTES:
+            _, size = PREFIX.unpack_from(self._data)
+            if LARGE_BYTES < size <= self._port.max_message_bytes:
+                self.upload = Upload(self._account, size)
         return self._update_reservation()
 
     def first_message_bytes(self) -> int | None:
@@ -84,6 +93,8 @@ class RequestBuffer:
         message = bytes(memoryview(self._data)[PREFIX_BYTES:size])
         del self._data[:size]
         self._update_reservation()
+        if self.upload is not None:
+            self.upload.release_memory()  # The procedure counts the request from here on.
         if compressed:
             port.scheduler.occupy()
             message = decompress(message, self._encoding, port.max_message_bytes)
@@ -92,12 +103,23 @@ class RequestBuffer:
     def clear(self) -> None:
         self._data.clear()
         self._update_reservation()
+        if self.upload is not None:
+            self.upload.release_memory()
+            self.upload.end_turn()
 
     def _update_reservation(self) -> bool:
-        needed = len(self._data) if len(self._data) > SMALL_BYTES else 0
-        if needed != self._reserved and not self._port.reserve(self._account, needed - self._reserved):
+        counted = len(self._data) if len(self._data) > SMALL_BYTES else 0
+        if self.upload is None:
+            needed, multiple = REQUEST_COPIES * counted, NEEDED
+        else:  # Very many waiting requests must leave memory for those whose turn comes.
+            is_crowded = 3 * self._port.http_counts.reading_bytes > self._account.budget.limit_bytes
+            needed, multiple = 0 if self.upload.is_granted else counted, FIRST if is_crowded else NEEDED
+        if needed <= self._reserved:
+            self._account.add(needed - self._reserved)
+        elif not self._account.reserve(needed - self._reserved, multiple):
             return False
-        self._reserved = needed
+        self._port.http_counts.reading_bytes += counted - self._counted
+        self._counted, self._reserved = counted, needed
         return True
 
 
@@ -294,12 +316,36 @@ class GrpcCall:
             if end and is_one_message and not self._method.client_streams:
                 self.start(data[PREFIX_BYTES:])
                 return
-            self._buffer = RequestBuffer(port, self.account, self.metadata.get(b"grpc-encoding"))
+            encoding = self.metadata.get(b"grpc-encoding")
+            self._buffer = RequestBuffer(port, self.account, encoding, is_single=not self._method.client_streams)
         self.needs_sweep = True
-        if self._buffer.append(data):
-            self._deliver()
-        else:
+        buffer, had_upload = self._buffer, self._buffer.upload is not None
+        if not buffer.append(data):
             self.reject(overloaded("too_many_request_bytes", streams=self.streams))
+            return
+        if buffer.upload is not None and not had_upload:
+            self._begin_upload(buffer.upload)
+        self._deliver()
+
+    def _begin_upload(self, upload: Upload) -> None:
+        if upload.ready.done():
+            self._continue_upload(upload)
+        else:
+            self.pause_requests()
+            upload.ready.add_done_callback(lambda _: self._continue_upload(upload))
+
+    def _continue_upload(self, upload: Upload) -> None:
+        if self.ended:
+            return
+        if not upload.is_granted:
+            self.reject(overloaded("too_many_request_bytes", streams=self.streams))
+            return
+        was_waiting, self._paused, self.needs_sweep = self._paused, False, True
+        if not self._input_ended:
+            self._owner.session.set_receiving(self._stream, True)
+            self._owner.port.call_soon(self._owner.flush)
+        elif was_waiting:
+            self._deliver_in_turn()
 
     def reserve_metadata(self, size: int) -> bool:
         """Counts the call's metadata toward the memory budget until the stream closes.
@@ -345,6 +391,8 @@ class GrpcCall:
             return
         if size is None:
             raise malformed("the client closed its side of the stream without a complete request")
+        if self._paused:
+            return
         if buffer.must_wait():
             self._deliver_in_turn()
         else:

@@ -133,7 +133,7 @@ class HttpRequest:
         if body:
             self._body.clear()
             owner.port.reserve(owner.account, -len(body))
-        if self._paused:
+        if self._paused or (body and not self._input_ended):  # The initial window of a stream is small.
             self._paused = False
             owner.session.set_receiving(self._stream, True)
             owner.port.call_soon(owner.flush)

@@ -33,7 +33,9 @@ from oarlock.runtime.sharing.memory import Account
 
 Fields: TypeAlias = Sequence[tuple[bytes, bytes]]
 
-STREAM_WINDOW_BYTES: Final = 1 << 20
+STREAM_WINDOW_BYTES: Final = 1 << 20  # the window of a stream after `set_receiving`
+MIN_INITIAL_WINDOW_BYTES: Final = 16 << 10
+INITIAL_WINDOWS: Final = 8192  # The memory budget holds the initial windows of this many waiting requests.
 CONNECTION_WINDOW_BYTES: Final = 4 << 20
 UNCHARGED_BYTES: Final = 4096
 MAX_HEADER_FIELDS: Final = 128
@@ -51,6 +53,11 @@ _UNLIMITED: Final = 1 << 40
 _SHUTDOWN_PING: Final = b"shutdown"
 # When grpc-go closes a connection, its GOAWAY frame names one of its own streams. libnghttp2 reports that as an error.
 _GRPC_GO_CLOSES: Final = b"GOAWAY: invalid last_stream_id"
+
+
+def initial_window_bytes(budget_bytes: int) -> int:
+    """Returns how much of a request a client may send before the member has accepted its size."""
+    return min(max(budget_bytes // INITIAL_WINDOWS, MIN_INITIAL_WINDOW_BYTES), STREAM_WINDOW_BYTES)
 
 
 class SessionFailed(Exception):
@@ -104,7 +111,7 @@ class Session:
         self._h2.initiate_connection(
             {
                 Setting.MAX_CONCURRENT_STREAMS: limits.max_connection_streams,
-                Setting.INITIAL_WINDOW_SIZE: STREAM_WINDOW_BYTES,
+                Setting.INITIAL_WINDOW_SIZE: initial_window_bytes(account.budget.limit_bytes),
                 Setting.MAX_HEADER_LIST_SIZE: limits.max_head_bytes,
                 Setting.NO_RFC7540_PRIORITIES: 1,
             }

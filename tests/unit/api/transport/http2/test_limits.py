@@ -76,13 +76,14 @@ async def test_incomplete_requests_share_the_limit_on_request_bodies() -> None:
         body = message(bytes(80_000))
         first = await client.call(ECHO, body[:-1], end=False)
         await client.synchronize()
-        second, stream = await client.complete(ECHO, body), await client.complete(DUPLEX, body)
-        assert (second.code, second.text, second.outcome) == TOO_MANY
-        assert stream.code is Code.UNAVAILABLE
+        second, stream = await client.call(ECHO, body), await client.complete(DUPLEX, body)
+        assert (second.code, stream.code) == (None, Code.UNAVAILABLE)
         assert (await client.complete(ECHO, message(b"small"))).code is Code.OK
         await client.send(first, body[-1:], end=True)
         assert (await client.closed(first)).code is Code.OK
-        assert (await client.complete(ECHO, body)).code is Code.OK
+        assert (await client.closed(second)).code is Code.OK
+        oversized = await client.complete(ECHO, message(bytes(150_000)))
+        assert (oversized.code, oversized.text, oversized.outcome) == TOO_MANY
         assert server.rejected_calls == {"too_many_request_bytes": 2}
 
 
