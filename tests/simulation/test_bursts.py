@@ -7,17 +7,36 @@ import asyncio
 import pytest
 from tests.simulation.infrastructure.process import LIMITS
 from tests.simulation.scripted import running_cluster
-from tests.support.etcd_kv import UnaryCall
 
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.runtime.sharing import write_admission
+from oarlock.runtime.sharing.usage import NO_CONNECTION
 
 pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 
 
+class Call:
+    """Implements the part of `api.rpc.Call` that a put uses."""
+
+    certificate_name, account = None, NO_CONNECTION
+
+    def __init__(self):
+        self.metadata, self.listener, self.ended, self.error = {}, None, False, None
+
+    def reply(self, message):
+        self.finish()
+
+    def finish(self, error=None):
+        self.ended, self.error = True, error
+
+    def disconnect(self):
+        self.ended = True
+        self.listener.on_cancel()
+
+
 def start_puts(cluster, member, count, size=0, **fields):
     async def start(node):
-        calls = [UnaryCall("Put", slow=False) for _ in range(count)]
+        calls = [Call() for _ in range(count)]
         for number, call in enumerate(calls):
             request = pb.PutRequest(key=b"%s-%d" % (member.name.encode(), number), value=bytes(size), **fields)
             member.etcd.methods["/etcdserverpb.KV/Put"].start(call, request.SerializeToString())
@@ -29,7 +48,7 @@ def start_puts(cluster, member, count, size=0, **fields):
 
 def errors(cluster, calls, seconds):
     cluster.until(lambda: all(call.ended for call in calls), seconds)
-    return {call._error.message for call in calls if call._error is not None}
+    return {call.error.message for call in calls if call.error is not None}
 
 
 @pytest.fixture
