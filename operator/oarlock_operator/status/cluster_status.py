@@ -123,7 +123,9 @@ def is_serving(desired: Status, cluster: Cluster) -> bool | None:
     """
     available = next(condition for condition in desired.conditions if condition.type == "Available")
     silent = available.reason in ("AwaitingBootstrap", "WaitingForVoters", "Hibernated")
-    if cluster.status.bootstrap is None or silent or cluster.paused or cluster.deleting:
+    # A RaftCluster that was created again has no record yet, but its volumes hold a cluster that should be serving.
+    is_new = cluster.status.bootstrap is None and available.reason != "QuorumUncertain"
+    if is_new or silent or cluster.paused or cluster.deleting:
         return None
     return None if available.status == "Unknown" else serves_reads(available)
 

@@ -79,7 +79,8 @@ def test_served_is_reported_only_for_clusters_that_are_expected_to_serve() -> No
     assert served(dark, annotations={names.PAUSED_ANNOTATION: "true"}) is None
     assert served(dark, deleting=True) is None
     assert served(world(config=configuration([0], min_voters=3), idle=[1, 2])) is None
-    assert served(dark, status=Status()) is None, "nobody has bootstrapped it"
+    assert served(world(), status=Status()) is None, "nobody has bootstrapped it"
+    assert served(dark, status=Status()) is False, "its volumes hold the data of an earlier RaftCluster"
 
 
 def test_a_member_that_is_away_is_named() -> None:
