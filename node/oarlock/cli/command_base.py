@@ -4,7 +4,8 @@ If a word starts with a dash but cannot be an option, it is treated as an argume
 looks like an option is accepted as an argument only after `--`. Without this restriction, the typo in `put KEY --crate`
 would write the value "--crate".
 
-A connection option may stand before or after the name of the command. For the values of options, see `parameters`.
+A connection option may stand before or after the name of the command. If it stands in both places, the values must
+be the same. For the values of options, see `parameters`.
 """
 
 from __future__ import annotations
@@ -12,13 +13,13 @@ from __future__ import annotations
 import contextlib
 import re
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, ClassVar
 
 import typer
 from typer.core import TyperArgument, TyperCommand, TyperGroup
 
-from oarlock.cli.flag_values import check_flag_values
+from oarlock.cli.flag_values import Line, check_flag_values, check_value, read_line, split_option
 from oarlock.cli.interrupts import raise_on_interrupt
 from oarlock.cli.output import USAGE, CommandError, Output, fail
 from oarlock.cli.parameters import adopt
@@ -30,6 +31,32 @@ _GUARD = "\0"  # This prefix hides the dash from the parser. A real argument can
 _OTHER_SPELLINGS = {"--endpoint": "--endpoints", "--peer": "--peers", "--peers": "--peer"}
 _USES_CLIENT_PORT = "this command uses the client port, so it takes --endpoint and --token"
 _USES_PEER_PORT = "this command uses the peer port, so it takes --peer and --token-file"
+# Maps an option of etcdctl or of a similar tool to its equivalents. An error suggests the first that the command has.
+_EQUIVALENTS = {
+    "--cacert": ("--ca-file",),
+    "--cert": ("--cert-file",),
+    "--key": ("--key-file",),
+    "--rev": ("--revision",),
+    "--count-only": ("--count",),
+    "--consistency": ("--stale",),
+    "-y": ("--yes",),
+    **dict.fromkeys(("--user", "--password"), ("--token",)),
+    **dict.fromkeys(("-w", "--write-out"), ("--output",)),
+    **dict.fromkeys(("--timeout", "--command-timeout"), ("--timeout", "--wait")),
+}
+_ADVICE_BY_COMMAND = {
+    **dict.fromkeys(
+        ("get --prefix", "get --keys-only", "get --count-only", "get --limit"),
+        "to read the keys with a prefix, use `oarlock list PREFIX`",
+    ),
+    "get --print-value-only": "omit it, because the command prints only the value",
+    **dict.fromkeys(("txn -f", "txn --file"), "give the file as an argument: `oarlock txn FILE`"),
+    **dict.fromkeys(("watch --rev", "watch --revision"), "use --from"),
+}
+_LEADING = "oarlock.leading_options"  # The key in `ctx.meta` of the options that precede the command's name.
+
+_Leading = list[tuple[int, str, str]]
+"""For each option, the number of command names before it, its long name, and its value."""
 
 
 class _Conventions:
@@ -57,6 +84,13 @@ class _Conventions:
 class Group(_Conventions, TyperGroup):
     """The base class for groups of commands."""
 
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except typer.TyperException as e:
+            _add_advice(e, _equivalent(_unknown_option(e), _connection_options(ctx)))
+            raise
+
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         root = ctx.find_root()
         typed = " ".join((*ctx.command_path.removeprefix(root.command_path).split(), args[0]))
@@ -78,14 +112,14 @@ class RootGroup(Group):
             return super().make_context(*args, **kwargs)
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        return super().parse_args(ctx, self._in_standard_order(args))
+        return super().parse_args(ctx, self._in_standard_order(ctx, args))
 
     def invoke(self, ctx: Any) -> Any:
         raise_on_interrupt()  # From here on, Typer turns a KeyboardInterrupt into the exit code 130.
         with _redact_errors():
             return super().invoke(ctx)
 
-    def _in_standard_order(self, args: Sequence[str]) -> list[str]:
+    def _in_standard_order(self, ctx: Any, args: Sequence[str]) -> list[str]:
         """Moves the root's own connection options to the front, and the others behind the command's full name.
 
         They get their long names, because a short name such as `-p` has a different meaning in some commands.
@@ -93,6 +127,7 @@ class RootGroup(Group):
         own = {name for parameter in self.params for name in parameter.opts}
         front: list[str] = []
         moved: list[str] = []
+        leading: _Leading = []
         path, rest = [], list(args)
         command: Any = self
         while rest and isinstance(command, TyperGroup):
@@ -103,11 +138,17 @@ class RootGroup(Group):
                 command = command.commands[rest[0]]
                 path.append(rest.pop(0))
                 continue
-            name, equals, value = rest[0].partition("=") if rest[0][:2] == "--" else (rest[0][:2], *[rest[0][2:]] * 2)
-            if name not in self.connection_options or not (equals or rest[1:]):
+            name, value = split_option(rest[0])
+            if name not in self.connection_options or (value is None and not rest[1:]):
                 return [*front, *path, *rest]  # The group reports the error, or prints its help.
-            value, rest = (value, rest[1:]) if equals else (rest[1], rest[2:])
+            del rest[0]
+            if value is None:
+                value = rest.pop(0)
+                if not ctx.resilient_parsing:
+                    check_value(ctx, name, value, self.connection_options)
+            leading.append((len(path), self.connection_options[name], value))
             (front if name in own else moved).append(f"{self.connection_options[name]}={value}")
+        ctx.meta[_LEADING] = leading, len(moved)
         return [*front, *path, *([] if isinstance(command, TyperGroup) else moved), *rest]
 
 
@@ -155,24 +196,37 @@ class Command(_Conventions, TyperCommand):
         return parser
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        line = Line([], []) if ctx.resilient_parsing else self._checked_line(ctx, args)
         try:
-            if not ctx.resilient_parsing:
-                self._check_flag_values(ctx, args)
             with _printing_help():
                 return super().parse_args(ctx, list(args))
         except typer.TyperException as e:
-            if e.message.startswith("No such option") and (advice := self._advice(getattr(e, "option_name", ""))):
-                e.message += f"; {advice}"
+            if unknown := _unknown_option(e):
+                names = {name for parameter in self.get_params(ctx) for name in parameter.opts}
+                advice = self._advice(unknown) or _equivalent(unknown, names)
+                _add_advice(e, advice)
+                arguments = sum(isinstance(parameter, TyperArgument) for parameter in self.params)
+                if not advice and "--" not in args and len(line.arguments) < arguments:
+                    e.message += "; to pass it as a value, put -- before it"
+            elif e.message.startswith("Got unexpected extra") and _has_separate_urls(ctx, line):
+                e.message += "; to give several URLs, separate them with commas and no spaces"
             raise
 
-    def _check_flag_values(self, ctx: Any, args: Sequence[str]) -> None:
+    def _checked_line(self, ctx: Any, args: Sequence[str]) -> Line:
+        """Raises a usage error for the mistakes that the parser would accept."""
         parameters = self.get_params(ctx)
         names = {name for p in parameters if not getattr(p, "is_flag", True) for name in p.opts}
         with_value = names | {_OTHER_SPELLINGS[name] for name in names & _OTHER_SPELLINGS.keys()}
-        flags = {name for p in self.params if getattr(p, "is_flag", False) for name in (*p.opts, *p.secondary_opts)}
+        flags = {name for p in parameters if getattr(p, "is_flag", False) for name in (*p.opts, *p.secondary_opts)}
+        flags.add("--json")
         arguments = [p for p in parameters if isinstance(p, TyperArgument)]
-        words = [_GUARD if _NO_OPTION.match(word) else word for word in args]
-        check_flag_values(ctx, words, flags | {"--json"}, with_value, arguments, wraps_command=self.wraps_command)
+        leading, moved_count = ctx.meta.get(_LEADING, ([], 0))
+        words = [_GUARD + word if _NO_OPTION.match(word) else word for word in args[moved_count:]]
+        line = read_line(ctx, words, flags, with_value, len(arguments) if self.wraps_command else None)
+        check_flag_values(ctx, line, flags, arguments)
+        if leading:
+            _check_positions(ctx, leading, line)
+        return line
 
     def _option_names(self) -> set[str]:
         return {name for parameter in self.params for name in parameter.opts}
@@ -183,10 +237,47 @@ class Command(_Conventions, TyperCommand):
             return _USES_CLIENT_PORT
         if "--peer" in names and unknown in ("-e", "--endpoint", "--endpoints", "--token"):
             return _USES_PEER_PORT
-        if self.name == "get" and unknown == "--prefix":
-            return "to read the keys with a prefix, use `oarlock list PREFIX`"
-        takes_arguments = any(isinstance(parameter, TyperArgument) for parameter in self.params)
-        return "to pass it as a value, put -- before it" if takes_arguments else ""
+        return _ADVICE_BY_COMMAND.get(f"{self.name} {unknown}", "")
+
+
+def _connection_options(ctx: Any) -> Mapping[str, str]:
+    return getattr(ctx.find_root().command, "connection_options", {})
+
+
+def _check_positions(ctx: Any, leading: _Leading, line: Line) -> None:
+    """Raises a usage error if a connection option has different values in two positions. It never shows a value."""
+    long_names = _connection_options(ctx)
+    trailing = [(-1, long_names[name], _remove_guards(value)) for name, value in line.options if name in long_names]
+    given: dict[str, dict[int, set[str]]] = {}
+    for position, name, value in (*leading, *trailing):
+        values = value.split(",") if name in _OTHER_SPELLINGS else [value]
+        given.setdefault(name, {}).setdefault(position, set()).update(values)
+    for name, by_position in given.items():
+        if len({frozenset(values) for values in by_position.values()}) > 1:
+            ctx.fail(f"{name} is given before and after the command's name, with different values: give it only once")
+
+
+def _has_separate_urls(ctx: Any, line: Line) -> bool:
+    """Guesses whether the line has a list of URLs with spaces, as in `--peer A B C`."""
+    long_names = _connection_options(ctx)
+    has_list = any(long_names.get(name) in _OTHER_SPELLINGS for name, _ in line.options)
+    takes_arguments = any(isinstance(parameter, TyperArgument) for parameter in ctx.command.params)
+    return has_list and (not takes_arguments or any(":" in word for _, word in line.arguments))
+
+
+def _unknown_option(error: typer.TyperException) -> str:
+    return getattr(error, "option_name", "") if error.message.startswith("No such option") else ""
+
+
+def _equivalent(unknown: str, names: Collection[str]) -> str:
+    return next((f"use {name}" for name in _EQUIVALENTS.get(unknown, ()) if name in names), "")
+
+
+def _add_advice(error: Any, advice: str) -> None:
+    """Replaces the parser's suggestions, which rest only on similar spelling."""
+    if advice:
+        error.message += f"; {advice}"
+        error.possibilities = None
 
 
 class OutputCommand(Command):

@@ -150,9 +150,13 @@ def test_a_confirmation_with_a_value_never_confirms(word: str) -> None:
         ("put --create k false", "value", "false"),
         ("put k --create -- false", "value", "false"),
         ("get --stale true", "key", "true"),
-        ("list --count no", "prefix", "no"),
+        ("list no --count", "prefix", "no"),
+        ("watch --prefix 1", "key", "1"),
+        ("delete --idempotent 1", "key", "1"),
+        ("put k --create 0", "value", "0"),
+        ("undo cfg/ --values -- no", "prefixes", ("cfg/", "no")),
         ("list -kn 5 true", "prefix", "true"),
-        ("list --token --count true", "prefix", "true"),
+        ("list --token=--count true", "prefix", "true"),
         ("lock n --json true", "command", ["true"]),
         ("lock n program --json true --ca-file y", "command", ["program", "--json", "true", "--ca-file", "y"]),
     ],
@@ -160,6 +164,51 @@ def test_a_confirmation_with_a_value_never_confirms(word: str) -> None:
 def test_a_boolean_can_still_be_data(line: str, name: str, value: object, capsys: pytest.CaptureFixture[str]) -> None:
     assert BY_NAME["oarlock"].parse(*line.split())[name] == value
     assert (capsys.readouterr().err, os.environ["OARLOCK_CA_FILE"]) == ("", "")
+
+
+@pytest.mark.parametrize("word", ["no", "Y", "off", "0"])
+def test_an_answer_after_a_flag_is_never_taken_as_a_prefix(word: str) -> None:
+    for name in ("undo", "diff", "list", "usage", "watch", "history", "delete"):
+        one = BY_NAME[f"oarlock {name}"]
+        for flag in flags_of(one):
+            lines = [("cfg/", flag, word), (flag, word, "cfg/")]
+            for line in lines + [(flag, word)] * (flag not in ("--prefix", "-p") and not one.required):
+                with pytest.raises(typer.TyperException, match=f"{flag} takes no value|exit code 2"):
+                    one.parse(*line)
+
+
+def test_an_option_never_takes_another_option_as_its_value() -> None:
+    for one in COMMANDS:
+        names = [option.opts[0] for option in one.options if not option.is_flag]
+        for name in names:
+            for following in ("--help", f"{names[0]}=x", *[flag for flag in flags_of(one) if flag != "--json"][:1]):
+                with pytest.raises(typer.TyperException, match=f"{name} needs a value"):
+                    one.parse(name, following, *one.required)
+    parse = BY_NAME["oarlock"].parse
+    with pytest.raises(typer.TyperException, match="--token needs a value"):
+        parse("--token", "--endpoint=a:1", "get", "k")
+    assert parse("put", "k", "v", "--idempotency-key=--create")["idempotency_key"] == "--create"
+    assert parse("put", "k", "v", "--idempotency-key", "--other")["idempotency_key"] == "--other"
+    assert parse("-e", "a:1", "lock", "n", "x", "--ttl", "--wait", "-e", "b:1")["endpoint"] == ["a:1"]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "oarlock -e a:1 delete app/ --prefix --yes -e {}:1",
+        "oarlock --endpoints=a:1 list -ke{}:1",
+        "oarlock --token a get k --token={}",
+        "oarlock --ca-file a get k --ca-file {}",
+        "oarlock -p a:1 member --peers {}:1 list --token-file x",
+        "oarlock -e a:1,c:1 lock n -e c:1 -e {}:1 program",
+        "raft -n a status --namespace {}",
+    ],
+)
+def test_a_connection_option_in_two_positions_needs_the_same_value(line: str) -> None:
+    root, _, words = line.partition(" ")
+    BY_NAME[root].parse(*words.format("a").split())
+    with pytest.raises(typer.TyperException, match="with different values"):
+        BY_NAME[root].parse(*words.format("b").split())
 
 
 def test_every_duration_takes_a_number_or_units() -> None:
@@ -246,11 +295,26 @@ def test_every_command_that_selects_keys_accepts_the_prefix_flag(name: str) -> N
         ("get app/ --prefix", "oarlock list"),
         ("member list -e a:1", "takes --peer"),
         ("-p a:1 watch", "takes --endpoint"),
+        ("delete app/ --prefix -y", "use --yes$"),
+        ("lock l --timeout 5s -- true", "use --wait$"),
+        ("txn -f t.json", "oarlock txn FILE"),
+        ("watch cfg/ --rev 1", "use --from"),
+        ("get k --rev=1", "use --revision$"),
+        ("get k --cacert ca.pem", "use --ca-file$"),
+        ("--cacert ca.pem get k", "use --ca-file$"),
+        ("get k -w json", "use --output$"),
+        ("get k --unheard-of", "option: --unheard-of$"),
+        ("cluster bootstrap --token-file x --peer a:1 b:1 c:1", "with commas"),
     ],
 )
 def test_a_likely_mistake_names_the_right_command_or_option(line: str, advice: str) -> None:
-    with pytest.raises(typer.TyperException, match=advice):
+    with pytest.raises(typer.TyperException, match=advice) as raised:
         BY_NAME["oarlock"].parse(*line.split())
+    assert not re.search("put -- before it|--cert-file", raised.value.format_message())
+
+
+def test_help_for_txn_explains_how_to_detect_a_failed_comparison() -> None:
+    assert "exit code is 0 in both cases" in " ".join(BY_NAME["oarlock txn"].help().split())
 
 
 @pytest.mark.parametrize("name", ["snapshot", "snapshot save", "archive"])

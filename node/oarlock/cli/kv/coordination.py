@@ -104,13 +104,15 @@ def txn(
     """Run a transaction and print the response as JSON.
 
     If all comparisons in "if" are true, the operations in "then" are applied. Otherwise, the operations in "else" are
-    applied.
+    applied. The exit code is 0 in both cases. To tell them apart, a script checks the response's field "succeeded".
 
     Examples:
 
       echo '{"if": [{"key": "a", "exists": false}], "then": [{"put": "a", "value": "1"}]}' | oarlock txn
 
       oarlock txn move.json
+
+      oarlock txn move.json | jq -e .succeeded
     """
     body = _transaction(read_body(None if file == Path("-") else file, "the transaction", CEILING_REQUEST_BYTES))
     with open_client(endpoint, client_token) as client:
