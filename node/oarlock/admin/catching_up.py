@@ -36,7 +36,7 @@ def wait_for_catch_up(admin: AdminClient, node_id: str, url: str) -> int:
         previous_commit = leader.commit_index
         if target_index is None and (has_log or leader.node_id == node_id):
             target_index = leader.commit_index
-        why = _explain_delay(admin, node_id, url, target_index or leader.commit_index)
+        why = _explain_delay(admin, node_id, url, target_index or leader.commit_index, leader.cluster_id)
         if not why and target_index is not None:
             return target_index
         if not admin.pause():
@@ -50,7 +50,7 @@ def check_still_caught_up(admin: AdminClient, node_id: str, url: str, target_ind
         raise CallError(f"{node_id} can no longer serve: {why}. Check that member's log", reason="not_caught_up")
 
 
-def _explain_delay(admin: AdminClient, node_id: str, url: str, target_index: int) -> str:
+def _explain_delay(admin: AdminClient, node_id: str, url: str, target_index: int, cluster_id: str | None = None) -> str:
     """Returns why the member cannot serve yet, or an empty string. Raises CallError if waiting cannot help."""
     try:
         status = admin.status(url)
@@ -59,6 +59,9 @@ def _explain_delay(admin: AdminClient, node_id: str, url: str, target_index: int
     if status.node_id != node_id:
         text = f"{url} now has the node ID {status.node_id}: run `oarlock member remove {node_id}`, and start again"
         raise CallError(text, reason="not_caught_up")
+    if cluster_id is not None and status.cluster_id not in (None, cluster_id):
+        text = f"{node_id} now belongs to a different cluster, {status.cluster_id}"
+        raise CallError(f"{text}: run `oarlock member remove {node_id}`", reason="other_cluster")
     why = explain_unable_to_serve(status, target_index)
     if status.state in NON_VOTING_STATES and status.state is not State.IDLE:
         raise CallError(f"{node_id} cannot catch up: {why}", reason="not_caught_up")

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import itertools
 import json
+import re
+import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -93,6 +96,51 @@ def test_concurrent_runs_form_one_cluster_and_a_later_run_changes_nothing(tmp_pa
         restart_empty(members[2])
         assert "is not one of its voters" in shell.fails(*bootstrap(*members), *options)[1]
         assert (shell.voters(), clusters(members[2]), shell("get", "key")) == (voters, [None], "value")
+
+
+@pytest.mark.long
+def test_interrupted_run_and_run_that_loses_a_member_name_their_remedies(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send = httpx.Client.send
+
+    def interrupt() -> None:
+        raise KeyboardInterrupt
+
+    with running(tmp_path, 2) as (first, second):
+        options = ("--token-file", str(tmp_path / "token"), "--timeout", "30")
+
+        def run_with(before_adding: Callable[[], object]) -> tuple[int, str]:
+            def intercept(client: httpx.Client, request: httpx.Request, **options: object) -> httpx.Response:
+                if request.url.path == "/admin/configuration" and clusters(second) == [None]:
+                    before_adding()
+                return send(client, request, **options)
+
+            with monkeypatch.context() as patch:
+                patch.setattr(httpx.Client, "send", intercept)
+                result = run(*bootstrap(first, second), *options)
+            return result.exit_code, result.stderr
+
+        interrupted = run_with(interrupt)
+        started_at = time.monotonic()
+        code, notes = run_with(lambda: Shell(tmp_path, [second])(*bootstrap(second)))
+        assert (code, "has joined the cluster" in notes, "to resume" in notes) == (UNKNOWN, True, False), notes
+        assert time.monotonic() - started_at < 30, "the run waited for its timeout"
+        assert f"empty the data directory of {first.peer_url}," in notes
+        assert (interrupted[0], "run the same command again to resume" in interrupted[1]) == (130, True)
+
+
+def test_run_after_the_loss_of_a_quorum_names_the_recovery(tmp_path: Path) -> None:
+    with running(tmp_path, 2) as (first, second):
+        shell = Shell(tmp_path, [first, second])
+        shell(*bootstrap(first, second))
+        lost = shell.voters()[1]
+        restart_empty(second)
+        code, error = shell.fails(*bootstrap(first, second), "--timeout", "5")
+        advised = re.search(r"`oarlock (cluster recover [^`]*)`", error)
+        assert (code, bool(advised), clusters(second)) == (FAILED, True, [None]), error
+        shell(*advised[1].split(), "--gone", lost, "--yes")
+        shell("put", "key", "value")
 
 
 @pytest.mark.parametrize("source", SOURCES)

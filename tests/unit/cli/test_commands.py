@@ -202,6 +202,16 @@ def test_key_may_begin_with_a_dash(sent: list[tuple[str, str, bytes]]) -> None:
     assert sent == [("PUT", "/v1/kv/-1", b"-2"), ("PUT", "/v1/kv/a", b"--crate"), ("GET", "/v1/kv/-1", b"")]
 
 
+@pytest.mark.parametrize("option", ["--read", "--write", "--lock"])
+def test_token_prefix_that_looks_like_a_list_or_pattern_gets_a_warning(
+    option: str, sent: list[tuple[str, str, bytes]]
+) -> None:
+    for prefix, is_suspicious in {"app/,cfg/": True, "app/*": True, "app/": False}.items():
+        result = CliRunner().invoke(build_app(), ["token", "create", "a", option, prefix])
+        assert (f"warning: {option} {prefix!r} is one literal prefix" in result.stderr) == is_suspicious
+        assert json.loads(sent[-1][2])[option[2:]] == [prefix]
+
+
 def test_misspelled_option_is_not_taken_as_a_value(sent: list[tuple[str, str, bytes]]) -> None:
     code, output = run("put", "a", "--crate")
     assert code == USAGE

@@ -210,6 +210,13 @@ def create(
             raise CommandError(
                 f"--call {target!r} would match nothing: repeat --call for each name, or give '*' for all names", USAGE
             )
+    for option, prefixes in {"--read": read, "--write": write, "--lock": lock}.items():
+        for prefix in prefixes:
+            if "," in prefix or "*" in prefix:
+                print_note(
+                    f"warning: {option} {prefix!r} is one literal prefix, in which ',' and '*' have no special meaning."
+                    f" Repeat {option} for each prefix, and give no wildcard."
+                )
     secret, digest = new_token(name)
     body: dict[str, Any] = {
         "name": name,

@@ -23,7 +23,7 @@ from oarlock.cli.backup.revision_options import BumpRevisionOption, MinRevisionO
 from oarlock.cli.cluster import bootstrap_from_backup
 from oarlock.cli.cluster.bootstrap_from_archive import ArchivePoint, restore_point
 from oarlock.cli.cluster.bootstrap_from_backup import RestoreOptions, verifies_like_this_command
-from oarlock.cli.cluster.formation import Created, form_cluster
+from oarlock.cli.cluster.formation import RESUME, Created, form_cluster
 from oarlock.cli.cluster.recover import recover_cluster
 from oarlock.cli.command_base import OutputCommand, is_on_command_line
 from oarlock.cli.connections import connect_admin, split_endpoints
@@ -159,17 +159,24 @@ def bootstrap(
     admin = connect_admin(urls, token_file, timeout or default_seconds)
     min_voters = max(min_voters, len(urls))
     body = {"request_id": request_id, "cluster_id": cluster_id, "min_voters": min_voters}
-    if archive is not None:
-        target = parse_target(latest=latest, time=time, revision=revision)
-        point = ArchivePoint(archive, time or str(target), target, timeline, identity)
-        response, advice = form_cluster(admin, urls, body, partial(restore_point, admin, point, options))
-    elif len(urls) > 1:
-        response, advice = form_cluster(
-            admin, urls, body, lambda first, request: _create(admin, first.url, backup, request, options)
-        )
-    else:
-        body["request_id"] = request_id or str(uuid.uuid4())
-        response, advice = _create(admin, urls[0], backup, body, options)
+    resume = RESUME
+    if archive is None and len(urls) == 1 and request_id is None:
+        body["request_id"] = str(uuid.uuid4())
+        resume += f", and add --request-id {body['request_id']}"
+    try:
+        if archive is not None:
+            target = parse_target(latest=latest, time=time, revision=revision)
+            point = ArchivePoint(archive, time or str(target), target, timeline, identity)
+            response, advice = form_cluster(admin, urls, body, partial(restore_point, admin, point, options))
+        elif len(urls) > 1:
+            response, advice = form_cluster(
+                admin, urls, body, lambda first, request: _create(admin, first.url, backup, request, options)
+            )
+        else:
+            response, advice = _create(admin, urls[0], backup, body, options)
+    except KeyboardInterrupt:
+        print_note(f"interrupted: {resume}")
+        raise
     if len(urls) > 1:
         print_note(f"cluster {response.cluster_id} has {len(urls)} voters")
     else:

@@ -19,7 +19,8 @@ from oarlock.admin.first_member import member_to_bootstrap
 from oarlock.admin.membership_edits import member_of
 from oarlock.cli.cluster.bootstrap_from_backup import EMBEDDED_ADVICE, NOT_EMPTY_CODES, is_embedded
 from oarlock.cli.cluster.member import add_member
-from oarlock.cli.output import CommandError, print_note
+from oarlock.cli.output import UNKNOWN, CommandError, print_note
+from oarlock.cluster.quorum_size import spare_voters
 from oarlock.errors import CallError
 from oarlock.wire.admin_models import BootstrapResponse, State, StatusResponse
 
@@ -47,6 +48,7 @@ def form_cluster(
     """
     members = _read_statuses(admin, urls)
     _check_compatible(members)
+    _check_quorum(members)
     url, *others = ordered = sorted(members, key=lambda url: members[url].node_id)
     # A concurrent run changes the first member before any other, so its status must be the most recent one.
     members[url] = admin.status(url)
@@ -65,7 +67,7 @@ def form_cluster(
             return response, advice
         print_note(f"continuing with the cluster {response.cluster_id}, which another run of this command has created")
     for number, other in enumerate(others, 2):
-        _add(admin, other, f"member {number} of {len(members)}")
+        _add(admin, other, f"member {number} of {len(members)}", response.cluster_id, ordered[: number - 1])
     return response, advice
 
 
@@ -119,6 +121,22 @@ def _check_compatible(members: dict[str, StatusResponse]) -> None:
         )
 
 
+def _check_quorum(members: dict[str, StatusResponse]) -> None:
+    """Raises CommandError if a member's own configuration shows that too many voters were emptied to elect a leader."""
+    empty = {status.peer_url or url: status.node_id for url, status in members.items() if status.cluster_id is None}
+    for url, status in members.items():
+        voters = status.configuration.voters if status.configuration is not None else ()
+        lost = [voter.id for voter in voters if empty.get(voter.peer_url, voter.id) != voter.id]
+        if lost and spare_voters(len(voters), available=len(voters) - len(lost)) < 0:
+            raise CommandError(
+                f"{url} belongs to the cluster {status.cluster_id}, which has lost its quorum: empty members have taken"
+                f" the place of {', '.join(lost)}. Nothing was changed. To keep the data, run `oarlock cluster recover"
+                f" --peer {','.join(members)}`, with --gone for each node ID whose data is permanently lost. To discard"
+                " the data, empty the remaining data directories, and run this command again",
+                reason="other_cluster",
+            )
+
+
 def _check_empty(members: dict[str, StatusResponse], cluster_id: str | None) -> None:
     """Raises CommandError unless every member is Idle, or belongs to the cluster `cluster_id`."""
     for url, status in members.items():
@@ -157,11 +175,22 @@ def _check_complete(admin: AdminClient, members: dict[str, StatusResponse], resp
     print_note(f"{formed}; it keeps its data")
 
 
-def _add(admin: AdminClient, url: str, description: str) -> None:
+def _add(admin: AdminClient, url: str, description: str, cluster_id: str, joined: Sequence[str]) -> None:
+    """Adds the member at `url` to the cluster `cluster_id`, whose voters have the URLs `joined`."""
     try:
         print_note(f"adding {description}")
         add_member(admin, url, as_learner=False, advice=RESUME)
     except CallError as error:
+        status = admin.try_status(url)
+        if status is not None and status.cluster_id not in (None, cluster_id):
+            raise CommandError(
+                f"{url} has joined the cluster {status.cluster_id} in the meantime, probably through a run with"
+                f" different members. The cluster {cluster_id}, which this run created, is incomplete and rejects"
+                f" writes. To abandon it, empty the data directory of {' and of '.join(joined)}, with the member"
+                " stopped. Then use `oarlock member add` to extend the other cluster, or bootstrap with other members",
+                UNKNOWN,
+                reason="other_cluster",
+            ) from None
         print_note("the cluster exists, but it rejects writes until every member has joined")
         if error.unknown:
             raise
