@@ -43,8 +43,21 @@ def on_timeout(state: RaftState) -> None:
         state.votes[state.id] = True
         for voter in _others(state):
             state.send(PreVote(state.id, voter, state.term + 1, state.log.last_index, state.log.last_term))
+        _repeat_pre_vote_soon(state)
     else:
         become_follower(state, state.term, NOBODY)
+
+
+def _repeat_pre_vote_soon(state: RaftState) -> None:
+    """Repeats the pre-vote after a heartbeat interval, until the leader has been silent for two election timeouts.
+
+    A voter that heard the leader later than this member did rejects the pre-vote for a little longer.
+    """
+    if state.leader_contact_at is None:
+        return
+    timeout, soon = state.options.election_timeout_seconds, state.now + state.options.heartbeat_seconds
+    if not state.within_election_timeout(state.leader_contact_at) and soon < state.leader_contact_at + 2 * timeout:
+        state.election_deadline = soon
 
 
 def on_gone(state: RaftState, peer: NodeId) -> None:
@@ -80,7 +93,7 @@ def _campaign(state: RaftState, *, transfer: bool) -> None:
 
 
 def _others(state: RaftState) -> list[NodeId]:
-    return [voter for voter in dict.fromkeys(id for half in state.halves for id in half) if voter != state.id]
+    return [voter for voter in quorum.voters(state.halves) if voter != state.id]
 
 
 def conclude(state: RaftState) -> None:
@@ -91,6 +104,7 @@ def conclude(state: RaftState) -> None:
                 _campaign(state, transfer=False)
             case VoteOutcome.LOST:
                 become_follower(state, state.term, NOBODY)
+                _repeat_pre_vote_soon(state)
             case VoteOutcome.OPEN:
                 pass
     if state.role is Role.CANDIDATE:

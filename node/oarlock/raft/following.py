@@ -21,7 +21,7 @@ from oarlock.raft.types import Entry
 
 def on_append(state: RaftState, message: Append) -> None:
     _check(message)
-    state.record_leader_commit(message.commit)
+    commit = state.record_leader_commit(message.commit)
     previous, previous_term, entries = message.prev_index, message.prev_term, message.entries
     if previous < state.commit:
         # The append is duplicated or delayed. Entries up to the commit index must match the log. Later ones may be new.
@@ -44,7 +44,7 @@ def on_append(state: RaftState, message: Append) -> None:
         return
     _take(state, entries)
     last_new = previous + len(entries)
-    state.commit_to(min(message.commit, last_new))
+    state.commit_to(min(commit, last_new))
     _accept(state, message, last_new)
 
 

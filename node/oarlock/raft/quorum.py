@@ -28,6 +28,11 @@ def halves(configuration: Configuration) -> Halves:
     return tuple(tuple(member.id for member in group) for group in groups if group)
 
 
+def voters(groups: Halves) -> list[NodeId]:
+    """Returns the voters of all sets, in order and without duplicates."""
+    return list(dict.fromkeys(voter for half in groups for voter in half))
+
+
 def majority(size: int) -> int:
     return size // 2 + 1
 

@@ -1,7 +1,7 @@
 """Implements linearizable reads with the ReadIndex protocol (thesis 6.4; safety rule 9, linearizable reads).
 
 The leader confirms its leadership for a batch of reads with one round of heartbeats. Followers request a read index
-from the leader.
+from the leader. That request needs no round if the follower and the leader are a quorum, as with three voters.
 
     read A    read B, C          ack of 7 by a quorum
       |          |                      |
@@ -11,6 +11,7 @@ from the leader.
 
 Invariants:
 * A read joins the *next* round, because only heartbeats that are sent after the read arrives may confirm it.
+* A follower's request confirms only that follower's reads, because it may be older than any other read.
 * No read is confirmed until the leader has committed an entry in its own term, even if it is the only voter.
 """
 
@@ -48,15 +49,25 @@ def read(state: RaftState, context: int) -> None:
 
 
 def on_read_index(state: RaftState, message: ReadIndex) -> None:
-    if state.role is not Role.LEADER or len(state.queued_reads) >= MAX_WAITING_READS:
-        _respond(state, Read(message.sender, message.context), FAILED)
+    """Handles a request of the current term, which shows that its sender was in this term after the reads arrived."""
+    request = Read(message.sender, message.context)
+    if state.noop_committed and quorum.agreed(state.halves, lambda node: node in (state.id, message.sender)):
+        _respond(state, request, state.commit)
+    elif state.role is not Role.LEADER or len(state.queued_reads) >= MAX_WAITING_READS:
+        _respond(state, request, FAILED)
     else:
-        state.queued_reads.append(Read(message.sender, message.context))
+        state.queued_reads.append(request)
 
 
 def on_read_index_reply(state: RaftState, message: ReadIndexReply) -> None:
-    if message.sender == state.leader and state.forwarded_reads.pop(message.context, None) is not None:
-        state.reads.append(ReadReady(message.context, max(message.index, FAILED)))
+    """Releases the reads, and commits their read index, so that they need not wait for the next heartbeat."""
+    if message.sender != state.leader or state.forwarded_reads.pop(message.context, None) is None:
+        return
+    state.reads.append(ReadReady(message.context, max(message.index, FAILED)))
+    if message.index > state.commit:
+        state.record_leader_commit(message.index)
+        if state.log.term_at(message.index) == state.term:  # This leader sent the entry, so the logs match up to it.
+            state.commit_to(message.index)
 
 
 def advance(state: RaftState) -> None:

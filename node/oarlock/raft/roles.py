@@ -2,8 +2,8 @@
 
 Invariants:
 * Entering a new term always discards the vote of the previous term.
-* A member picks a new random election timeout whenever it becomes a follower, pre-candidate or candidate. A split vote
-  is therefore unlikely to repeat (paper 5.2).
+* A member picks a new election timeout whenever it becomes a follower, pre-candidate or candidate. Without a leader,
+  the timeout is random, so a split vote is unlikely to repeat (paper 5.2).
 """
 
 from __future__ import annotations
@@ -103,6 +103,7 @@ def _leave_role(state: RaftState) -> None:
 
 def _set_leader(state: RaftState, leader: NodeId) -> None:
     state.leader = leader
+    state.choose_election_slot()
     if leader != NOBODY:
         state.has_voted = False
     if leader not in (NOBODY, state.last_leader):

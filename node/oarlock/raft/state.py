@@ -28,6 +28,10 @@ from oarlock.raft.options import Options
 from oarlock.raft.progress import PeerProgress
 from oarlock.raft.types import NOBODY, Entry, Member, NodeId, SnapshotMeta
 
+ANY_SLOT = (1.0, 1.0)
+MIN_SLOTS = 4
+"""The followers' first attempts are at most a quarter of an election timeout apart, which is enough for an election."""
+
 
 class Role(StrEnum):
     FOLLOWER = "follower"
@@ -95,6 +99,7 @@ class RaftState:
     # Election state
     votes: dict[NodeId, bool] = field(default_factory=dict)
     election_deadline: float = 0.0
+    election_slot: tuple[float, float] = ANY_SLOT  # The shortest wait and its random spread, in election timeouts.
     has_voted: bool = False  # This member has voted for another member, and has not learned of a leader since.
 
     # Leader state
@@ -151,8 +156,24 @@ class RaftState:
     # -- time -----------------------------------------------------------------------------------------------------
 
     def reset_election_deadline(self) -> None:
-        timeout = self.options.election_timeout_seconds
-        self.election_deadline = self.now + timeout + self.rng.random() * timeout
+        """Sets the next election timeout. It is between one and two times the configured timeout."""
+        earliest, spread = self.election_slot
+        self.election_deadline = self.now + self.options.election_timeout_seconds * (
+            earliest + self.rng.random() * spread
+        )
+
+    def choose_election_slot(self) -> None:
+        """Orders the followers' first attempts to replace their leader. Call this when the leader or the voters change.
+
+        With random timeouts, the first of two followers would campaign after 1.33 timeouts on average. Without a
+        leader, the members may disagree about the order, so the timeout is random (paper 5.2).
+        """
+        followers = [voter for voter in quorum.voters(self.halves) if voter != self.leader]
+        if self.leader == NOBODY or self.id not in followers:
+            self.election_slot = ANY_SLOT
+            return
+        step = 1 / max(len(followers), MIN_SLOTS)
+        self.election_slot = (1 + step * (followers.index(self.id) + 0.1), step * 0.1)
 
     def hurry_election(self) -> None:
         """Shortens the wait for the next election, because there is probably no leader.
@@ -166,9 +187,13 @@ class RaftState:
         soon = self.now + self.options.heartbeat_seconds + self.rng.random() * self.options.election_timeout_seconds / 4
         self.election_deadline = min(self.election_deadline, soon)
 
-    def record_leader_commit(self, index: int) -> None:
-        """Records a commit index that a leader reported, which may be beyond the end of the local log."""
+    def record_leader_commit(self, index: int) -> int:
+        """Records a commit index that a leader reported, which may be beyond the end of the local log.
+
+        Returns the highest such index. The current leader's log has every entry up to it (paper 5.4).
+        """
         self.known_commit = index if self.known_commit is None else max(self.known_commit, index)
+        return self.known_commit
 
     def within_election_timeout(self, moment: float | None) -> bool:
         return moment is not None and self.now - moment < self.options.election_timeout_seconds
@@ -233,6 +258,7 @@ class RaftState:
         self.halves = quorum.halves(self.configurations.latest.configuration)
         self.smallest_majority = min([quorum.majority(len(half)) for half in self.halves], default=0)
         self.membership_is_stable = False
+        self.choose_election_slot()
         if self.role is Role.LEADER:
             self.match_peers()
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+
 import pytest
 from tests.support.raft.cluster import CoreCluster, configuration, node_id
 from tests.support.raft.single_node import Solo, change_entry, only, snapshot_meta
@@ -404,3 +406,64 @@ def test_votes_of_non_voters_do_not_count() -> None:
     for voter in "de":
         solo.step(PreVoteReply, voter, 2, True)
     assert solo.core.role is Role.PRE_CANDIDATE
+
+
+@pytest.mark.parametrize("voters", ["abc", "abcde", "abcdefg"])
+@pytest.mark.parametrize("leader", "abc")
+def test_followers_of_a_silent_leader_campaign_in_order(voters: str, leader: str) -> None:
+    """Rule 11."""
+    for seed in range(10):
+        waits = []
+        for name in voters.replace(leader, ""):
+            solo = Solo(name, voters, seed=seed)
+            solo.step(Heartbeat, leader, 1, 1, 1)
+            waits.append(solo.core.deadline - solo.now)
+        assert 1 < waits[0] <= 1.05
+        assert waits[-1] < 2
+        assert all(0.15 <= later - earlier <= 0.275 for earlier, later in itertools.pairwise(waits))
+
+
+def seconds_without_leader(cluster: CoreCluster, silent: str) -> float:
+    cluster.nodes[node_id(silent)].up = False
+    start = cluster.now
+    while cluster.leader() is None and cluster.now < start + 5:
+        cluster.run(0.01)
+    return cluster.now - start
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_pre_vote_is_repeated_for_a_voter_that_heard_the_leader_later(seed: int) -> None:
+    """Rule 11: only b can win, because its log is longer, and c rejects its first pre-vote."""
+    cluster = CoreCluster("abc", seed=seed)
+    cluster.elect("a")
+    cluster.propose("a")
+    cluster.network = [message for message in cluster.network if message.to == node_id("b")]
+    cluster.settle()
+    cluster.now += 0.3
+    cluster.deliver(Heartbeat(node_id("a"), node_id("c"), 2, 2, 0))
+    cluster.network.clear()
+    assert 1 <= seconds_without_leader(cluster, "a") < 1.15
+    assert cluster.leader() is cluster["b"]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_lagging_first_voter_delays_the_election_by_one_step(seed: int) -> None:
+    cluster = CoreCluster("abc", seed=seed)
+    cluster.elect("a")
+    cut_off(cluster, "ab")
+    cluster.propose("a")
+    cluster.settle()
+    assert seconds_without_leader(cluster, "a") < 1.35
+    assert cluster.leader() is cluster["c"]
+
+
+def test_repeated_pre_votes_end_after_two_timeouts() -> None:
+    solo = Solo()
+    solo.step(Heartbeat, "b", 1, 1, 1)
+    start, attempts = solo.now, []
+    while solo.now < start + 10:
+        assert only(solo.time_out(), PreVote)
+        attempts.append(solo.now - start)
+    early = [at for at in attempts if at < 2]
+    assert len(early) == 10
+    assert all(later - earlier >= 1 for earlier, later in itertools.pairwise(attempts[len(early) - 1 :]))

@@ -130,8 +130,8 @@ def test_read_quorum_counts_only_the_current_voters() -> None:
 
 def test_pending_reads_failed_on_stepdown() -> None:
     """R5: those in flight and those forming, its own and those of followers."""
-    solo = Solo()
-    solo.lead("b")
+    solo = Solo(voters="abcd")
+    solo.lead("b", "c")
     solo.core.read(1, solo.now)
     solo.step(ReadIndex, "c", 2, 5)
     solo.core.read(2, solo.now)
@@ -141,7 +141,7 @@ def test_pending_reads_failed_on_stepdown() -> None:
 
 
 def test_follower_reads_through_its_leader() -> None:
-    """Thesis 6.4: the follower's question joins a round of the leader's."""
+    """Thesis 6.4."""
     cluster = CoreCluster("abc")
     cluster.elect("a")
     index, _ = cluster.propose("a")
@@ -193,8 +193,8 @@ def test_read_rejected_by_the_leader_fails_on_the_follower() -> None:
 
 def test_waiting_reads_are_bounded() -> None:
     """Rule 33: on the leader, its own and others'; and on a follower."""
-    solo = Solo()
-    solo.lead("b")
+    solo = Solo(voters="abcd")
+    solo.lead("b", "c")
     for context in range(MAX_WAITING_READS + 1):
         solo.core.read(context, solo.now)
     with pytest.raises(Busy):
@@ -238,3 +238,83 @@ def test_append_replies_do_not_confirm_reads() -> None:
     solo.step(AppendReply, "b", 2, True, 2, 0, 0)
     solo.step(AppendReply, "c", 2, True, 2, 0, 0)
     assert solo.reads == []
+
+
+def replies_to_request(solo: Solo, sender: str, term: int | None = None) -> list[int]:
+    out = solo.step(ReadIndex, sender, solo.core.term if term is None else term, 7)
+    return [message.index for message in only(out, ReadIndexReply)]
+
+
+def test_follower_that_forms_a_quorum_with_the_leader_gets_its_read_index_at_once() -> None:
+    """Rule 9."""
+    solo = Solo()
+    solo.lead("b")
+    solo.core.propose(b"uncommitted", solo.now)
+    solo.take()
+    (reply,) = solo.step(ReadIndex, "c", 2, 7)
+    assert (reply.to, reply.context, reply.index) == (node_id("c"), 7, 2)
+
+
+def test_request_of_an_earlier_term_gets_no_read_index() -> None:
+    """Rule 9: the sender has not confirmed this leader."""
+    solo = Solo()
+    solo.lead("b")
+    assert replies_to_request(solo, "c", term=1) == [-1]
+
+
+def test_request_waits_for_the_leaders_first_commit() -> None:
+    """Rule 9: entry 3 may have been committed by the previous leader."""
+    solo = Solo(terms=[1, 1])
+    solo.win("b")
+    assert replies_to_request(solo, "c") == []
+
+
+@pytest.mark.parametrize(("voters", "sender"), [("abc", "e"), ("abcd", "b")], ids=["learner", "four voters"])
+def test_request_without_a_quorum_waits_for_a_round(voters: str, sender: str) -> None:
+    """Rule 9."""
+    solo = Solo(voters=voters, learners="e")
+    solo.lead("b", "c")
+    assert replies_to_request(solo, sender) == []
+    assert [message.index for message in only(solo.beat("b", "c"), ReadIndexReply)] == [2]
+
+
+def test_request_in_a_joint_configuration_needs_a_quorum_of_both_halves() -> None:
+    """Rules 9 and 14: b is in both halves, c only in the old one, and d only in the new one."""
+    solo = Solo(voters="abc", learners="d")
+    solo.lead("b", "c", "d")
+    solo.beat("b", "c", "d")
+    solo.core.change_configuration(configuration("abd").voters, (), "1.1", solo.now)
+    solo.take()
+    assert solo.core.placed.configuration.outgoing
+    assert [replies_to_request(solo, sender) for sender in "bcd"] == [[2], [], []]
+
+
+def test_request_confirms_no_other_read() -> None:
+    """Rule 9: the request may have been sent before the leader's own read arrived."""
+    solo = Solo()
+    solo.lead("b")
+    solo.core.read(1, solo.now)
+    solo.take()
+    assert replies_to_request(solo, "c") == [2]
+    assert solo.reads == []
+
+
+def test_follower_commits_its_read_index_without_a_heartbeat() -> None:
+    solo = Solo()
+    solo.append("b", 2, (1, 1), 1, 2, 2)
+    solo.core.read(1, solo.now)
+    solo.step(ReadIndexReply, "b", 2, 1, 2)
+    assert (solo.reads, solo.core.commit_index) == ([(1, 2)], 2)
+
+
+def test_read_index_commits_only_entries_that_match_the_leaders_log() -> None:
+    """Rule 9: entries 2 and 3 are left from a deposed leader. The append that replaces them is older than the reply."""
+    solo = Solo(terms=[1, 1])
+    solo.step(Heartbeat, "b", 2, 1, 1)
+    solo.core.read(1, solo.now)
+    solo.step(ReadIndexReply, "b", 2, 1, 3)
+    assert solo.core.commit_index == 1
+    solo.append("b", 2, (1, 1), 1, 2)
+    assert solo.core.commit_index == 2
+    solo.append("b", 2, (2, 2), 1, 2, 2)
+    assert [(entry.index, entry.term) for entry in solo.committed][-2:] == [(2, 2), (3, 2)]

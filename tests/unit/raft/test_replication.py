@@ -69,7 +69,7 @@ def test_conflicting_entries_are_replaced() -> None:
 def test_commit_bounded_by_last_new_entry() -> None:
     """L2: our last entry may be one that the leader never had."""
     solo = Solo(terms=[1, 1, 1])
-    solo.append("b", 2, (2, 1), 4)
+    solo.append("b", 2, (2, 1), 3)
     assert solo.core.commit_index == 2
     solo.append("b", 2, (2, 1), 3, 2, 2)
     assert solo.core.commit_index == 3
