@@ -465,9 +465,9 @@ class Faults:
         node = process.node
         if node is None or node.driver is None or node.driver.halted or node.driver.environment.is_applying:
             return False
-        if (
-            node.driver.replica.participant(node.node_id) is None
-        ):  # It could join later, when another member is damaged too.
+        if node.participation.removed:  # A handshake can report this before the member's log does.
+            return False
+        if node.driver.replica.participant(node.node_id) is None:  # It could join when another member is damaged too.
             return False
         with suppress(StateOutOfSpace):
             node.driver.environment.flush()
