@@ -107,6 +107,15 @@ async def test_bug_in_a_timer_fires_the_timers_failed_alert(tmp_path: pathlib.Pa
         await now.calms()
 
 
+async def test_bug_in_a_periodic_command_fires_its_alert(tmp_path: pathlib.Path) -> None:
+    """The remedy is to remove the cause."""
+    async with watched(tmp_path, "--machine", f"{SUPPORT}/billing_machine.py:Audit", faster=UNHURRIED) as now:
+        await now.fires("OarlockPeriodicCommandFails warning")
+        url = now.cluster.members["db-0"].client_url
+        (await now.cluster.http.post(f"{url}/v1/commands/repair")).raise_for_status()
+        await now.calms()
+
+
 async def test_unwritable_directory_fires_the_snapshot_failing_alert(tmp_path: pathlib.Path) -> None:
     """Somebody has taken the directory's rights away. Remedy: give them back."""
     async with watched(tmp_path, "--snapshot-entries", "50") as now, now.writing():

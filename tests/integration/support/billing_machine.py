@@ -1,4 +1,4 @@
-"""Defines a state machine whose timers fail until `repair` is called. Release 0.3.0 can load it."""
+"""Defines state machines whose timers or periodic runs fail until `repair` is called. Release 0.3.0 can load them."""
 
 from pydantic import SecretStr
 
@@ -40,3 +40,16 @@ class Billing(Machine):
     @query
     def payments(self) -> dict[str, list[float]]:
         return dict(self.paid.items())
+
+
+class Audit(Machine):
+    is_repaired: Value[bool] = Value(False)
+
+    @command(every=1)
+    def audit(self) -> None:
+        if not self.is_repaired.get():
+            raise ValueError("the books do not balance")
+
+    @command
+    def repair(self) -> None:
+        self.is_repaired.set(True)

@@ -1,14 +1,76 @@
-"""Reads the result that a status reports to deployment tools, and the exported condition metric."""
+"""Reads what a status reports to users and to deployment tools, and the exported condition metric."""
 
 from __future__ import annotations
 
+import random
+import re
+
 from tests.operator.fake.cluster import NAME, Sim
 
+from oarlock.base.times import format_time
+from oarlock.cluster.timelines import timeline_name
 from oarlock.wire.admin_models import StatusResponse
+from oarlock.wire.archive_models import ArchiverStatus
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller.reconcile import Reconciler
+from oarlock_operator.crd import build_cluster_definition
 from oarlock_operator.status.condition_metrics import ConditionCollector
+
+ARCHIVE = {"destination": {"s3": {"bucket": "backups", "prefix": "db", "credentialsSecretName": "s3"}}}
+FAILED_UPLOAD = {"problem": "StorageFailed", "message": "An upload timed out.", "lag_seconds": 40}
+COLUMNS = build_cluster_definition()["spec"]["versions"][0]["additionalPrinterColumns"]
+
+
+class Observed(Sim):
+    """A cluster with an archive, and what a user sees of it."""
+
+    async def start(self) -> Observed:
+        self.rng_of_faults, self.archive_fails, self.is_broken = random.Random(self.rng.random()), False, False
+        self.edit(archive=ARCHIVE, image="a:1")
+        self.operator = await self.run(25)
+        await self.wait(5)
+        assert self.column("Health") == "AllHealthy"
+        return self
+
+    async def wait(self, passes: int = 45, seconds: float = 4.0) -> None:
+        for _ in range(passes):
+            self.now += seconds - 1
+            self.archiver_status = ArchiverStatus(
+                timeline=timeline_name(self.status["clusterID"]),
+                earliest_time=format_time(0),
+                latest_time=format_time(int(self.now * 1000)),
+                **(FAILED_UPLOAD if self.archive_fails else {"lag_seconds": 0}),
+            )
+            await self.run(1, self.operator)
+
+    @property
+    def status(self) -> dict:
+        return self.objects[names.KIND, NAME]["status"]
+
+    @property
+    def replicas(self) -> int:
+        return self.objects[names.KIND, NAME]["spec"]["replicas"]
+
+    def condition(self, kind: str) -> dict:
+        return next(condition for condition in self.status["conditions"] if condition["type"] == kind)
+
+    def column(self, name: str) -> str:
+        (column,) = (column for column in COLUMNS if column["name"] == name and not column.get("priority"))
+        return self.condition(re.search(r'type=="(\w+)"\)\]\.reason', column["jsonPath"])[1])["reason"]
+
+    @property
+    def messages(self) -> str:
+        return " ".join(condition["message"] for condition in self.status["conditions"])
+
+    @property
+    def warnings(self) -> list[str]:
+        return [
+            one["reason"] for (kind, _), one in self.objects.items() if kind == "Event" and one["type"] == "Warning"
+        ]
+
+    def pick(self) -> int:
+        return self.rng_of_faults.randrange(self.replicas)
 
 
 class MachineSim(Sim):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.operator.fake import controllers
 from tests.operator.fake.cluster import NAME, NAMESPACE
-from tests.operator.status.test_truth import Observed
+from tests.operator.status.support import Observed
 
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError

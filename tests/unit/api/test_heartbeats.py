@@ -116,7 +116,8 @@ async def test_each_watch_ends_as_soon_as_its_token_expires(member, monkeypatch,
         asked = {"name": f"t{seconds}", "read": [""], "ttl_seconds": seconds}
         (await member.peer.post("/admin/tokens", json=asked)).raise_for_status()
         token = node.auth.state.tokens[asked["name"]]
-        clients.append((await watch(member, hub, caller=Caller(token.number, token.rights)))[0])
+        caller = Caller(token.number, token.rights, name=token.name, token=token)
+        clients.append((await watch(member, hub, caller=caller))[0])
     start = node.host.wall_ms()
     for seconds in (101, 201):
         monkeypatch.setattr(
