@@ -4985,6 +4985,17 @@ data:
            "legendFormat": "{{pod}} failed",
            "range": true,
            "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_machine_failing_periodic_commands{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} failing periodic commands",
+           "range": true,
+           "refId": "C"
           }
          ],
          "title": "Pending and failed timers",

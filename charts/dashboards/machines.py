@@ -45,6 +45,7 @@ def commands_and_timers() -> list[Panel]:
             "short",
             Query(gauge("oarlock_machine_timers"), "{{pod}} pending"),
             Query(gauge("oarlock_machine_failed_timers"), "{{pod}} failed"),
+            Query(gauge("oarlock_machine_failing_periodic_commands"), "{{pod}} failing periodic commands"),
         ),
         graph(
             "Timer delay",

@@ -208,6 +208,7 @@ def test_a_member_of_an_earlier_release_is_not_reported_as_the_wrong_port(store:
 
 
 def test_times_and_deletions_are_found_beyond_the_first_page(store: Store) -> None:
+    store.write({b"compacted": b""})
     first = store.write({b"k": b"first"})
     store.flicker(b"gone")
     store.write({b"z/%d" % number: b"" for number in range(SEARCH_STEPS * SEARCHES_PER_PAGE)})

@@ -20,7 +20,8 @@ from tests.support.state_machine_driver import WALL_MS, Driver
 
 from oarlock.archive.objects import create_object, load_catalog
 from oarlock.archive.writing import follower, maintenance, state
-from oarlock.archive.writing.members import Download, Members
+from oarlock.archive.writing import members as members_module
+from oarlock.archive.writing.members import Members
 from oarlock.archive.writing.pack_base import pack_base
 from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.archive.writing.spool import Spool
@@ -114,7 +115,9 @@ class Cluster(Members):
 
     async def download(self, url, timeline, path):
         self.driver.environment.copy_to(path)
-        return Download(self.clock_ms("archiver"), hashlib.sha256(path.read_bytes()).hexdigest())
+        if not hasattr(members_module, "Download"):  # Release 0.4.0 also runs this module.
+            return self.clock_ms("archiver")
+        return members_module.Download(self.clock_ms("archiver"), hashlib.sha256(path.read_bytes()).hexdigest())
 
 
 async def run_inline(function, *arguments, **options):
