@@ -145,6 +145,10 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
     ),
     "restricted tables": (replace(HEALTHY, statuses=away(restricted_tables=["users"])), "TablesRestricted", "status"),
     "failed timers": (replace(HEALTHY, statuses=away(failed_timers=2)), "TimersFailed", "console"),
+    "a periodic command fails": (
+        replace(HEALTHY, statuses=away(failing_periodic_commands=["tidy"])),
+        *("PeriodicCommandFails", "status"),
+    ),
     "no operator": (replace(around(operators=()), **STALE), "NoOperator", "helm install"),
     "an operator scaled to nothing": (
         replace(around(operators=(deployment(0, replicas=0),)), **STALE),
