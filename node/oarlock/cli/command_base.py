@@ -4,7 +4,7 @@ If a word starts with a dash but cannot be an option, it is treated as an argume
 looks like an option is accepted as an argument only after `--`. Without this restriction, the typo in `put KEY --crate`
 would write the value "--crate".
 
-A connection option may stand before or after the name of the command. If it stands in both places, the values must
+A connection option can come before or after the name of the command. If it is given in both places, the values must
 be the same. For the values of options, see `parameters`.
 """
 

@@ -85,21 +85,18 @@ def describe_unready(world: ObservedState, pods: Sequence[Pod]) -> str:
         node = _find_unready_node(world, pod.ordinal)
         why = pod.deletion or pod.unready_sidecar or pod.unready_message.rstrip(".") or "its readiness probe fails"
         sentences.append(f"{pod.name} is not Ready: {f'its Node {node} is not ready' if node else why}.")
-    remedies = (remedy for pod in pods for remedy in _list_remedies(world, pod.ordinal))
-    return " ".join((*sentences, *dict.fromkeys(remedies)))
+    return _join_with_remedies(world, sentences, (pod.ordinal for pod in pods))
 
 
 def advise_on_unreachable(world: ObservedState) -> str:
     """Returns only the remedies, for a message that already has the causes."""
-    ordinals = (seen.pod.ordinal for seen in world.observations if seen.status is None)
-    return " ".join(dict.fromkeys(remedy for ordinal in ordinals for remedy in _list_remedies(world, ordinal)))
+    return _join_with_remedies(world, (), (seen.pod.ordinal for seen in world.observations if seen.status is None))
 
 
 def describe_crashes(world: ObservedState) -> str:
     """Returns a sentence for each member that crashed recently, and then the remedies."""
     crashed = [pod for pod in world.pods if _find_recent_crash(world, pod)]
-    remedies = (remedy for pod in crashed for remedy in _list_remedies(world, pod.ordinal))
-    return " ".join((*map(_describe_crash, crashed), *dict.fromkeys(remedies)))
+    return _join_with_remedies(world, map(_describe_crash, crashed), (pod.ordinal for pod in crashed))
 
 
 def describe_restart(pod: Pod) -> str:
@@ -112,6 +109,11 @@ def describe_restart(pod: Pod) -> str:
 
 def _describe_crash(pod: Pod) -> str:
     return f"{pod.name} was restarted after {describe_restart(pod)}."
+
+
+def _join_with_remedies(world: ObservedState, sentences: Iterable[str], ordinals: Iterable[int]) -> str:
+    remedies = dict.fromkeys(remedy for ordinal in ordinals for remedy in _list_remedies(world, ordinal))
+    return " ".join((*sentences, *remedies))
 
 
 def _list_remedies(world: ObservedState, ordinal: int) -> Iterator[str]:

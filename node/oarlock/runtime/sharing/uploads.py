@@ -6,7 +6,7 @@ most of the request stays with the client.
 Invariants:
 * A request gets the memory for its whole content at once, so partly received requests never wait for each other.
 * The large requests in progress use only a part of the budget. The rest remains for the work that they cause.
-* A request waits only while another one has a turn. If none has, it gets its memory or is refused.
+* A request waits only while another large request is in progress. Otherwise, it gets its memory or is rejected.
 * Uploads and grants wait in different lines, because a request that has its turn may still need a grant.
 """
 
