@@ -136,6 +136,11 @@ def proxies_and_etcdctl() -> None:
         install((*PROXIES, "etcd-client"))
 
 
+def valgrind() -> None:
+    with contextlib.suppress(CannotRun):  # Without these packages, the instruction counts are skipped.
+        install(("valgrind", "gcc", "libc6-dev"))
+
+
 def kubernetes() -> None:
     os.environ["KT_BIN"] = prepare("bash", "tools/kube/build.sh")
 
@@ -261,7 +266,13 @@ TIERS = (
     Tier("unit", 2.5, ("tests/unit", "tests/golden"), options=PARALLEL),
     Tier("property", 4, ("tests/property",), cpu_bound=True, options=PARALLEL),
     Tier("simulation", 5, ("tests/simulation",), cpu_bound=True, options=("-s",)),
-    Tier("integration", 8, ("tests/integration",), options=WAITING, preparations=(proxies_and_etcdctl, s3_server)),
+    Tier(
+        name="integration",
+        minutes=8,
+        paths=("tests/integration",),
+        options=WAITING,
+        preparations=(proxies_and_etcdctl, s3_server, valgrind),
+    ),
     Tier("operator", 4, ("tests/operator",), cpu_bound=True, options=PARALLEL),
     Tier(
         name="unit-3.13",

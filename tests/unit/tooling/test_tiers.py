@@ -43,9 +43,10 @@ def test_a_tier_omits_the_quick_tests_only_if_they_run_as_well() -> None:
     assert omitting("quick", "unit", "unit-3.13") == {"unit"}
 
 
-def test_the_integration_tier_installs_proxies(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_integration_tier_installs_proxies_and_valgrind(monkeypatch: pytest.MonkeyPatch) -> None:
     installed: list[str] = []
     monkeypatch.setattr(tiers, "install", installed.extend)
     monkeypatch.setattr(tiers, "prepare", lambda *_: "")
     tiers.prepare_tier(TIERS["integration"])
     assert {"nginx", "haproxy"} <= set(installed) & set(host_capabilities.STARTED), "their services are stopped again"
+    assert {"valgrind", "gcc"} <= set(installed)
