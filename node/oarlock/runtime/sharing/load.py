@@ -29,7 +29,7 @@ SLOW_SECONDS: Final = 0.5
 SLOW_LOG_SECONDS: Final = 1.0  # the shortest interval between two reports of slow requests
 KEPT_SLOW_REQUESTS: Final = 60
 
-_match_prefix: Final[Callable[[bytes], Any]] = re.compile(rb"/?(?:[^/]{0,64}/){0,2}").match
+_match_prefix: Final[Callable[[bytes], Any]] = re.compile(rb"/?(?:[^/]{0,64}+/){0,2}").match
 
 RowKey: TypeAlias = tuple[Any, bytes | None]
 """The caller's name and the first two segments of the key. None stands for those that have no row of their own."""
@@ -78,9 +78,12 @@ class LoadTable:
     def record(self, usage: RequestUsage, method: str, failed: bool, started_at: float, now: float) -> None:
         """Counts a request that has ended. Every put calls this method, so it avoids further calls."""
         key = (usage.flow[1], _match_prefix(usage.key)[0])
-        row = self._rows[key] if key in self._rows and now < self._period_ends_at else self._row(key, now)
+        row = self._rows.get(key)
+        if row is None or now >= self._period_ends_at:
+            row = self._row(key, now)
         row.requests += 1
-        row.errors += failed
+        if failed:
+            row.errors += 1
         row.request_bytes += usage.request_bytes
         row.response_bytes += usage.response_bytes
         row.keys += usage.keys - usage.counted_keys

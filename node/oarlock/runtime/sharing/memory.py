@@ -131,17 +131,19 @@ class Account:
     def reserve(self, size_bytes: int, multiple: int = NEEDED) -> bool:
         """Adds to the account's memory. Returns False, and adds nothing, if the account may not grow that much."""
         budget, caller, held = self.budget, self.caller, self.used_bytes + size_bytes
-        weight = caller.used_bytes // 4 if held <= LIGHT_BYTES else held + caller.used_bytes + size_bytes
-        free_bytes = budget.limit_bytes - budget.used_bytes - size_bytes
-        if multiple < SCARCE:  # Many equal callers must not fill the budget with work that could wait.
-            free_bytes -= budget.limit_bytes // 8
-        elif caller.used_bytes + size_bytes <= LIGHT_BYTES:  # `add` may have exceeded the budget.
-            free_bytes += budget.limit_bytes // 8
-        if weight > multiple * free_bytes:
-            return False
+        used_bytes = budget.used_bytes + size_bytes
+        if 4 * used_bytes > budget.limit_bytes:  # This is `not has_plenty`, without a call for each request.
+            weight = caller.used_bytes // 4 if held <= LIGHT_BYTES else held + caller.used_bytes + size_bytes
+            free_bytes = budget.limit_bytes - used_bytes
+            if multiple < SCARCE:  # Many equal callers must not fill the budget with work that could wait.
+                free_bytes -= budget.limit_bytes // 8
+            elif caller.used_bytes + size_bytes <= LIGHT_BYTES:  # `add` may have exceeded the budget.
+                free_bytes += budget.limit_bytes // 8
+            if weight > multiple * free_bytes:
+                return False
         self.used_bytes = held
         caller.used_bytes += size_bytes
-        budget.used_bytes += size_bytes
+        budget.used_bytes = used_bytes
         return True
 
     def add(self, size_bytes: int) -> None:
