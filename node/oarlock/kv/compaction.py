@@ -34,8 +34,9 @@ from collections.abc import Callable
 from functools import partial
 
 from oarlock.kv.encoding import (
+    ESCAPED,
     LAST_SUB,
-    REVISION_BYTES,
+    POSITION,
     TOMBSTONE,
     end_of,
     escape,
@@ -74,9 +75,10 @@ def sweep(trees: Trees, should_stop: Callable[[], bool], limits: MaintenanceLimi
     target = _target_revision(trees, limits)
     if target == 0:
         return
-    discard, free = partial(_discard_change, limits), partial(_free_older_versions, limits)
-    if _visit_changes(trees, _SWEPT, swept_to(trees), _sweep_end(trees, target, limits), discard, should_stop):
-        _visit_changes(trees, _FREED, _freed_to(trees), pack_revision(target, LAST_SUB), free, should_stop)
+    with VERSIONS.cursor(trees) as cursor:  # Opening a cursor for each change would cost as much as a search.
+        discard, free = partial(_discard_change, cursor, limits), partial(_free_older_versions, cursor, limits)
+        if _visit_changes(trees, _SWEPT, swept_to(trees), _sweep_end(trees, target, limits), discard, should_stop):
+            _visit_changes(trees, _FREED, _freed_to(trees), pack_revision(target, LAST_SUB), free, should_stop)
 
 
 def swept_to(trees: Trees) -> bytes:
@@ -179,40 +181,41 @@ def _change_after(trees: Trees, cursor: Cursor, position: bytes) -> tuple[bytes,
     return following, change
 
 
-def _discard_change(limits: MaintenanceLimits, trees: Trees, position: bytes, change: bytes) -> int:
+def _discard_change(cursor: Cursor, limits: MaintenanceLimits, trees: Trees, position: bytes, change: bytes) -> int:
     """Deletes the version that a change superseded, and the change itself if it is a tombstone."""
     flags, key = record_key(change)
     escaped = escape(key)
-    freed_bytes = _delete_versions(trees, escaped, inverted(position) + b"\0", limits)
+    freed_bytes = _delete_versions(trees, cursor, escaped, inverted(position) + b"\0", limits)
     if flags & TOMBSTONE:
         trees.txn.delete(position, db=trees.named[REVISIONS])
         VERSIONS.delete(trees, escaped + inverted(position))
     return freed_bytes
 
 
-def _free_older_versions(limits: MaintenanceLimits, trees: Trees, position: bytes, change: bytes) -> int:
+def _free_older_versions(
+    cursor: Cursor, limits: MaintenanceLimits, trees: Trees, position: bytes, change: bytes
+) -> int:
     """Deletes all versions of the changed key from revisions before the revision of `change`."""
     revision, _ = unpack_revision(position)
-    return _delete_versions(trees, escape(record_key(change)[1]), end_of(revision - 1), limits)
+    return _delete_versions(trees, cursor, escape(record_key(change)[1]), end_of(revision - 1), limits)
 
 
-def _delete_versions(trees: Trees, escaped: bytes, newest: bytes, limits: MaintenanceLimits) -> int:
+def _delete_versions(trees: Trees, cursor: Cursor, escaped: bytes, newest: bytes, limits: MaintenanceLimits) -> int:
     """Deletes one version of a key and all older versions, and returns their size.
 
     `newest` is the newest revision to delete, in the bit-inverted form that the `keys` tree uses. In practice at most
     one version is deleted, because the sweep has already deleted the older versions.
     """
     freed_bytes = 0
-    with VERSIONS.cursor(trees) as cursor:
-        tree_key, meta = VERSIONS.seek(trees, cursor, escaped + newest)
-        while tree_key.startswith(escaped):
-            position = inverted(tree_key[-REVISION_BYTES:])
-            if type(meta) is PlainRecord and escape(record_key(CHANGES.require(trees, position))[1]) != escaped:
-                raise damaged(KEYS, tree_key, "refers to a change of a different key")
-            for _ in CHANGES.load_pages(trees, position):
-                limits.check_faults()
-            freed_bytes += CHANGES.delete(trees, position)
-            cursor.delete()  # This also moves the cursor to the next record.
-            tree_key, data = cursor.item()
-            meta = VERSIONS.read(trees, tree_key, data) if tree_key else b""
+    tree_key, meta = VERSIONS.seek(trees, cursor, escaped + newest)
+    while tree_key[ESCAPED] == escaped:
+        position = inverted(tree_key[POSITION])
+        if type(meta) is PlainRecord and escape(record_key(CHANGES.require(trees, position))[1]) != escaped:
+            raise damaged(KEYS, tree_key, "refers to a change of a different key")
+        for _ in CHANGES.load_pages(trees, position):
+            limits.check_faults()
+        freed_bytes += CHANGES.delete(trees, position)
+        cursor.delete()  # This also moves the cursor to the next record.
+        tree_key, data = cursor.item()
+        meta = VERSIONS.read(trees, tree_key, data) if tree_key else b""
     return freed_bytes

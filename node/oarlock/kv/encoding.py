@@ -40,6 +40,10 @@ MAX_VALUE_BYTES = 1536 * 1024
 """The maximum size of a value below cluster version 5. Later versions allow `CEILING_REQUEST_BYTES`."""
 
 REVISION_BYTES = 12
+ESCAPED: Final = slice(-REVISION_BYTES)
+"""The escaped key within an LMDB key of the `keys` tree. Building a slice costs as much as applying it."""
+POSITION: Final = slice(-REVISION_BYTES, None)
+"""The inverted revision within such a key."""
 DIGEST_BYTES = 16
 DIGEST_MODULUS: Final = 1 << (8 * DIGEST_BYTES)
 
@@ -55,18 +59,20 @@ LAST_SUB: Final = (1 << 32) - 1
 
 _GROUP = 8
 _ZERO = b"\0"
-_LEASED_FLAG = bytes((LEASED,))
 _LEASE = slice(META.size, META.size + 8)
 _MORE = b"\x08"
 _COUNTS = tuple(bytes((n,)) for n in range(_GROUP))
 _TWO_GROUPS = struct.Struct("8sB8sB")  # "8s" truncates longer input and pads shorter input with zeros.
 _GROUPS = tuple(struct.Struct("8s" * count) for count in range(32))  # Each splits a padded key into its groups.
+_MARKED_GROUPS = tuple(struct.Struct("8sx" * count) for count in range(32))  # Each drops the markers.
 _REVISION = struct.Struct(">QI")
 _ALL_ONES = (1 << 64) - 1
 _SUB_ONES = (1 << 32) - 1
 _RECORD = struct.Struct(">BH")
 RECORD_HEADER_BYTES: Final = _RECORD.size
 _DIGESTED = struct.Struct(">QIQQH")
+_DIGESTED_POSITION = slice(REVISION_BYTES)
+_DIGESTED_RECORD = slice(_DIGESTED.size - 2, None)  # From the key's length on, the digest's input equals the record.
 _UNSALTED = blake2b(digest_size=DIGEST_BYTES)
 
 INVERSE = bytes(range(255, -1, -1))
@@ -89,13 +95,9 @@ def escape(key: bytes) -> bytes:
 
 def unescape(escaped: bytes) -> bytes:
     """Reverses `escape`. The input is not validated."""
-    step = _GROUP + 1
-    if len(escaped) == 2 * step:  # This is a fast path for the common keys of 8 to 15 bytes.
-        return escaped[:_GROUP] + escaped[step : step + escaped[-1]]
-    key = bytearray(escaped)
-    del key[_GROUP::step]
-    del key[(len(escaped) - 1) // step * _GROUP + escaped[-1] :]
-    return bytes(key)
+    count = len(escaped) // (_GROUP + 1)
+    groups = _MARKED_GROUPS[count] if count < len(_MARKED_GROUPS) else struct.Struct("8sx" * count)
+    return b"".join(groups.unpack_from(escaped))[: (count - 1) * _GROUP + escaped[-1]]
 
 
 def prefix_end(prefix: bytes) -> bytes | None:
@@ -201,16 +203,15 @@ def pack_version(
 ) -> tuple[bytes, bytes, bytes, bytes]:
     """Returns the results of `pack_revision`, `pack_meta`, `pack_record` and `version_digest` for a put.
 
-    They consist of the same numbers, so it is faster to pack those only once.
+    The position and the record are parts of the digest's input, so it is faster to pack them only once.
     """
-    numbers = _DIGESTED.pack(revision, sub, create_revision, version, len(key))
-    content = key + value
+    data = _DIGESTED.pack(revision, sub, create_revision, version, len(key)) + key + value
     salt = lease.to_bytes(8, "big") if lease else b""
     hasher = blake2b(digest_size=DIGEST_BYTES, salt=salt) if lease else _UNSALTED.copy()
-    hasher.update(numbers + content)
+    hasher.update(data)
     digest = hasher.digest()
-    meta = (_LEASED_FLAG if lease else _ZERO) + numbers[REVISION_BYTES:-2] + digest + salt
-    return numbers[:REVISION_BYTES], meta, _ZERO + numbers[-2:] + content, digest
+    meta = META.pack(LEASED if lease else 0, create_revision, version, digest) + salt
+    return data[_DIGESTED_POSITION], meta, _ZERO + data[_DIGESTED_RECORD], digest
 
 
 def matches_digest(position: bytes, key: bytes, meta: bytes, record: bytes) -> bool:

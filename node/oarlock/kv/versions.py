@@ -13,6 +13,7 @@ from oarlock.kv.encoding import (
     LEASED,
     MAX_KEY_BYTES,
     META,
+    POSITION,
     RECORD_HEADER_BYTES,
     REVISION_BYTES,
     TOMBSTONE,
@@ -24,11 +25,12 @@ from oarlock.kv.encoding import (
 )
 from oarlock.kv.metadata import KEYS, REVISIONS
 from oarlock.machine import RecordDamaged, Trees
-from oarlock.machine.checksums import damaged
+from oarlock.machine.checksums import HEADER, INTACT, WHOLE, crc32c, damaged
 from oarlock.machine.records import RecordTree
 
 WITHOUT_VALUE: Final = RECORD_HEADER_BYTES + MAX_KEY_BYTES
 """This many bytes of a record in `revisions` contain its flags and its key."""
+_KEY_OFFSET: Final = len(WHOLE) + RECORD_HEADER_BYTES
 _META_SIZES: Final = {b"\0": META.size, bytes((LEASED,)): META.size + 8}
 
 
@@ -58,8 +60,10 @@ CHANGES: Final = _Changes(REVISIONS)
 
 def value_at(trees: Trees, tree_key: bytes, key: bytes, meta: bytes) -> bytes:
     """Returns the value of the version whose record in `keys` is (`tree_key`, `meta`). A tombstone's value is empty."""
-    position = tree_key[-REVISION_BYTES:].translate(INVERSE)
+    position = tree_key[POSITION].translate(INVERSE)
     data = trees.txn.get(position, b"", trees.named[REVISIONS])
+    if data[HEADER] == WHOLE and crc32c(position + data) == INTACT and type(meta) is not PlainRecord:
+        return data[_KEY_OFFSET + len(key) : -4]  # The fast path of `CHANGES.read` would copy the value once more.
     try:
         record = CHANGES.read(trees, position, data)
     except RecordDamaged as error:

@@ -9,6 +9,7 @@ cannot make a checked record look plain.
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Callable
 from typing import Final, TypeVar
 
@@ -20,11 +21,13 @@ from oarlock.machine.errors import RecordDamaged
 T = TypeVar("T")
 
 crc32c: Final[Callable[[bytes], int]] = value
+pack_checksum: Final[Callable[[int], bytes]] = struct.Struct("<I").pack
 
 WHOLE: Final = b"\xc1\xc1\x00"
 """The header of a record that holds its complete content."""
 SPLIT: Final = b"\xc1\xc1\x01"
 """The header of a record whose content continues in other records. See records.py."""
+HEADER: Final = slice(len(WHOLE))
 CONTENT: Final = slice(len(WHOLE), -4)
 OVERHEAD_BYTES: Final = len(WHOLE) + 4
 INTACT: Final = 0x48674BC7
@@ -39,7 +42,7 @@ _AMBIGUOUS_BYTES: Final = 0xC100
 def add_checksum(key: bytes, content: bytes, header: bytes = WHOLE) -> bytes:
     """Returns the record that stores `content` under the LMDB key `key`."""
     data = header + content
-    return data + crc32c(key + data).to_bytes(4, "little")
+    return data + pack_checksum(crc32c(key + data))
 
 
 def checked_content(tree: str, key: bytes, data: bytes, header: bytes = WHOLE) -> bytes:

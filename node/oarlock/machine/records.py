@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from oarlock.machine import interruption
 from oarlock.machine.checksums import (
     CONTENT,
+    HEADER,
     INTACT,
     OVERHEAD_BYTES,
     SPLIT,
@@ -150,13 +151,13 @@ class RecordTree:
         key = content = b""
         if cursor.set_range(target):
             key, data = cursor.item()
-            is_intact = data[:3] == self._header and crc32c(key + data) == INTACT
+            is_intact = data[HEADER] == self._header and crc32c(key + data) == INTACT
             content = data[CONTENT] if is_intact else self.read(trees, key, data, size)
             if key < target:
                 raise damaged(self.name, key, "is out of order")
         if cursor.prev() if key else cursor.last():
             before, data = cursor.item()
-            if data[:3] != WHOLE or crc32c(before + data) != INTACT:
+            if data[HEADER] != WHOLE or crc32c(before + data) != INTACT:
                 self.read(trees, before, data, 0)
             if before >= target:
                 raise damaged(self.name, before, "is out of order")
@@ -169,13 +170,17 @@ class RecordTree:
         return record
 
     def next(self, trees: Trees, cursor: Cursor, current: bytes, size: int = ALL) -> tuple[bytes, bytes]:
-        """Moves the cursor from the key `current` to the next record, and returns that record."""
+        """Moves the cursor from the key `current` to the next record, and returns that record.
+
+        Every scan calls this method for each record, so it repeats the fast path of `read`.
+        """
         if not cursor.next():
             return b"", b""
         key, data = cursor.item()
         if key <= current:
             raise damaged(self.name, key, "is out of order")
-        return key, self.read(trees, key, data, size)
+        is_intact = data[HEADER] == self._header and crc32c(key + data) == INTACT
+        return key, data[CONTENT] if is_intact else self.read(trees, key, data, size)
 
     def scan(self, trees: Trees, start: bytes = b"", prefix: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yields the records from the key `prefix + start` on, as long as their keys begin with `prefix`."""

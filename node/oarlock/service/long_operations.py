@@ -36,6 +36,16 @@ def complete(steps: Steps[T]) -> T:
         return result
 
 
+def complete_if_short(steps: Steps[T]) -> T | None:
+    """Returns the result of a computation that needs only one step. Any other computation is abandoned."""
+    try:
+        next(steps)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    return None
+
+
 def collect(items: Iterable[T]) -> Steps[list[T]]:
     """Consumes a lazy iterable in steps."""
     collected: list[T] = []

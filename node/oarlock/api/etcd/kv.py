@@ -30,7 +30,7 @@ from oarlock.api.etcd.request import Procedure, Remainder, Rpc
 from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES, DEFAULT_TXN_OPERATIONS
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import MAX_KEY_BYTES, KeyValue
-from oarlock.kv.commands import DeleteRange
+from oarlock.kv.commands import DeleteRange, RangePut
 from oarlock.kv.leases.lease_ids import unsigned
 from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.clients.cold_reads import ColdRead
@@ -39,8 +39,9 @@ from oarlock.runtime.sharing.usage import LARGE_BYTES, RequestUsage
 from oarlock.service.auth import check_still_valid
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError
-from oarlock.service.long_operations import Disconnected, LongOperation, Steps, complete, run_steps
+from oarlock.service.long_operations import Disconnected, LongOperation, Steps, complete, complete_if_short, run_steps
 from oarlock.service.reads.ranges import required_freshness
+from oarlock.service.reads.selections import RangeQuery
 from oarlock.service.reads.views import WORKING_BYTES
 from oarlock.service.store import Store
 from oarlock.service.txn.formats import RANGE_FORMAT
@@ -53,6 +54,7 @@ SMALL_TXN_BYTES: Final = 1 << 10
 OPERATION_BYTES: Final = 400  # the memory of one planned operation, without its key and value
 NESTED_EXPANSION: Final = 40  # An operation can have only ten bytes in a request, and nesting allows any number.
 PARSED_EXPANSION: Final = 12  # the part of that memory which protobuf has already allocated
+KEY_FIELD_BYTES: Final = 3  # The tag and the length of a key take two or three bytes, and any other field at least two.
 SHORT_BYTES: Final = 5 * DEFAULT_TXN_OPERATIONS  # A valid comparison or operation takes at least five bytes.
 
 
@@ -80,7 +82,8 @@ class KvService:
 
     def prepare_range(self, rpc: Rpc, request: pb.RangeRequest) -> PreparedRead[bytes | Remainder] | bytes | None:
         key = request.key
-        if not 0 < len(key) <= MAX_KEY_BYTES or not _reads_one_item(request):
+        has_options = rpc.usage.request_bytes - len(key) > KEY_FIELD_BYTES  # Reading their fields is slow.
+        if not 0 < len(key) <= MAX_KEY_BYTES or (has_options and not _reads_one_item(request)):
             return None
         try:
             read = self._store.keys.prepare_get(rpc.context, key, max(request.revision, 0) or None).finish
@@ -126,9 +129,12 @@ class KvService:
             if request.failure:
                 rpc.pin = self._txns.pin_history()
             return write
-        if (rpc.usage.request_bytes > SHORT_BYTES and _is_long(request)) or not _is_conditional_put(request):
+        if (rpc.usage.request_bytes > SHORT_BYTES and _is_long(request)) or not _starts_with_put(request):
             return None
-        plan = complete(_plan(request, rpc.context, self._max_operations))
+        transaction = complete_if_short(transaction_of(request, self._max_operations))
+        if transaction is None or not _is_conditional_put(transaction):
+            return None
+        plan = complete(_plan_converted(transaction, rpc.context))
         if plan.queries:
             rpc.pin = self._txns.pin_history(plan.queries)
         return self._txns.prepare(rpc.context, plan, partial(self._finish_txn, plan))
@@ -237,7 +243,11 @@ class KvService:
 
 
 def _plan(request: pb.TxnRequest, context: RequestContext, max_operations: int) -> Steps[TxnPlan]:
-    plan = yield from plan_transaction((yield from transaction_of(request, max_operations)), context, RANGE_FORMAT)
+    return (yield from _plan_converted((yield from transaction_of(request, max_operations)), context))
+
+
+def _plan_converted(transaction: TxnRequest, context: RequestContext) -> Steps[TxnPlan]:
+    plan = yield from plan_transaction(transaction, context, RANGE_FORMAT)
     usage = context.usage  # The memory of a compare-and-put is part of that of every call.
     if plan.steps > 2 and not usage.has_grant and not usage.reserve(plan.steps * OPERATION_BYTES):
         raise out_of_memory()
@@ -276,15 +286,14 @@ def _reads_one_item(request: pb.RangeRequest) -> bool:
     )
 
 
-def _is_conditional_put(request: pb.TxnRequest) -> bool:
+def _starts_with_put(request: pb.TxnRequest) -> bool:
+    success = request.success
+    return bool(success) and success[0].HasField("request_put")
+
+
+def _is_conditional_put(transaction: TxnRequest) -> bool:
     """Returns True if a transaction's success branch has only puts, and its failure branch has only reads."""
-    success, failure = request.success, request.failure
-    if not success:
-        return False
-    for operation in success:
-        if not operation.HasField("request_put") or operation.request_put.prev_kv:
-            return False
-    return not [operation for operation in failure if not operation.HasField("request_range")]
+    return set(map(type, transaction.then)) == {RangePut} and set(map(type, transaction.otherwise)) <= {RangeQuery}
 
 
 def _is_long(request: pb.TxnRequest) -> bool:

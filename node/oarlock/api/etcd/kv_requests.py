@@ -92,7 +92,8 @@ def _revision(revision: int, in_transaction: bool) -> int | None:
 
 
 def put_of(request: pb.PutRequest) -> RangePut | WithPrevious:
-    put = RangePut(request.key, request.value, unsigned(request.lease), request.ignore_value, request.ignore_lease)
+    lease = request.lease
+    put = RangePut(request.key, request.value, lease and unsigned(lease), request.ignore_value, request.ignore_lease)
     if not put.key:
         raise empty_key()
     if put.keep_value and put.value:

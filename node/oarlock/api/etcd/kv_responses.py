@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cache
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import KeyValue
@@ -78,16 +78,17 @@ def encode_deleted_items(items: Sequence[KeyValue]) -> bytes:
     return response.SerializeToString()
 
 
-def _add_items(add: Callable[..., object], items: Sequence[KeyValue]) -> None:
+def _add_items(add: Callable[..., Any], items: Sequence[KeyValue]) -> None:
     for item in items:
-        add(
+        added = add(
             key=item.key,
             create_revision=item.create_revision,
             mod_revision=item.mod_revision,
             version=item.version,
             value=item.value,
-            lease=item.lease and signed(item.lease),
         )
+        if item.lease:
+            added.lease = signed(item.lease)
 
 
 def one_key_response(header: bytes, item: KeyValue | None) -> bytes:

@@ -31,6 +31,7 @@ from oarlock.machine.interruption import CHECK_STEPS
 CHUNK_BYTES: Final = 256 << 10  # the size of the values that are compared between two yields
 
 Step: TypeAlias = PutKey | DeleteKeys | SeeKey | RangePut | DeleteRange | Readable
+_STEP_TYPES: Final = (RangePut, PutKey, DeleteKeys, DeleteRange, SeeKey, Readable)  # Each failed comparison is slow.
 ChosenStep: TypeAlias = Step | bool
 """A step in the chosen branch. A bool records whether the comparisons of a (nested) transaction succeeded."""
 
@@ -58,7 +59,7 @@ def choose_steps(
     pending: list[Step | Txn | RangeTxn] = [txn]
     while pending:
         step = pending.pop()
-        if not isinstance(step, (Txn, RangeTxn)):
+        if isinstance(step, _STEP_TYPES):
             steps.append(step)
             continue
         if step is not txn:

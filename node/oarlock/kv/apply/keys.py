@@ -7,15 +7,7 @@ from __future__ import annotations
 
 from oarlock.kv.apply.store import RevisionWriter, Work, WritableStore
 from oarlock.kv.commands import Begin, Compact, Delete, DeleteKeys, Put, Revert, RevertKey, pack_number, pack_numbers
-from oarlock.kv.encoding import (
-    MAX_KEY_BYTES,
-    TOMBSTONE,
-    TOMBSTONE_META,
-    escape,
-    pack_record,
-    pack_revision,
-    pack_version,
-)
+from oarlock.kv.encoding import MAX_KEY_BYTES
 from oarlock.kv.reads.history import last_change
 from oarlock.machine import ApplyContext, Result, Status
 
@@ -29,37 +21,28 @@ def apply_put(store: WritableStore, put: Put, context: ApplyContext) -> Result:
     key, value = put.key, put.value
     if not 0 < len(key) <= MAX_KEY_BYTES or len(value) > store.max_value_bytes:
         return Result(Status.INVALID, store.revision)
-    escaped = escape(key)
-    current, create_revision, version, digest, lease = store.current_version(escaped)
-    if (put.if_none_match and current) or (put.if_match is not None and not (current and current == put.if_match)):
-        return Result(_PRECONDITION, store.revision, pack_number(current))
-    if lease:
-        store.leases.detach(lease, escaped)
-        store.leases.delete_emptied()
+    if put.if_none_match or put.if_match is not None:
+        current = store.current_version(key)[0]
+        if (put.if_none_match and current) or (put.if_match is not None and not (current and current == put.if_match)):
+            return Result(_PRECONDITION, store.revision, pack_number(current))
     revision = store.advance_revision(context.time_ms)
-    version += 1
-    if not current:
-        create_revision = revision
-    position, meta, record, new = pack_version(revision, create_revision, version, key, value)
-    store.write_version(escaped, position, meta, record, new, digest)
-    return Result(_OK if current else _CREATED, revision, pack_number(version))
+    version = store.put(key, value, 0, revision)
+    store.delete_emptied_leases()
+    return Result(_OK if version > 1 else _CREATED, revision, pack_number(version))
 
 
 def apply_delete(store: WritableStore, delete: Delete, context: ApplyContext) -> Result:
     key = delete.key
     if not 0 < len(key) <= MAX_KEY_BYTES:
         return Result(Status.INVALID, store.revision)
-    escaped = escape(key)
-    current, _, _, digest, lease = store.current_version(escaped)
+    current = store.current_version(key)[0]
     if delete.if_match is not None and not (current and current == delete.if_match):
         return Result(_PRECONDITION, store.revision, pack_number(current))
     if not current:
         return Result(Status.NOT_FOUND, store.revision)
-    if lease:
-        store.leases.detach(lease, escaped)
-        store.leases.delete_emptied()
     revision = store.advance_revision(context.time_ms)
-    store.write_version(escaped, pack_revision(revision), TOMBSTONE_META, pack_record(TOMBSTONE, key, b""), b"", digest)
+    store.delete(key, revision)
+    store.delete_emptied_leases()
     return Result(_OK, revision)
 
 
@@ -111,7 +94,7 @@ def apply_revert(store: WritableStore, revert: Revert, context: ApplyContext) ->
 
 
 def _has_conflict(store: WritableStore, change: RevertKey, since: int) -> bool:
-    mod_revision, _, _, _, lease = store.current_version(escape(change.key))
+    mod_revision, _, _, lease = store.current_version(change.key)
     if lease or mod_revision != change.mod_revision:
         return True
     return not mod_revision and last_change(store.trees, change.key)[0] > since

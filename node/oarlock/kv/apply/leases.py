@@ -20,7 +20,7 @@ from oarlock.kv.commands import (
     pack_numbers,
     queue_key,
 )
-from oarlock.kv.encoding import MAX_KEY_BYTES, escape
+from oarlock.kv.encoding import MAX_KEY_BYTES
 from oarlock.kv.leases.leases import MAX_LEASES, keys_of, may_use_lease, token_of
 from oarlock.machine import ApplyContext, Result, Status
 from oarlock.machine.auth.roles import is_restricted_user
@@ -125,7 +125,7 @@ def apply_leave(store: WritableStore, leave: Leave, context: ApplyContext) -> Wo
     if entry is None:
         return store.result(Status.STALE_FENCE)
     key = queue_key(leave.name, entry.lease)
-    if leave.revision and store.current_version(escape(key))[0] != leave.revision:
+    if leave.revision and store.current_version(key)[0] != leave.revision:
         return store.result(Status.STALE_FENCE)
     if leave.waits and store.leases.holder(leave.name) == entry:
         return store.result(Status.HELD)

@@ -14,14 +14,16 @@ from oarlock.kv.encoding import (
     AFTER_KEY,
     DIGEST_BYTES,
     DIGEST_MODULUS,
+    ESCAPED,
     INVERSE,
     MAX_VALUE_BYTES,
     META,
-    REVISION_BYTES,
     TOMBSTONE,
     TOMBSTONE_META,
     escape,
     lease_of,
+    pack_record,
+    pack_revision,
     pack_revisions,
     pack_tombstones,
     pack_version,
@@ -33,15 +35,13 @@ from oarlock.kv.leases.leases import LeaseTable
 from oarlock.kv.metadata import KEYS, REVISIONS, StoreMetadata, read_metadata, write_metadata
 from oarlock.kv.versions import VERSIONS, PlainRecord, value_at
 from oarlock.machine import Result, Status, Trees
-from oarlock.machine.checksums import WHOLE, add_checksum, crc32c, damaged
+from oarlock.machine.checksums import WHOLE, add_checksum, crc32c, damaged, pack_checksum
 from oarlock.machine.records import PAGE_CONTENT_BYTES, checked_record
 from oarlock.machine.tree_check import running_sum
 
 CHUNK_KEYS: Final = 64  # the number of keys between two yields; in the worst case, each of them causes a page fault
 
-_NO_DIGEST = bytes(DIGEST_BYTES)
-_ABSENT = 0, 0, 0, _NO_DIGEST, 0
-_NO_SEARCH = b"", (b"", b"")
+_ABSENT = 0, 0, 0, 0
 _number = int.from_bytes  # big-endian
 
 Work: TypeAlias = Generator[None, None, Result]
@@ -57,6 +57,7 @@ class WritableStore:
         "_digest",
         "_key_count",
         "_keys_cursor",
+        "_last_key",
         "_last_search",
         "_leases",
         "_revisions_cursor",
@@ -84,7 +85,8 @@ class WritableStore:
         self._key_count, self._counted_to = metadata.key_count, metadata.counted_to
         self._leases: LeaseTable | None = None  # created on first use
         self._running_sum = running_sum(trees, KEYS, self._digest)
-        self._last_search = _NO_SEARCH  # A conditional put searches for its key twice.
+        self._last_key: bytes | None = None  # A conditional write reuses the search of its comparison.
+        self._last_search = b"", b"", b""
         # The session sets these three for each command, from the cluster version.
         self.has_checksums = self.keeps_old_samples = False
         self.max_value_bytes = MAX_VALUE_BYTES
@@ -108,19 +110,26 @@ class WritableStore:
     def result(self, status: Status, body: bytes = b"") -> Result:
         return Result(int(status), self.revision, body)
 
-    def current_version(self, escaped: bytes) -> tuple[int, int, int, bytes, int]:
-        """Returns the key's mod_revision, create_revision, version, digest and lease ID, or zeros if it is absent."""
-        if self._last_search[0] != escaped:
-            self._last_search = escaped, VERSIONS.find(self.trees, self._keys_cursor, escaped)
-        tree_key, meta = self._last_search[1]
-        if tree_key[:-REVISION_BYTES] == escaped:
+    def current_version(self, key: bytes) -> tuple[int, int, int, int]:
+        """Returns the key's mod_revision, create_revision, version and lease ID, or zeros if it is absent."""
+        if key != self._last_key:
+            self._last_key, self._last_search = key, self._search(key)
+        _, tree_key, meta = self._last_search
+        if not meta:
+            return _ABSENT
+        flags, create_revision, version, _ = META.unpack_from(meta)
+        return revision_of(tree_key), create_revision, version, lease_of(meta) if flags else 0
+
+    def _search(self, key: bytes) -> tuple[bytes, bytes, bytes]:
+        """Returns the escaped key, and the record of its current version, which is empty if the key is absent."""
+        escaped = escape(key)
+        tree_key, meta = VERSIONS.find(self.trees, self._keys_cursor, escaped)
+        if tree_key[ESCAPED] == escaped:
             if type(meta) is PlainRecord:
-                value_at(self.trees, tree_key, unescape(escaped), meta)  # This checks the version's digest.
-            flags, create_revision, version, digest = META.unpack_from(meta)
-            if not flags & TOMBSTONE:
-                lease = lease_of(meta) if flags else 0
-                return revision_of(tree_key), create_revision, version, digest, lease
-        return _ABSENT
+                value_at(self.trees, tree_key, key, meta)  # This checks the version's digest.
+            if not meta[0] & TOMBSTONE:
+                return escaped, tree_key, meta
+        return escaped, b"", b""
 
     def scan_range(self, key: bytes, range_end: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
         """Yields the current version of each key in the range, as chunks of records from the `keys` tree.
@@ -130,9 +139,9 @@ class WritableStore:
         (start, end), cursor = escaped_bounds(key, range_end), self._keys_cursor
         if range_end == ONE_KEY:
             tree_key, meta = VERSIONS.find(self.trees, cursor, start)
-            if type(meta) is PlainRecord and tree_key[:-REVISION_BYTES] == start:
+            if type(meta) is PlainRecord and tree_key[ESCAPED] == start:
                 value_at(self.trees, tree_key, key, meta)  # This checks the version's digest.
-            yield [(tree_key, meta)] if tree_key[:-REVISION_BYTES] == start and not meta[0] & TOMBSTONE else []
+            yield [(tree_key, meta)] if tree_key[ESCAPED] == start and not meta[0] & TOMBSTONE else []
             return
         while True:
             chunk: list[tuple[bytes, bytes]] = []
@@ -143,7 +152,7 @@ class WritableStore:
                 if end is not None and tree_key >= end:
                     tree_key = b""
                     break
-                escaped = tree_key[:-REVISION_BYTES]
+                escaped = tree_key[ESCAPED]
                 if not meta[0] & TOMBSTONE:
                     chunk.append((tree_key, meta))
                 start = escaped + AFTER_KEY
@@ -161,7 +170,7 @@ class WritableStore:
         """
         for chunk in self.scan_range(keys.key, keys.end):
             yield [
-                (tree_key[:-REVISION_BYTES], META.unpack_from(meta)[3], lease_of(meta) if meta[0] else 0)
+                (tree_key[ESCAPED], META.unpack_from(meta)[3], lease_of(meta) if meta[0] else 0)
                 for tree_key, meta in chunk
             ]
 
@@ -174,34 +183,63 @@ class WritableStore:
         self.revision += 1
         return self.revision
 
-    def write_version(
-        self, escaped: bytes, position: bytes, meta: bytes, record: bytes, new: bytes, old: bytes
+    def put(self, key: bytes, value: bytes, lease: int, revision: int, sub: int = 0) -> int:
+        """Writes a version of a key, and returns its version number. Every put of every command ends here.
+
+        The command must call `delete_emptied_leases` after its last write.
+        """
+        escaped, _, meta = self._last_search if key == self._last_key else self._search(key)
+        create_revision, version, old, added_keys = revision, 0, 0, 1
+        if meta:
+            flags, create_revision, version, digest = META.unpack_from(meta)
+            old, added_keys = _number(digest), 0
+            if flags and (old_lease := lease_of(meta)) != lease:
+                self.leases.detach(old_lease, escaped)
+        position, meta, record, new = pack_version(revision, create_revision, version + 1, key, value, sub, lease)
+        self._write_version(escaped, position, meta, record, _number(new) - old, added_keys)
+        if lease:
+            self.leases.attach(lease, escaped, key, new, revision)
+        return version + 1
+
+    def delete(self, key: bytes, revision: int) -> None:
+        """Writes a tombstone for an existing key, as the only change of `revision`. See `put`."""
+        escaped, _, meta = self._last_search if key == self._last_key else self._search(key)
+        if lease := lease_of(meta):
+            self.leases.detach(lease, escaped)
+        record, old = pack_record(TOMBSTONE, key, b""), _number(META.unpack_from(meta)[3])
+        self._write_version(escaped, pack_revision(revision), TOMBSTONE_META, record, -old, -1)
+
+    def delete_emptied_leases(self) -> None:
+        """Deletes the single-key leases that have lost their key. A command with many keys must do that in chunks."""
+        if self._leases is not None:
+            self._leases.delete_emptied()
+
+    def _write_version(
+        self, escaped: bytes, position: bytes, meta: bytes, record: bytes, added_digest: int, added_keys: int
     ) -> None:
-        """Writes a version of a key at the packed revision `position`, and updates the store's digest.
+        """Writes a version of a key at the packed revision `position`, and updates the store's digest and key count.
 
-        `new` is the digest of this version, and `old` is the digest of the version that it supersedes.
-
-        The preceding call to `current_version` has already moved the cursor to the key's page, so LMDB does not search
-        the tree again. The flags (dupdata, overwrite and append) are passed by position because the binding parses
-        keyword arguments slowly.
+        The search for the key has already moved the cursor to the key's page, so LMDB does not search the tree again.
+        The flags (dupdata, overwrite and append) are passed by position because the binding parses keyword arguments
+        slowly.
         """
         tree_key = escaped + position.translate(INVERSE)
         meta += self.change_record
         if self.has_checksums and len(record) <= PAGE_CONTENT_BYTES:
             meta, record = WHOLE + meta, WHOLE + record  # This is `add_checksum`, without its function calls.
-            meta += crc32c(tree_key + meta).to_bytes(4, "little")
-            record += crc32c(position + record).to_bytes(4, "little")
+            meta += pack_checksum(crc32c(tree_key + meta))
+            record += pack_checksum(crc32c(position + record))
         elif self.has_checksums:
             meta, record = add_checksum(tree_key, meta), checked_record(self.trees, position, record)
-        self._last_search = _NO_SEARCH
+        self._last_key = None
         self._insert_newest(tree_key, meta)
         if not self._revisions_cursor.put(position, record, True, True, True):
             raise damaged(REVISIONS, position, "cannot be appended, because a later revision exists")
-        self._digest += _number(new) - _number(old)
-        if escaped < self._counted_to:
-            self._key_count += (old == _NO_DIGEST) if new else -1
+        self._digest += added_digest
+        if added_keys and escaped < self._counted_to:
+            self._key_count += added_keys
         if self._running_sum is not None:
-            self._running_sum.add(escaped, _number(new) - _number(old), not any(old))
+            self._running_sum.add(escaped, added_digest, added_keys > 0)
 
     def _insert_newest(self, tree_key: bytes, data: bytes) -> None:
         """Inserts a key's newest version into the `keys` tree, where it must precede the key's other versions.
@@ -210,7 +248,7 @@ class WritableStore:
         """
         cursor = self._keys_cursor
         cursor.put(tree_key, data)
-        if cursor.prev() and cursor.key() >= tree_key[:-REVISION_BYTES]:
+        if cursor.prev() and cursor.key() >= tree_key[ESCAPED]:
             raise damaged(KEYS, cursor.key(), "is out of order")
 
 
@@ -223,19 +261,8 @@ class RevisionWriter:
 
     def put(self, key: bytes, value: bytes, lease: int) -> int:
         """Writes a key and returns its new version number."""
-        store, escaped = self._store, escape(key)
-        current, create_revision, version, digest, old_lease = store.current_version(escaped)
-        if old_lease and old_lease != lease:
-            store.leases.detach(old_lease, escaped)
         revision, sub = self._allocate_positions()
-        version += 1
-        if not current:
-            create_revision = revision
-        position, meta, record, new = pack_version(revision, create_revision, version, key, value, sub, lease)
-        store.write_version(escaped, position, meta, record, new, digest)
-        if lease:
-            store.leases.attach(lease, escaped, key, new, revision)
-        return version
+        return self._store.put(key, value, lease, revision, sub)
 
     def delete(self, keys: DeleteKeys | DeleteRange) -> Generator[None, None, int]:
         """Deletes the matching keys and returns how many were deleted."""
@@ -264,7 +291,7 @@ class RevisionWriter:
         if store.has_checksums:
             tombstones = [(tree_key, add_checksum(tree_key, meta)) for tree_key, meta in tombstones]
             changes = [(position, add_checksum(position, record)) for position, record in changes]
-        store._last_search = _NO_SEARCH
+        store._last_key = None
         for tree_key, data in tombstones:
             store._insert_newest(tree_key, data)
         if store._revisions_cursor.putmulti(changes, append=True)[1] != len(changes):

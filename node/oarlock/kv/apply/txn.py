@@ -9,6 +9,7 @@ in these ways, which are part of their released behavior:
 
 from __future__ import annotations
 
+from collections.abc import Generator
 from typing import Final
 
 from oarlock.kv.apply.branches import SIGNED_READERS, UNSIGNED_READERS, ChosenStep, choose_steps, load_values
@@ -27,7 +28,7 @@ from oarlock.kv.commands import (
     pack_numbers,
 )
 from oarlock.kv.comparisons import holds_for_number
-from oarlock.kv.encoding import MAX_KEY_BYTES, end_of, escape, pack_version
+from oarlock.kv.encoding import MAX_KEY_BYTES, end_of
 from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.kv.leases.lease_ids import signed
 from oarlock.kv.reads import query
@@ -59,7 +60,7 @@ def apply_txn(store: WritableStore, txn: Txn, context: ApplyContext) -> Work:
         elif isinstance(step, DeleteKeys):
             numbers.append((yield from writer.delete(step)))
         elif isinstance(step, SeeKey):
-            numbers.append(store.current_version(escape(step.key))[0])
+            numbers.append(store.current_version(step.key)[0])
         else:
             assert type(step) is bool, "a kind of step has no implementation"
             numbers.append(int(step))
@@ -84,24 +85,15 @@ def _put_if(store: WritableStore, txn: RangeTxn, context: ApplyContext) -> Resul
     """
     put = txn.then[0]
     assert type(put) is RangePut
-    key, value = put.key, put.value
     for compare in txn.compares:
-        escaped = escape(compare.key)
-        mod_revision, create_revision, version, digest, lease = store.current_version(escaped)
+        mod_revision, create_revision, version, lease = store.current_version(compare.key)
         fields = (version, create_revision, mod_revision, 0, lease and signed(lease))  # indexed by Target
         if not holds_for_number(compare, fields[compare.target]):
             return Result(_OK, store.revision, _FAILED)
-        if key and key == compare.key and not lease and not put.lease and len(value) <= store.max_value_bytes:
-            # The comparison has already read everything that the put needs.
-            revision, version = store.advance_revision(context.time_ms), version + 1
-            created = create_revision if mod_revision else revision
-            position, meta, record, new = pack_version(revision, created, version, key, value)
-            store.write_version(escaped, position, meta, record, new, digest)
-            return Result(_OK, revision, pack_numbers((1, version)))
     if (rejection := _check_step(store, put, context, {0})) is not None:
         return rejection
-    version = RevisionWriter(store, context.time_ms).put(key, value, put.lease)
-    store.leases.delete_emptied()
+    version = store.put(put.key, put.value, put.lease, store.advance_revision(context.time_ms))
+    store.delete_emptied_leases()
     return Result(_OK, store.revision, pack_numbers((1, version)))
 
 
@@ -111,7 +103,7 @@ def _run_range_txn(store: WritableStore, txn: RangeTxn, context: ApplyContext) -
     steps = yield from choose_steps(store, txn, SIGNED_READERS)
     usable_leases = {0}
     for step in steps:
-        if isinstance(step, bool):
+        if type(step) is bool:
             continue
         if (rejection := _check_step(store, step, context, usable_leases)) is not None:
             return rejection
@@ -120,9 +112,8 @@ def _run_range_txn(store: WritableStore, txn: RangeTxn, context: ApplyContext) -
     numbers: list[int] = []
     for step in steps:
         if isinstance(step, RangePut):
-            if step.keep_value or step.keep_lease:
-                yield from load_values(store, next(store.scan_range(step.key, ONE_KEY)))
-            numbers.append(_put_step(store, step, writer, before))
+            put = (yield from _with_kept_fields(store, step, before)) if step.keep_value or step.keep_lease else step
+            numbers.append(writer.put(put.key, put.value, put.lease))
             yield
         elif isinstance(step, DeleteRange):
             numbers.append((yield from writer.delete(step)))
@@ -140,15 +131,11 @@ def _check_step(
 
     The step's lease is added to `usable_leases`, so that later steps do not check the same lease again.
     """
-    if isinstance(step, Readable):
-        if step.revision > store.revision:
-            return store.result(Status.FUTURE)
-        return store.result(Status.COMPACTED) if step.revision < store.floor else None
     if not isinstance(step, RangePut):
-        return None
+        return _check_revision(store, step) if isinstance(step, Readable) else None
     if not 0 < len(step.key) <= MAX_KEY_BYTES or len(step.value) > store.max_value_bytes or step.lease < 0:
         return store.result(Status.INVALID)
-    if (step.keep_value or step.keep_lease) and not store.current_version(escape(step.key))[0]:
+    if (step.keep_value or step.keep_lease) and not store.current_version(step.key)[0]:
         return store.result(Status.NOT_FOUND)
     if step.keep_lease or step.lease in usable_leases:
         return None
@@ -156,15 +143,18 @@ def _check_step(
     return check_lease(store, step.lease, context.permissions, new=False)
 
 
-def _put_step(store: WritableStore, put: RangePut, writer: RevisionWriter, before: int) -> int:
-    """Writes a key and returns its new version. `before` is the store's revision before the transaction."""
-    value, lease = put.value, put.lease
-    if put.keep_value or put.keep_lease:
-        old = query.version_from(store.trees, put.key, end_of(before))
-        assert old is not None, "the key must exist, because the transaction passed its checks"
-        value = old.value if put.keep_value else value
-        lease = old.lease if put.keep_lease else lease
-    return writer.put(put.key, value, lease)
+def _check_revision(store: WritableStore, step: Readable) -> Result | None:
+    if step.revision > store.revision:
+        return store.result(Status.FUTURE)
+    return store.result(Status.COMPACTED) if step.revision < store.floor else None
+
+
+def _with_kept_fields(store: WritableStore, put: RangePut, before: int) -> Generator[None, None, RangePut]:
+    """Fills in the value or the lease that a put keeps. `before` is the store's revision before the transaction."""
+    yield from load_values(store, next(store.scan_range(put.key, ONE_KEY)))
+    old = query.version_from(store.trees, put.key, end_of(before))
+    assert old is not None, "the key must exist, because the transaction passed its checks"
+    return RangePut(put.key, old.value if put.keep_value else put.value, old.lease if put.keep_lease else put.lease)
 
 
 def _is_conditional_put(txn: RangeTxn) -> bool:

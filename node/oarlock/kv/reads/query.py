@@ -17,8 +17,9 @@ from msgspec.structs import replace
 from oarlock.kv.compaction import oldest_intact_revision
 from oarlock.kv.encoding import (
     AFTER_KEY,
+    ESCAPED,
     META,
-    REVISION_BYTES,
+    POSITION,
     TOMBSTONE,
     end_of,
     escape,
@@ -96,7 +97,7 @@ def version_from(trees: Trees, key: bytes, position: bytes) -> KeyValue | None:
     """
     escaped = escape(key)
     tree_key, meta = VERSIONS.find(trees, trees.txn.cursor(trees.named[KEYS]), escaped + position)
-    if tree_key[:-REVISION_BYTES] != escaped:
+    if tree_key[ESCAPED] != escaped:
         return None
     flags, create_revision, version, _ = META.unpack_from(meta)
     if flags & TOMBSTONE:
@@ -160,37 +161,34 @@ def range_page(
     cursor = trees.txn.cursor(trees.named[KEYS])
     tree_key, meta = VERSIONS.seek(trees, cursor, start)
     check, check_steps = interruption.current.check, interruption.CHECK_STEPS if keys_only or count_only else 2
+    next_record, escaped = VERSIONS.next, tree_key[ESCAPED]
     for step in range(1, max(2, PAGE_STEPS // parts) + 1):
         if not step % check_steps:
             check()
-        if not tree_key:
+        if not tree_key or (end is not None and tree_key >= end):
             return Page(tuple(items), count, False, b"", revision)
-        if end is not None and tree_key >= end:
-            return Page(tuple(items), count, False, b"", revision)
-        escaped = tree_key[:-REVISION_BYTES]
-        if tree_key[-REVISION_BYTES:] < at_revision:  # This version is newer than the requested revision.
+        if tree_key[POSITION] < at_revision:  # This version is newer than the requested revision.
             tree_key, meta = VERSIONS.seek(trees, cursor, escaped + at_revision)
             if not tree_key.startswith(escaped):  # The key was created after the requested revision.
-                last_processed = escaped
+                last_processed, escaped = escaped, tree_key[ESCAPED]
                 continue
-        flags, create_revision, version, _ = META.unpack_from(meta)
-        if not flags & TOMBSTONE:
-            if count_only:
-                count += 1
-            else:
+        if not meta[0] & TOMBSTONE:
+            if not count_only:
                 key = unescape(escaped)
                 value = b"" if keys_only else value_at(trees, tree_key, key, meta)
                 page_bytes += len(key) + len(value)
                 if count and (count == limit or page_bytes > max_bytes):
                     break
+                flags, create_revision, version, _ = META.unpack_from(meta)
                 lease = lease_of(meta) if flags else 0
                 items.append(KeyValue(key, value, create_revision, revision_of(tree_key), version, lease))
-                count += 1
+            count += 1
         last_processed = escaped
         # Most keys have one version, so the next record is usually the next key, and `next` is cheaper than a seek.
-        tree_key, meta = VERSIONS.next(trees, cursor, tree_key)
-        if tree_key.startswith(escaped):
+        tree_key, meta = next_record(trees, cursor, tree_key)
+        if (escaped := tree_key[ESCAPED]) == last_processed:
             tree_key, meta = VERSIONS.seek(trees, cursor, escaped + AFTER_KEY)
+            escaped = tree_key[ESCAPED]
     return Page(tuple(items), count, True, unescape(last_processed), revision)
 
 

@@ -99,31 +99,36 @@ def _command(request: TxnRequest, plan: TxnPlan) -> Steps[RangeTxn]:
 
 def _command_steps(branch: Sequence[TxnStep], plan: TxnPlan) -> Steps[tuple[RangeStep, ...]]:
     steps: list[RangeStep] = []
+    puts = 0
     for count, step in enumerate(branch, 1):
-        plan.steps += 1
         if not count % STEP_ITEMS:
             yield
-        if isinstance(step, RangeQuery):
-            plan.key = plan.key or step.key
+        if type(step) is WithPrevious:
+            step, plan.has_previous = step.write, True
+        if isinstance(step, RangePut):  # A failed `isinstance` is slow, so the most frequent step comes first.
+            if len(step.key) > MAX_KEY_BYTES:
+                check_key_length(step.key)
+            puts += 1
+            steps.append(step)
+        elif isinstance(step, DeleteRange):
+            plan.deletions += 1
+            plan.write_steps += 1 if step.end == ONE_KEY else RANGE_STEPS
+            steps.append(step)
+        elif isinstance(step, RangeQuery):
             plan.queries.append(step)
             if step.revision is not None:
                 steps.append(Readable(step.revision))
-        elif isinstance(step, TxnRequest):
+        else:
+            assert isinstance(step, TxnRequest)
             yield
             plan.write_steps += 1
             steps.append((yield from _command(step, plan)))
-        else:
-            write = step.write if isinstance(step, WithPrevious) else step
-            plan.key = plan.key or write.key
-            plan.has_previous |= write is not step
-            if isinstance(write, RangePut):
-                check_key_length(write.key)
-                plan.puts += 1
-                plan.write_steps += 1
-            else:
-                plan.deletions += 1
-                plan.write_steps += 1 if write.end == ONE_KEY else RANGE_STEPS
-            steps.append(write)
+            continue
+        if not plan.key:
+            plan.key = step.key
+    plan.steps += len(branch)
+    plan.puts += puts
+    plan.write_steps += puts
     return tuple(steps)
 
 

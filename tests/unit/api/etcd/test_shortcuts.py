@@ -61,6 +61,27 @@ async def test_an_update_needs_a_valid_key_and_permission_to_write_it(tmp_path: 
         assert not member.node.pins.held
 
 
+async def test_the_shortest_option_of_a_read_is_noticed_for_keys_with_either_size_of_length(tmp_path: Path) -> None:
+    async with running_member(tmp_path, limits=Limits(request_seconds=60)) as member:
+        kv = KvCaller(member)
+        for key in (b"k" * 127, b"k" * 128):
+            await kv.call("Put", key=key, value=b"v")
+            assert (await kv.call("Range", key=key)).kvs[0].value == b"v"
+            assert (await kv.call("Range", key=key, keys_only=True)).kvs[0].value == b""
+
+
+async def test_a_transaction_that_only_starts_with_a_put_returns_all_its_responses(tmp_path: Path) -> None:
+    async with running_member(tmp_path, limits=Limits(request_seconds=60)) as member:
+        kv = KvCaller(member)
+        await kv.call("Put", key=b"b", value=b"old")
+        read = await kv.call("Txn", success=[put(b"a"), get(b"b")])
+        nested = await kv.call("Txn", success=[put(b"a"), {"request_txn": {"success": [get(b"b")]}}])
+        previous = await kv.call("Txn", success=[put(b"a"), put(b"b", prev_kv=True)])
+    assert read.responses[1].response_range.kvs[0].value == b"old"
+    assert nested.responses[1].response_txn.responses[0].response_range.kvs[0].value == b"old"
+    assert previous.responses[1].response_put.prev_kv.value == b"old"
+
+
 def test_the_response_to_puts_is_correct_for_revisions_of_every_length() -> None:
     for revision in (1 << bits for bits in range(63)):
         expected = pb.TxnResponse(succeeded=True, responses=[{"response_put": {"header": {"revision": revision}}}] * 2)
