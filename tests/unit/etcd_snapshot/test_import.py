@@ -64,7 +64,8 @@ def test_every_version_keeps_its_revision_and_metadata(tmp_path: Path, page_byte
         assert get(trees, b"b\0\xff") is None
         assert keys_of(trees, 2**64 - 1, 10) == [b"a"]
         found, _ = history.changes(trees, 3, 0, 4, 10)
-        assert [change[:4] for change in found] == [(4, 0, b"b\0\xff", True), (4, 1, b"a", False)]
+        summaries = [(change.revision, change.sub, change.key, change.deleted) for change in found]
+        assert summaries == [(4, 0, b"b\0\xff", True), (4, 1, b"a", False)]
 
 
 @pytest.mark.parametrize(

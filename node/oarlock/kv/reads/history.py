@@ -8,7 +8,7 @@ that revision (see `oldest_revision_with_previous`).
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from msgspec import Struct
 
 from oarlock.kv.compaction import oldest_intact_revision, swept_to
 from oarlock.kv.encoding import (
@@ -33,7 +33,7 @@ from oarlock.machine.change_records import ChangeRecord, decode_change_record
 PART_BYTES = 1 << 20
 
 
-class KeyChange(NamedTuple):
+class KeyChange(Struct, frozen=True, gc=False):
     """A put or a deletion of one key. For a put, `item_of` extracts the value from `record`."""
 
     revision: int
