@@ -10,15 +10,15 @@ from benchmarks.instructions.callgrind import instructions_per_operation, missin
 from benchmarks.instructions.workloads import WORKLOADS
 
 INSTRUCTIONS = {
-    "put-1": 820_000,
+    "put-1": 815_000,
     "put-64": 218_000,
     "http-put-64": 177_000,
-    "compare-and-put-64": 282_000,
+    "compare-and-put-64": 283_000,
     "read-64": 183_000,
-    "bulk": 68_000,
-    "watched-bulk": 83_000,
-    "list": 38_600,
-    "count": 8_160,
+    "bulk": 67_700,
+    "watched-bulk": 83_400,
+    "list": 38_700,
+    "count": 8_200,
     "sweep": 101_000,
 }
 """The baseline, as `python -m benchmarks.instructions` prints it with Debian 12's Python on x86-64, which CI uses.
