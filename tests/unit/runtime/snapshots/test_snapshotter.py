@@ -355,7 +355,8 @@ async def test_snapshot_includes_everything_applied_before_it_was_requested(benc
     first = asyncio.ensure_future(bench.snapshots.take())
     while not list((bench.path / "snapshots").glob("partial-*/state.mdb")):  # noqa: ASYNC110
         await asyncio.sleep(0.001)
-    await asyncio.sleep(0.05)  # the copy is whole, and waits for the log
+    while bench.snapshots.copier.is_busy:  # noqa: ASYNC110 (The complete copy then waits for the log.)
+        await asyncio.sleep(0.001)
     bench.move(5)
     second, third = (asyncio.ensure_future(bench.snapshots.take()) for _ in range(2))
     await asyncio.sleep(0)
