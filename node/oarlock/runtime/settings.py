@@ -35,6 +35,7 @@ class Tuning:
     """Sizes and intervals that users cannot change. Tests scale them down to reach the code paths of large stores."""
 
     retain_below_bytes: int = 256 << 20  # AUTO retains snapshots below this state size, and stops at 1.5 times the size
+    snapshot_log_bytes: int = 64 << 20  # the threshold if `snapshot_wal_bytes` is not set
     temporary_snapshot_seconds: float = 120.0  # how long an unused temporary snapshot or partial download is kept
     paced_copy_bytes: int = 128 << 20  # A larger copy or download is synced in steps while it is written.
     # A checkpoint is due after about `checkpoint_bytes` were written to the state, or after `checkpoint_seconds` if
@@ -115,12 +116,13 @@ class NodeSettings:
     snapshot_entries: int = option(
         "--snapshot-entries", Section.RAFT, "Take a snapshot after this many log entries.", default=100_000, min=1
     )
-    snapshot_wal_bytes: int = option(
+    snapshot_wal_bytes: int | None = option(
         "--snapshot-wal-mib",
         Section.RAFT,
         "Take a snapshot when the log has grown by this many MiB. The threshold rises to a quarter of the last"
-        " snapshot's size if that is larger.",
-        default=64 << 20,
+        " snapshot's size if that is larger. Without this option, the threshold is 64 MiB, and heavy writes can delay"
+        " a snapshot until the log is four times as long.",
+        default=None,
         unit=Unit.MIB,
         min=1,
     )

@@ -33,6 +33,11 @@ def test_automatic_defragmentation_can_be_turned_off(tmp_path: Path) -> None:
     assert not configured(tmp_path, "--no-auto-defragment").settings.auto_defragment
 
 
+def test_snapshot_threshold_that_equals_the_default_still_counts_as_set(tmp_path: Path) -> None:
+    assert configured(tmp_path).settings.snapshot_wal_bytes is None
+    assert configured(tmp_path, "--snapshot-wal-mib=64").settings.snapshot_wal_bytes == 64 << 20
+
+
 def test_values_are_converted_to_seconds_and_bytes(tmp_path: Path) -> None:
     options = "--heartbeat-ms=100 --election-timeout-ms=300 --log-tail-mib=3 --request-timeout-ms=2500 --no-console"
     configuration = configured(tmp_path, f"{options} --request-memory-mib=64")

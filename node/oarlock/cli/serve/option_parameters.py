@@ -31,10 +31,10 @@ def with_options(*groups: type) -> Callable[[Command], Command]:
 
 def from_options(group: Callable[..., T], values: Mapping[str, Any], **other_fields: Any) -> T:
     """Creates a dataclass from the values that a command received, and from the fields that no option sets."""
-    converted = {
-        field.name: option.unit.to_field(values[option.name]) if option.unit else values[option.name]
-        for field, option in declared_options(group)
-    }
+    converted = {}
+    for field, option in declared_options(group):
+        value = values[option.name]
+        converted[field.name] = option.unit.to_field(value) if option.unit and value is not None else value
     return group(**converted, **other_fields)
 
 
@@ -42,7 +42,7 @@ def _parameters(group: type) -> Iterator[tuple[Section, inspect.Parameter]]:
     types = get_type_hints(group)
     for field, option in declared_options(group):
         kind, default = types[field.name], ... if field.default is MISSING else field.default
-        if option.unit:
+        if option.unit and default is not None:
             kind, default = int, option.unit.to_option(field.default)  # type: ignore[arg-type]
         flags = f"{option.flag}/--no-{option.flag[2:]}" if default is True else option.flag
         declaration = typer.Option(default, flags, envvar=option.variable, help=option.help, **option.details)

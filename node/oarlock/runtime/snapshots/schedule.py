@@ -22,6 +22,8 @@ ENTRIES_STEP_BYTES = (
     256 << 20
 )  # Each multiple of this in the size of a snapshot adds `snapshot_entries` to the interval.
 GRACE_SECONDS = 5.0  # how long a new temporary snapshot waits for its first download even if the disk is low on space
+MAX_WORK_SHARE = 0.05  # of the elapsed time, for the snapshots and compressions that can wait
+MAX_DELAY_FACTOR = 4  # A delayed snapshot is taken when the log exceeds this multiple of its threshold.
 
 
 class LogBytes(NamedTuple):
@@ -60,6 +62,9 @@ class Situation:
     legacy_calls_end: int = 0
     retains: bool = True
     has_checkpoint: bool = False
+    supports_checkpoints: bool = False  # This is also True while they are suspended.
+    work_seconds: float = 0.0  # the duration of the last snapshot that this process took, and of compression since
+    seconds_since_work: float = 0.0  # since that snapshot was started
     lacks_fallback: bool = False  # Snapshots were deleted, and the member needs another one to fall back on.
     has_damaged_snapshot: bool = False
     is_state_damaged: bool = False
@@ -73,6 +78,7 @@ class Situation:
 class Step(Enum):
     NOTHING = auto()
     TAKE = auto()
+    DELAY = auto()  # A snapshot is due but waits, so checkpoints must bound the replay.
     OFFER = auto()  # Offer the newest snapshot to the peers, because it is up to date.
     PRUNE = auto()  # Delete all snapshots but the newest.
     PRUNE_AND_TAKE = auto()
@@ -142,9 +148,11 @@ def _plan_retained(situation: Situation, settings: NodeSettings) -> Step:
     ):
         return Step.PRUNE_AND_TAKE  # The damaged snapshot occupies the space.
     older = 0 if newest is None or is_pinned else situation.log_before + sum(snapshot.size for snapshot in stored[:-1])
+    is_log_long = has_entries and situation.log_since > _log_threshold(last, settings)
+    is_resting = _is_resting(last, situation, settings)
     action = next_step(
         SpaceFigures(situation.free, situation.copy, situation.log_after + last.size if has_entries else 0, older),
-        due=has_entries and _is_due(last, situation, settings),
+        due=(has_entries and _cannot_wait(last, situation, settings)) or (is_log_long and not is_resting),
         accepts_puts=situation.accepts_puts,
         min_gain_bytes=settings.tuning.segment_bytes,
         low_space_bytes=settings.tuning.low_space_bytes,
@@ -153,6 +161,8 @@ def _plan_retained(situation: Situation, settings: NodeSettings) -> Step:
         return Step[action.name]
     if older and not _is_oversized(last, situation, settings) and _is_oversized(stored[0], situation, settings):
         return Step.PRUNE_OVERSIZED
+    if is_resting:
+        return Step.DELAY if is_log_long else Step.NOTHING
     if len(stored) < 2 or stored[0].is_compressed or situation.cluster_version < COMPRESSED_SNAPSHOTS_SINCE:
         return Step.NOTHING
     spare = situation.free - situation.copy - 2 * settings.tuning.low_space_bytes
@@ -166,7 +176,28 @@ def _is_oversized(stored: Stored, situation: Situation, settings: NodeSettings) 
     return stored.size > 2 * situation.copy + settings.tuning.segment_bytes
 
 
-def _is_due(last: Stored, situation: Situation, settings: NodeSettings) -> bool:
+def _log_threshold(last: Stored, settings: NodeSettings) -> int:
+    """Returns the size of the log after `last` above which the next snapshot is due."""
+    return max(settings.snapshot_wal_bytes or settings.tuning.snapshot_log_bytes, last.size // 4)
+
+
+def _is_resting(last: Stored, situation: Situation, settings: NodeSettings) -> bool:
+    """Returns whether the work that can wait has used up its share of the time, and the member can afford a delay."""
+    # A volume has the recommended size if it holds the state, four more copies, and a fixed amount.
+    reserved_bytes = 4 * situation.copy + 3 * settings.tuning.low_space_bytes
+    return (
+        situation.work_seconds > MAX_WORK_SHARE * situation.seconds_since_work
+        and situation.log_since <= MAX_DELAY_FACTOR * _log_threshold(last, settings)
+        and situation.free >= reserved_bytes
+        and situation.accepts_puts
+        and situation.supports_checkpoints
+        and situation.cluster_version >= OPTIONAL_SNAPSHOTS_SINCE
+        and settings.snapshot_wal_bytes is None
+    )
+
+
+def _cannot_wait(last: Stored, situation: Situation, settings: NodeSettings) -> bool:
+    """Returns whether a snapshot is due for a reason other than the size of the log."""
     max_entries = settings.snapshot_entries
     if situation.has_checkpoint and situation.cluster_version >= OPTIONAL_SNAPSHOTS_SINCE:
         # A restart no longer replays these entries, so a large state need not be copied as often as a small one.
@@ -177,6 +208,5 @@ def _is_due(last: Stored, situation: Situation, settings: NodeSettings) -> bool:
         or last.is_compressed  # Peers and backups need an uncompressed snapshot.
         or _is_oversized(last, situation, settings)
         or last.last_index < situation.legacy_calls_end
-        or situation.log_since > max(settings.snapshot_wal_bytes, last.size // 4)
         or situation.applied_index - last.last_index >= max_entries
     )

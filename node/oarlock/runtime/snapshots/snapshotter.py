@@ -76,6 +76,10 @@ class Snapshotter:
         self._wants_second = False
         # The last snapshot that this process took, and the lineage of the state that it copied.
         self._last_taken: tuple[SnapshotMeta, object] | None = None
+        # The start of that snapshot, and the time that it and any later compression have taken.
+        self._work_started_at, self._work_seconds = context.now(), 0.0
+        self._scheduled_at = context.now()
+        self._is_overdue = False  # True from the delay of a due snapshot until the next snapshot is published.
 
     @property
     def newest(self) -> SnapshotMeta | None:
@@ -106,12 +110,13 @@ class Snapshotter:
     def rebuild_index(self) -> int | None:
         """Returns the index of a retained snapshot that can replace the checkpoint, 0 for the empty state, or None.
 
-        The snapshot must be a small, verified copy of the current state. An older one may predate a repair.
+        The snapshot must be a small, verified copy of the current state. An older one may predate a repair. The log
+        after it must be short, because a restart would replay all of it.
         """
         newest = self.newest
         if not self.retention.keeps_small_copies(self.state_bytes) or self._state.integrity.damaged or self.suspended:
             return None
-        if not self.has_only_snapshots_from(self._state.environment.legacy_calls_end):
+        if self._is_overdue or not self.has_only_snapshots_from(self._state.environment.legacy_calls_end):
             return None
         if newest is None:
             return 0 if self.keep_from() == 0 else None
@@ -134,6 +139,9 @@ class Snapshotter:
         pages = self._state.environment.page_usage()
         self.state_bytes = pages.copy
         self.retention.update(pages.copy)
+        if self.compressor.task is not None:
+            self._work_seconds += now - self._scheduled_at
+        self._scheduled_at = now
         if self._taking is not None or self._checking is not None or now < self._not_before:
             return
         if not self.retention.retains and now - self._failed_at > settings.tuning.temporary_snapshot_seconds:
@@ -160,6 +168,8 @@ class Snapshotter:
                     self._report_failure(why)
                 else:
                     self._start()
+            case Step.DELAY:
+                self._is_overdue = True
             case Step.OFFER if self.newest is not None:
                 self.offer(self.newest)
             case Step.PRUNE | Step.PRUNE_AND_TAKE:
@@ -209,6 +219,9 @@ class Snapshotter:
             legacy_calls_end=environment.legacy_calls_end,
             retains=self.retention.retains,
             has_checkpoint=self._state.checkpoints.durable is not None,
+            supports_checkpoints=self._state.checkpoints.is_supported,
+            work_seconds=self._work_seconds,
+            seconds_since_work=self._context.now() - self._work_started_at,
             lacks_fallback=self._wants_second
             or (not metas and (self.retention.is_format_raised or self.inventory.damaged > 0)),
             has_damaged_snapshot=self.inventory.damaged > 0,
@@ -358,6 +371,7 @@ class Snapshotter:
     async def _take(self) -> SnapshotMeta:
         context, inventory = self._context, self.inventory
         started_at, lineage = context.host.work_clock(), self._state.environment.lineage
+        work_started_at = context.now()
         try:
             if self.suspended:
                 raise overloaded("this member is replacing its state with the leader's; try again later")
@@ -374,6 +388,8 @@ class Snapshotter:
                 meta = await inventory.change(self._store.publish, path, meta)
                 inventory.use(meta)
                 self._last_taken = meta, lineage
+                self._work_started_at, self._work_seconds = work_started_at, context.now() - work_started_at
+                self._is_overdue = False
         except Exception as e:
             self._report_failure(_describe(e))
             with suppress(OSError):

@@ -4,7 +4,8 @@ LMDB cannot reuse the pages that were freed since the last checkpoint, so every 
 Frequent checkpoints therefore add few writes. They keep the syncs, the growth of the file and the replay small.
 
 Without a checkpoint, LMDB reuses the same few pages, and the page cache absorbs most writes. A busy member with a small
-state therefore suspends its checkpoints, because its retained snapshots already bound the replay.
+state therefore suspends its checkpoints, because its retained snapshots already bound the replay. They resume if a
+due snapshot is delayed.
 """
 
 from __future__ import annotations

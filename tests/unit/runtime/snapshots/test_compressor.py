@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import math
 
 import pytest
 from tests.support.in_process_member import running_member, until
@@ -23,6 +24,7 @@ FREE = 1 << 30
 def housekeeping_by_hand(monkeypatch):
     monkeypatch.setattr(node_module, "HOUSEKEEPING_SECONDS", 3600)
     monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: FREE)
+    monkeypatch.setattr(schedule, "MAX_WORK_SHARE", math.inf)  # The rest would hide the other reasons to wait.
 
 
 async def two_snapshots(member):
