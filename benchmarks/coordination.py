@@ -30,6 +30,7 @@ from benchmarks.harness.connections import close, connect, watchers
 from benchmarks.harness.load_generators import wrk
 from benchmarks.harness.probes import own_memory
 from benchmarks.harness.request_formats import Case, OarlockDialect
+from benchmarks.harness.rounds import MIN_ROUNDS
 from benchmarks.report.page import describe_environment, replace_table
 from benchmarks.report.table import markdown
 from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
@@ -71,17 +72,21 @@ async def idle_watchers(running: ProcessCluster) -> AsyncIterator[Row]:
     leader = running.members[await running.leader()]
     await puts_per_second(leader.client_url)
     before, memory = await puts_per_second(leader.client_url), own_memory(pid_of(leader))
-    opened = await watchers([leader.client_url], WATCHERS, "key=idle{}", lambda _: None)
-    await asyncio.sleep(5)
-    grown = own_memory(pid_of(leader)) - memory
-    measure_during = await puts_per_second(leader.client_url)
-    assert not any(one.lost for one in opened)
-    close(opened)
-    await asyncio.sleep(2)
-    after = await puts_per_second(leader.client_url)
+    growth, ratios = [], []
+    for _ in range(MIN_ROUNDS):
+        opened = await watchers([leader.client_url], WATCHERS, "key=idle{}", lambda _: None)
+        await asyncio.sleep(5)
+        growth.append(own_memory(pid_of(leader)) - memory)
+        during = await puts_per_second(leader.client_url)
+        assert not any(one.lost for one in opened)
+        close(opened)
+        await asyncio.sleep(2)
+        after = await puts_per_second(leader.client_url)
+        ratios.append(during / statistics.mean((before, after)))
+        before = after
+    grown, ratio = growth[0], statistics.median(ratios)  # The later rounds reuse the memory of the first.
     load = f"{WATCHERS:,} idle watchers on one member"
     yield Row(load, "Additional memory on that member", f"{grown / 1e6:.0f} MB", "200 MB", grown < 200e6)
-    ratio = measure_during / statistics.mean((before, after))
     yield Row(load, "Put throughput, relative to no watchers", f"{ratio:.2f}x", "0.80x", ratio >= 0.8)
 
 

@@ -1,4 +1,4 @@
-"""Compares Oarlock with etcd 3.4 and 3.6 through etcd's gRPC API, with the same clients, in at most 18 minutes.
+"""Compares Oarlock with etcd 3.4 and 3.6 through etcd's gRPC API, with the same clients, in at most 30 minutes.
 
     python -m benchmarks.etcd_api --write docs/concepts/performance.md   measures all rows
     python -m benchmarks.etcd_api put range --servers Oarlock 3.6        measures two rows, without etcd 3.4
@@ -28,15 +28,16 @@ from benchmarks import programs
 from benchmarks.etcd_api import clients, schedule
 from benchmarks.etcd_api.results import OARLOCK, Result, section, tables, targets
 from benchmarks.etcd_api.schedule import OarlockWithHistory, Plan, oarlock_at
-from benchmarks.etcd_api.workloads import WORKLOADS, Kind
+from benchmarks.etcd_api.workloads import WORKLOADS, Kind, Setup
 from benchmarks.harness import production
 from benchmarks.harness.clusters import DATA, ClusterFactory, cluster_factories, compile_sources
 from benchmarks.harness.commits import commit_of
+from benchmarks.harness.rounds import MIN_ROUNDS
 from benchmarks.report import page
 from tests.etcd import real_etcd
 from tests.etcd.suites.programs import etcdctl
 
-LIMIT_SECONDS = 1050  # The rest of the 18 minutes is for calibration and cleanup.
+LIMIT_SECONDS = 1770  # The rest of the 30 minutes is for calibration and cleanup.
 USUAL_SERVERS = 3  # With more servers, the time limits grow in proportion.
 EXTRA_SECONDS = 90  # A row is considered stuck if it exceeds its share of the time by this much.
 QUICK = Plan(fewest_rounds=1, most_rounds=1, size=0.05)
@@ -56,7 +57,7 @@ def measure(names: Sequence[str], servers: Mapping[str, ClusterFactory], plan: P
         )
         print(f"\n-- {name}: {workload.title}", flush=True)
         try:
-            with production.profile() if workload.production else contextlib.nullcontext() as profile:
+            with _profile_of(workload.setup) as profile:
                 row = schedule.measure(workload, servers, dataclasses.replace(plan, profile=profile), end, result)
                 asyncio.run(asyncio.wait_for(row, limit_seconds))
         except Exception:
@@ -67,10 +68,14 @@ def measure(names: Sequence[str], servers: Mapping[str, ClusterFactory], plan: P
         yield name, result
 
 
+def _profile_of(setup: Setup) -> contextlib.AbstractContextManager[production.Profile | None]:
+    return contextlib.nullcontext() if setup is Setup.PLAIN else production.profile(is_distant=setup is Setup.DISTANT)
+
+
 def run(names: Sequence[str], servers: Mapping[str, ClusterFactory], plan: Plan, file: pathlib.Path | None) -> bool:
     """Returns True if no row has failed."""
     about = page.describe_environment(name for name in servers if name != OARLOCK) if file else ""
-    if file or any(WORKLOADS[name].production for name in names):
+    if file or any(WORKLOADS[name].setup is Setup.PRODUCTION for name in names):
         with production.profile() as profile:
             about += f"\n{profile.calibrate()}"
     published, results = _stored() if len(names) < len(WORKLOADS) else {}, {}
@@ -125,8 +130,10 @@ def parse_arguments() -> argparse.Namespace:
     if file := arguments.write:
         if arguments.quick or arguments.servers or arguments.commits:
             parser.error("--write publishes the standard comparison; omit --quick, --servers and --commits")
+        if arguments.rounds and arguments.rounds < MIN_ROUNDS:
+            parser.error(f"a published ratio needs {MIN_ROUNDS} rounds; raise --rounds, or omit --write")
         page.check_destination(parser, arguments.write, MARKER)
-    needs_profile = file or any(WORKLOADS[name].production for name in arguments.names or WORKLOADS)
+    needs_profile = file or any(WORKLOADS[name].setup is not Setup.PLAIN for name in arguments.names or WORKLOADS)
     if needs_profile and (missing := production.missing_requirements()):
         parser.error(f"the production profile requires {', '.join(missing)}; select other rows, without --write")
     return arguments

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import math
 import os
 import signal
 import time
@@ -23,6 +24,9 @@ from benchmarks.etcd_api.clients import (
 )
 from benchmarks.harness.clusters import System
 from benchmarks.harness.load_generators import LoadFailed
+from benchmarks.noisy_clients.measurement import Plan, run_clients
+from benchmarks.noisy_clients.results import Noisy, Quiet
+from benchmarks.noisy_clients.scenarios import SCENARIOS
 from tests.etcd.kubernetes.control_plane import api_server
 from tests.etcd.suites.programs import etcdctl
 
@@ -35,6 +39,7 @@ VALUE_BYTES = 256
 READ_KEY = "00000000"  # `load put` writes this key if its key space has the size 1.
 SETTLE_SECONDS = 1  # After a failover, every member receives heartbeats for this long.
 IDLE_SECONDS = 3
+READ_KEYS = 1000
 
 
 async def connection_flags(system: System, *, all_members: bool = False) -> tuple[str, ...]:
@@ -92,6 +97,65 @@ def listing(count: int, value_bytes: int, page: int) -> Prepare:
         yield lambda _: _own(system, f"list {values} --page-size={page}")
 
     return prepare
+
+
+def reads(sizes: str, arguments: str, count: int) -> Prepare:
+    """Sends `count` linearizable reads of values of these sizes, which rotate over all members."""
+
+    @contextlib.asynccontextmanager
+    async def prepare(system: System) -> AsyncIterator[Load]:
+        get = await _store_values(system, sizes)
+        yield lambda size: _own(system, f"{get} --rotate {arguments} {total(count, size)}")
+
+    return prepare
+
+
+def follower_reads(sizes: str, count: int) -> Prepare:
+    """Measures the mean latency of `count` linearizable reads, which one client sends to a follower."""
+
+    @contextlib.asynccontextmanager
+    async def prepare(system: System) -> AsyncIterator[Load]:
+        async def load(size: float) -> Sample:
+            leader = await system.leader()
+            follower = next(name for name in system.names if name != leader)
+            flags = (f"--endpoints={system.url(follower)}", *system.client_flags, f"--total={math.ceil(count * size)}")
+            sample = parse_load(await output_of(load_program(), *get.split(), *flags))
+            if await system.leader() != leader:
+                raise LoadFailed("the leader has changed during the reads")
+            return dataclasses.replace(sample, value=1 / sample.value)
+
+        get = await _store_values(system, sizes)
+        yield load
+
+    return prepare
+
+
+async def _store_values(system: System, sizes: str) -> str:
+    """Returns the arguments with which the load program reads the stored values."""
+    await output_of(load_program(), "fill", f"--total={READ_KEYS}", *sizes.split(), *await connection_flags(system))
+    return f"get --key-space-size={READ_KEYS} {sizes}"
+
+
+def bulk(count: int, *, alone: bool) -> Prepare:
+    """Sends `count` transactions with the clients of the scenario `bulk` in benchmarks/noisy_clients."""
+
+    async def load(system: System, size: float) -> Sample:
+        leader = await system.leader()
+        urls = [system.url(name) for name in sorted(system.names, key=lambda name: name != leader)]
+        scenario = dataclasses.replace(SCENARIOS["bulk"], total=math.ceil(count * size), repeats=False)
+        plan = Plan(scenario, seconds=0, alone=alone, same_caller=False, on_follower=False)
+        noisy, quiet = await run_clients(urls, plan, system.directory(leader).parent)
+        assert noisy is not None
+        return sample_of_clients(noisy, quiet)
+
+    return lambda system: contextlib.nullcontext(lambda size: load(system, size))
+
+
+def sample_of_clients(noisy: Noisy, quiet: Quiet | None) -> Sample:
+    """Returns the noisy client's rate and the quiet client's p99 latency. Raises LoadFailed if either had a failure."""
+    if noisy.errors or noisy.completed < noisy.expected or (quiet and (quiet.errors or quiet.lost_leases)):
+        raise LoadFailed(f"a client has failed: {noisy}, {quiet}")
+    return Sample(noisy.rate, quiet.p99_ms["request"] if quiet else 0, operations=noisy.completed)
 
 
 def idle(_: System) -> AbstractAsyncContextManager[Load]:

@@ -7,11 +7,11 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from benchmarks.etcd_api.clients import Sample
-from benchmarks.etcd_api.workloads import WORKLOADS, Kind, Workload
+from benchmarks.etcd_api.workloads import WORKLOADS, Kind, Setup, Workload
+from benchmarks.harness.rounds import MIN_ROUNDS
 from benchmarks.report.table import Row, Target, format_rate, markdown, milliseconds, paired, seconds
 
 OARLOCK, ETCD = "Oarlock", "etcd"  # The name of each server starts with one of these words.
-PROFILES = {True: "Production profile", False: "Plaintext, no added delay"}
 
 
 @dataclass
@@ -19,6 +19,10 @@ class Result:
     samples: dict[str, list[Sample]] = field(default_factory=dict)  # by server, with one sample for each round
     failed: bool = False
     separate: bool = False  # True if the row was measured in a run of selected rows
+
+    @property
+    def rounds(self) -> int:
+        return min(map(len, self.samples.values()), default=0)
 
 
 def _value(sample: Sample) -> float:
@@ -40,6 +44,8 @@ def _compare(
 
 
 def _ratio_to_best_etcd(result: Result, metric: Callable[[Sample], float], *, lowest: bool) -> str:
+    if result.rounds < MIN_ROUNDS:
+        return ""
     etcds = [server for server in result.samples if server.startswith(ETCD)]
     etcds.sort(key=lambda server: statistics.median(map(metric, result.samples[server])), reverse=not lowest)
     return row.found if etcds and (row := _compare(result, etcds[0], metric)) else ""
@@ -62,6 +68,8 @@ def figure(kind: Kind, samples: Sequence[Sample]) -> str:
     cpu = f"CPU {_format_cpu(kind, list(map(_cpu, samples)))}"
     if kind is Kind.DURATION:
         return seconds(value)
+    if kind is Kind.LATENCY:
+        return f"{milliseconds(1000 * value)} (p99 {milliseconds(latency)}, {cpu})"
     if kind is Kind.IDLE:
         return cpu
     if kind is Kind.CHECK:
@@ -75,11 +83,11 @@ def _cells(workload: Workload, result: Result, servers: Sequence[str]) -> list[s
     if result.failed:
         ratio = "The run failed"
     elif kind not in (Kind.CHECK, Kind.IDLE):
-        ratio = _ratio_to_best_etcd(result, _value, lowest=kind is Kind.DURATION)
+        ratio = _ratio_to_best_etcd(result, _value, lowest=kind in (Kind.DURATION, Kind.LATENCY))
     return [
         workload.title,
         *(figure(kind, result.samples.get(server, ())) for server in servers),
-        str(min(map(len, result.samples.values()), default=0)),
+        str(result.rounds),
         ratio,
         _ratio_to_best_etcd(result, _cpu, lowest=True),
         _format_cpu(kind, [sample.cpu.leader_thread for sample in result.samples.get(OARLOCK, ())]),
@@ -90,11 +98,9 @@ def tables(results: Mapping[str, Result], servers: Sequence[str]) -> str:
     """Returns a table for each profile, and a table of the emulation's CPU time. Empty tables are omitted."""
     measured = [(workload, results[name]) for name, workload in WORKLOADS.items() if name in results]
     parts, emulation = [], []
-    for production, title in PROFILES.items():
-        if rows := [
-            _cells(workload, result, servers) for workload, result in measured if workload.production == production
-        ]:
-            parts.append(markdown([title, *servers, "Rounds", "Ratio", "CPU ratio", "Leader's loop"], rows))
+    for setup in Setup:
+        if rows := [_cells(workload, result, servers) for workload, result in measured if workload.setup is setup]:
+            parts.append(markdown([setup.value, *servers, "Rounds", "Ratio", "CPU ratio", "Leader's loop"], rows))
     for workload, result in measured:
         costs = [[sample.cpu.emulation for sample in result.samples.get(server, ())] for server in servers]
         if any(map(any, costs)):

@@ -18,7 +18,7 @@ from benchmarks.harness.clusters import ClusterFactory, Oarlock, System, running
 from benchmarks.harness.commits import python_at
 from benchmarks.harness.processes import cpu_seconds, main_thread_cpu_seconds
 from benchmarks.harness.production import Profile
-from benchmarks.harness.rounds import round_order, wait_for_idle_host
+from benchmarks.harness.rounds import MIN_ROUNDS, round_order, wait_for_idle_host
 from tests.etcd.kubernetes.control_plane import serving_etcd_api
 
 T = TypeVar("T")
@@ -50,7 +50,7 @@ def oarlock_at(commit: str) -> ClusterFactory:
 
 @dataclass(frozen=True)
 class Plan:
-    fewest_rounds: int = 3
+    fewest_rounds: int = MIN_ROUNDS
     most_rounds: int = 9
     size: float = 1  # the factor for the number of requests in a load
     profile: Profile | None = None
@@ -60,12 +60,15 @@ async def measure(
     workload: Workload, servers: Mapping[str, ClusterFactory], plan: Plan, end: float, result: Result
 ) -> None:
     """Adds each sample to `result` as soon as it exists. Optional rounds run if they fit before the time `end`."""
-    if workload.kind in (Kind.RATE, Kind.DURATION, Kind.IDLE):
+    if workload.kind is Kind.SUSTAINED:
+        turns = [name for number in range(plan.fewest_rounds) for name in round_order(servers, number)]
+    elif workload.kind is Kind.CHECK:
+        turns = [name for name in servers if name in (OARLOCK, list(servers)[-1])]
+    else:
         await _in_rounds(workload, servers, plan, end, result)
         return
-    for name, make in servers.items():
-        if workload.kind is Kind.SUSTAINED or name in (OARLOCK, list(servers)[-1]):
-            await _in_rounds(workload, {name: make}, replace(plan, fewest_rounds=1, most_rounds=1), end, result)
+    for name in turns:
+        await _in_rounds(workload, {name: servers[name]}, replace(plan, fewest_rounds=1, most_rounds=1), end, result)
 
 
 async def _in_rounds(
@@ -75,7 +78,7 @@ async def _in_rounds(
     async with contextlib.AsyncExitStack() as stack:
         systems = await _enter_all(stack, {name: run_cluster(make) for name, make in servers.items()})
         loads = await _enter_all(stack, {name: workload.prepare(system) for name, system in systems.items()})
-        if workload.kind in (Kind.RATE, Kind.IDLE):
+        if workload.kind in (Kind.RATE, Kind.LATENCY, Kind.IDLE):
             for load in loads.values():
                 await load(WARM_UP_SIZE * plan.size)
         await wait_for_idle_host(IDLE_WAIT_SECONDS)
@@ -83,8 +86,9 @@ async def _in_rounds(
             started_at = time.monotonic()
             for name in round_order(loads, number - 1):
                 sample = await _sample(workload.kind, systems[name], loads[name], plan)
-                result.samples.setdefault(name, []).append(sample)
-                print(f"round {number}  {name:16} {figure(workload.kind, [sample])}", flush=True)
+                samples = result.samples.setdefault(name, [])
+                samples.append(sample)
+                print(f"round {len(samples)}  {name:16} {figure(workload.kind, [sample])}", flush=True)
             now = time.monotonic()
             if number >= plan.fewest_rounds and now + (now - started_at) > end:
                 return

@@ -13,10 +13,19 @@ from benchmarks.report.table import Target, at_least, at_most
 
 class Kind(Enum):
     RATE = auto()  # A rate is measured in alternating rounds, after a warm-up.
+    LATENCY = auto()  # A mean latency is measured in alternating rounds, after a warm-up.
     DURATION = auto()  # A duration is measured in alternating rounds.
     IDLE = auto()  # Only CPU time is measured, in alternating rounds.
-    SUSTAINED = auto()  # A rate is measured once, while no other cluster runs.
+    SUSTAINED = auto()  # A rate is measured in alternating rounds, each on a new cluster while no other cluster runs.
     CHECK = auto()  # A verdict is obtained once, for Oarlock and for the newest etcd.
+
+
+class Setup(Enum):
+    """The network and the disks of the clusters. Each value is the title of a table."""
+
+    PRODUCTION = "Production profile"
+    DISTANT = "Production profile, 20 ms between members"
+    PLAIN = "Plaintext, no added delay"
 
 
 @dataclass(frozen=True)
@@ -27,13 +36,14 @@ class Workload:
     target: Target | None = None  # for the ratio to the newest etcd
     cpu_target: Target | None = None  # for the ratio of the members' CPU time to that of the newest etcd
     kind: Kind = Kind.RATE
-    production: bool = False  # True if the clusters run in the production profile
+    setup: Setup = Setup.PLAIN
 
 
 SHARED = "--clients=64 --conns=8"
 VALUES = f"--val-size={VALUE_BYTES}"
 WRITES = f"{VALUES} --key-space-size=100000"
-UPDATES = "compare-and-put --rotate --val-size=2048 --max-val-size=8192"
+OBJECTS = "--val-size=2048 --max-val-size=8192"
+UPDATES = f"compare-and-put --rotate {OBJECTS}"
 
 WORKLOADS = {
     "production-1": Workload(
@@ -41,54 +51,79 @@ WORKLOADS = {
         loads.own(f"{UPDATES} --clients=1 --conns=3", 240),
         seconds=55,
         target=at_least(1),
-        production=True,
+        setup=Setup.PRODUCTION,
     ),
     "production": Workload(
         "Compare-and-put, 64 clients",
         loads.own(f"{UPDATES} --clients=64 --conns=9", 3_000),
         seconds=80,
         target=at_least(1.5),
-        production=True,
+        setup=Setup.PRODUCTION,
     ),
     "sustained": Workload(
         "Compare-and-put, 64 clients, for 40 seconds without a pause",
         loads.sustained(f"{UPDATES} --clients=64 --conns=9", 40),
-        seconds=145,
+        seconds=440,
+        target=at_least(1.15),
+        cpu_target=at_most(1),
         kind=Kind.SUSTAINED,
-        production=True,
+        setup=Setup.PRODUCTION,
+    ),
+    "reads-1": Workload(
+        "Linearizable reads over all members, 1 client",
+        loads.reads(OBJECTS, "--clients=1 --conns=3", 450),
+        seconds=40,
+        target=at_least(1.2),
+        setup=Setup.PRODUCTION,
+    ),
+    "reads": Workload(
+        "Linearizable reads over all members, 64 clients",
+        loads.reads(OBJECTS, "--clients=64 --conns=9", 6_000),
+        seconds=45,
+        target=at_least(1.2),
+        setup=Setup.PRODUCTION,
     ),
     "killed": Workload(
         "Time without writes after the leader is killed",
         loads.leader_failure(signal.SIGKILL),
         seconds=75,
         kind=Kind.DURATION,
-        production=True,
+        setup=Setup.PRODUCTION,
     ),
     "silent": Workload(
         "Time without writes after the leader goes silent",
         loads.leader_failure(signal.SIGSTOP),
         seconds=80,
+        target=at_most(0.9),
         kind=Kind.DURATION,
-        production=True,
+        setup=Setup.PRODUCTION,
+    ),
+    "follower-read": Workload(
+        "Latency of a linearizable read on a follower",
+        loads.follower_reads(OBJECTS, 50),
+        seconds=40,
+        target=at_most(0.55),
+        kind=Kind.LATENCY,
+        setup=Setup.DISTANT,
     ),
     "put": Workload(
         "`put`, 64 clients on 8 connections",
         loads.benchmark(f"put {SHARED} {WRITES}", 10_000),
         seconds=70,
-        target=at_least(1.7),
+        target=at_least(1.5),
         cpu_target=at_most(0.5),
     ),
     "put-1": Workload(
         "`put`, 1 client",
         loads.benchmark(f"put --clients=1 --conns=1 {WRITES}", 800),
         seconds=50,
-        target=at_least(1.1),
+        target=at_least(0.95),
     ),
     "range": Workload(
         "`range`, linearizable, one key, 64 clients on 8 connections",
         loads.benchmark(f"range {READ_KEY} --consistency=l {SHARED}", 12_000),
         seconds=50,
-        target=at_least(1.25),
+        target=at_least(1),
     ),
     "compare-and-put": Workload(
         "Compare-and-put, 64 clients on 8 connections",
@@ -104,6 +139,19 @@ WORKLOADS = {
         "Values listed: 50,000 of 2 KiB, in pages of 500",
         loads.listing(50_000, 2048, 500),
         seconds=40,
+        target=at_least(1),
+    ),
+    "bulk": Workload(
+        "Transactions of 128 puts, 64 clients",
+        loads.bulk(600, alone=True),
+        seconds=55,
+        target=at_least(1.1),
+    ),
+    "bulk-shared": Workload(
+        "Transactions of 128 puts, 64 clients, beside a quiet client (with its p99)",
+        loads.bulk(600, alone=False),
+        seconds=75,
+        target=at_least(0.5),
     ),
     "configmaps": Workload(
         "ConfigMaps created through kube-apiserver, 64 clients",

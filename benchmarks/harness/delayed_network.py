@@ -64,6 +64,12 @@ def entered(one_way_microseconds: int) -> Iterator[int]:
                 relay.kill()
 
 
+def exempt(port: int) -> None:
+    """Ends the delay of the TCP connections to this port. Call it inside the block of `entered`."""
+    for field in ("sport", "dport"):
+        run("ip", "rule", "add", "pref", "0", "ipproto", "tcp", field, str(port), "lookup", "local")
+
+
 @contextlib.contextmanager
 def _new_namespace() -> Iterator[None]:
     libc = ctypes.CDLL(None, use_errno=True)

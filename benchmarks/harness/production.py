@@ -5,6 +5,8 @@
 
 The delays are below the sockets and the file system, and each member has its own disk. Build all programs first,
 because only loopback addresses are reachable inside the block.
+
+In the distant variant, a round trip between members takes 20 ms, and clients have no delay.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ import pathlib
 import shutil
 import statistics
 import tempfile
+import urllib.parse
 from collections.abc import AsyncIterator, Iterator, Sequence
 
 from benchmarks.harness import clusters, delayed_network, limited_disk
@@ -26,7 +29,7 @@ from oarlock.cli.dev.ca import DevCa
 from oarlock.tls import TlsFiles
 
 # Both delays leave some time for the work of the kernel and the emulation.
-ONE_WAY_MICROSECONDS = 470
+ONE_WAY_MICROSECONDS, DISTANT_ONE_WAY_MICROSECONDS = 470, 9970
 DISK = limited_disk.Model(flush_seconds=0.0018, journal=False)
 CALIBRATION_BYTES = 5 << 10
 PROGRAMS = ("gcc", "ip", "losetup", "mkfs.ext4", "setpriv")
@@ -34,8 +37,8 @@ DEVICES = ("/dev/net/tun", "/dev/fuse", "/dev/loop-control")
 
 
 class Profile:
-    def __init__(self, network: Network, relay_pid: int) -> None:
-        self.network = network
+    def __init__(self, network: Network, relay_pid: int, *, is_distant: bool) -> None:
+        self.network, self._is_distant = network, is_distant
         self._emulation_pids = {relay_pid}
 
     @contextlib.asynccontextmanager
@@ -55,6 +58,8 @@ class Profile:
 
         with contextlib.ExitStack() as disks:
             async with clusters.running(make_in_profile, members) as system:
+                for name in system.names if self._is_distant else ():
+                    delayed_network.exempt(urllib.parse.urlsplit(system.url(name)).port or 0)
                 yield system
 
     def emulation_cpu_seconds(self) -> float:
@@ -80,12 +85,13 @@ def missing_requirements() -> list[str]:
 
 
 @contextlib.contextmanager
-def profile() -> Iterator[Profile]:
+def profile(*, is_distant: bool = False) -> Iterator[Profile]:
     """Moves this thread, and the threads and processes that it then starts, into the delayed network."""
     DATA.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=DATA) as directory, delayed_network.entered(ONE_WAY_MICROSECONDS) as relay_pid:
+    delay = DISTANT_ONE_WAY_MICROSECONDS if is_distant else ONE_WAY_MICROSECONDS
+    with tempfile.TemporaryDirectory(dir=DATA) as directory, delayed_network.entered(delay) as relay_pid:
         member, client = (_issue_with_new_ca(pathlib.Path(directory, name)) for name in ("member", "client"))
-        yield Profile(Network(delayed_network.HOST, member, client), relay_pid)
+        yield Profile(Network(delayed_network.HOST, member, client), relay_pid, is_distant=is_distant)
 
 
 def _issue_with_new_ca(directory: pathlib.Path) -> TlsFiles:

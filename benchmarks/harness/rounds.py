@@ -21,6 +21,7 @@ from benchmarks.harness.scale import Scale
 
 K = TypeVar("K", bound=Hashable)
 
+MIN_ROUNDS = 3  # No ratio is published with fewer rounds.
 LOOK_SECONDS = 0.2
 IDLE_SHARE = 0.85  # the idle share of CPU time at which the host counts as idle; heartbeats use the rest
 LONGEST_SECONDS = 15

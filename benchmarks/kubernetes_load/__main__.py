@@ -1,11 +1,11 @@
 """Measures three members under the synthetic store traffic of 5,000 nodes and 150,000 Pods. It requires root and Go.
 
-    python -m benchmarks.kubernetes_load                 measures Oarlock and etcd 3.6, in about six minutes each
-    python -m benchmarks.kubernetes_load --systems 3.4   adds or repeats one system
+    python -m benchmarks.kubernetes_load                         measures Oarlock and etcd 3.6 in three rounds
+    python -m benchmarks.kubernetes_load --systems oarlock 3.4   compares with etcd 3.4 instead
     python -m benchmarks.kubernetes_load --saved --write docs/concepts/performance.md   publishes the saved results
 
-Each run replaces the saved result of its system and settings. Without --systems, the other saved results of these
-settings are discarded. The exit status is 1 if a system could not be measured, but not if Oarlock misses its target.
+In each round, each system runs for about six minutes on a new cluster. The results replace those of the same settings.
+The exit status is 1 if a system could not be measured, but not if Oarlock misses its target.
 """
 
 from __future__ import annotations
@@ -26,9 +26,10 @@ from benchmarks.etcd_api.clients import load_program
 from benchmarks.etcd_api.schedule import OarlockWithHistory
 from benchmarks.harness import production
 from benchmarks.harness.clusters import DATA, ClusterFactory, Etcd, compile_sources, running
+from benchmarks.harness.rounds import MIN_ROUNDS, round_order
 from benchmarks.kubernetes_load.measurement import measure
 from benchmarks.kubernetes_load.model import NODES, PODS_PER_NODE
-from benchmarks.kubernetes_load.results import OARLOCK, Run, section, target
+from benchmarks.kubernetes_load.results import OARLOCK, Rounds, Run, section, target
 from benchmarks.report import page
 
 MARKER = "kubernetes-load"
@@ -60,40 +61,49 @@ async def run_once(make: ClusterFactory, profile: production.Profile | None, arg
         return await measure(system, arguments.nodes, arguments.seconds, arguments.search_steps)
 
 
-def run_all(arguments: argparse.Namespace, directory: pathlib.Path) -> bool:
-    """Returns True if every system was measured. A failed run does not stop the others, and leaves no saved result."""
-    systems, succeeded = dict(map(find_system, arguments.systems or ("oarlock", "3.6"))), True
+def run_all(arguments: argparse.Namespace, file: pathlib.Path) -> bool:
+    """Saves the results after each complete round. Stops and returns False if a system could not be measured."""
+    systems = dict(map(find_system, arguments.systems))
     load_program()
-    if not arguments.systems:
-        shutil.rmtree(directory, ignore_errors=True)
-    directory.mkdir(parents=True, exist_ok=True)
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.unlink(missing_ok=True)
+    rounds: Rounds = {name: [] for name in systems}
     with production.profile() if arguments.production else contextlib.nullcontext() as profile:
-        for name, make in systems.items():
-            print(f"-- {name}", flush=True)
-            file = directory / f"{name}.json"
-            file.unlink(missing_ok=True)
-            try:
-                file.write_bytes(msgspec.json.encode(asyncio.run(run_once(make, profile, arguments))))
-            except Exception:
-                print(f"-- {name}: FAILED\n{traceback.format_exc()}", flush=True)
-                succeeded = False
-    return succeeded
+        for number in range(arguments.rounds):
+            for name in round_order(systems, number):
+                print(f"-- round {number + 1}, {name}", flush=True)
+                try:
+                    rounds[name].append(asyncio.run(run_once(systems[name], profile, arguments)))
+                except Exception:
+                    print(f"-- {name}: FAILED\n{traceback.format_exc()}", flush=True)
+                    return False
+            file.write_bytes(msgspec.json.encode(rounds))
+    return True
 
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add = parser.add_argument
-    add("--systems", nargs="+", choices=("oarlock", "3.6", "3.4"), help="default: oarlock 3.6")
+    add(
+        "--systems",
+        nargs="+",
+        choices=("oarlock", "3.6", "3.4"),
+        default=("oarlock", "3.6"),
+        help="default: oarlock 3.6",
+    )
+    add("--rounds", type=int, default=MIN_ROUNDS, help="the number of runs of each system (default: %(default)s)")
     add("--production", action="store_true", help="use mutual TLS, and delay the network and the disks (requires root)")
     add("--nodes", type=int, default=NODES, help="scale the store and the rates to this size (default: %(default)s)")
     add("--seconds", type=int, default=30, help="the duration of a step (default: %(default)s)")
     add("--search-steps", type=int, default=8, help="the most multiples to try after 1x (default: %(default)s)")
-    add("--quick", action="store_true", help="test the benchmark with 100 nodes, steps of 2 s and one search step")
+    add("--quick", action="store_true", help="test the benchmark with one round, 100 nodes and a few steps of 2 s")
     add("--saved", action="store_true", help="measure nothing, and use the saved results")
     add("--write", type=pathlib.Path, help="replace the table of results in this Markdown file")
     arguments = parser.parse_args()
     if arguments.quick:
-        arguments.nodes, arguments.seconds, arguments.search_steps = 100, 2, 1
+        arguments.nodes, arguments.seconds, arguments.search_steps, arguments.rounds = 100, 2, 1, 1
+    if arguments.rounds < 1:
+        parser.error("--rounds must be at least 1")
     if arguments.nodes < 100 or not 1 <= arguments.seconds <= 900 or arguments.search_steps < 0:
         parser.error("--nodes must be at least 100, --seconds from 1 to 900, and --search-steps at least 0")
     missing = [] if shutil.which("go") else ["Go"]
@@ -108,12 +118,12 @@ def main() -> int:
     arguments = parse_arguments()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # A normal exit also stops the members.
     nodes, profile = arguments.nodes, "production" if arguments.production else "plaintext"
-    directory = DATA / "kubernetes_load" / f"{nodes}-nodes-{arguments.seconds}s-{profile}"
-    succeeded = arguments.saved or run_all(arguments, directory)
-    runs = {file.stem: msgspec.json.decode(file.read_bytes(), type=Run) for file in sorted(directory.glob("*.json"))}
-    if not runs:
-        sys.exit(f"{directory} has no results; complete a run with these settings first")
-    print(f"\n{section(runs)}\n\n{target(runs)}\nThe results are in {directory}.")
+    file = DATA / "kubernetes_load" / f"{nodes}-nodes-{arguments.seconds}s-{profile}.json"
+    succeeded = arguments.saved or run_all(arguments, file)
+    if not file.exists():
+        sys.exit(f"{file} does not exist; complete a round with these settings first")
+    runs = msgspec.json.decode(file.read_bytes(), type=Rounds)
+    print(f"\n{section(runs)}\n\n{target(runs)}\nThe results are in {file}.")
     if arguments.write and succeeded:
         about = page.describe_environment([name for name in runs if name != OARLOCK])
         conditions = "in the production profile" if arguments.production else "without TLS or added delays"

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import statistics
 
 import msgspec
+from benchmarks.harness.rounds import MIN_ROUNDS
 from benchmarks.kubernetes_load.model import Outcome, Plan
-from benchmarks.report.table import markdown, milliseconds, seconds
+from benchmarks.report.table import Row, at_least, markdown, milliseconds, paired, seconds
 
 OARLOCK, TARGET_BASELINE, TARGET_RATIO = "Oarlock", "etcd 3.6", 1.5
 GROUPS = ("writes", "reads", "events")
@@ -28,6 +29,14 @@ class Run(msgspec.Struct, frozen=True):
     def highest(self) -> Step | None:
         sustained = (step for step in self.steps if step.outcome.sustained)
         return max(sustained, key=lambda step: step.plan.multiple, default=None)
+
+    @property
+    def multiple(self) -> float:
+        """The highest sustained multiple, or 0 if every step has failed."""
+        return self.highest.plan.multiple if self.highest else 0
+
+
+Rounds = dict[str, list[Run]]  # by system, with one run for each round
 
 
 def _cores(figures: list[float]) -> str:
@@ -55,50 +64,67 @@ def describe(step: Step) -> str:
     return "\n      ".join(["; ".join([verdict, *figures]), *errors])
 
 
-def cells(run: Run) -> dict[str, str]:
-    base, restart, highest = run.steps[0], run.restart.outcome, run.highest
+def _limit(run: Run) -> str:
     failed = [step.plan.multiple for step in run.steps if not step.outcome.sustained]
     limit = f"{min(failed):.2f}x failed" if failed else "no step failed"
+    return f"{run.multiple:.2f}x ({limit})" if run.highest else f"None ({limit})"
+
+
+def _median(runs: list[Run]) -> Run:
+    median = statistics.median_low(run.multiple for run in runs)
+    return next(run for run in runs if run.multiple == median)
+
+
+def cells(runs: list[Run]) -> dict[str, str]:
+    """Describes the round with the median multiple. The errors and the multiples cover all rounds."""
+    run = _median(runs)
+    restart, highest = run.restart.outcome, run.highest
+    errors = sum(sum(step.outcome.errors.values()) for one in runs for step in (one.steps[0], one.restart))
     return {
-        **_step_cells(base, "1x: "),
+        **_step_cells(run.steps[0], "1x: "),
         "Restart: time to list everything": seconds(restart.list_seconds) if restart.list_seconds else "Failed",
         "Restart: p99 of writes, reads and watch events": _latencies(run.restart),
-        "Errors at 1x, including the restart": f"{sum(base.outcome.errors.values()) + sum(restart.errors.values()):,}",
-        "**Highest sustained multiple**": f"**{highest.plan.multiple:.2f}x** ({limit})"
-        if highest
-        else f"None ({limit})",
+        "Errors at 1x in all rounds, including the restarts": f"{errors:,}",
+        "Highest sustained multiple in each round": ", ".join(map(_limit, runs)),
+        "**Highest sustained multiple, median**": f"**{run.multiple:.2f}x**" if highest else "None",
         **(_step_cells(highest, "Highest: ") if highest else {}),
     }
 
 
-def estimate(runs: Mapping[str, Run]) -> str:
-    """Compares Oarlock with the fastest etcd, and extrapolates linearly from the highest sustained step of each."""
-    highest = {name: run.highest for name, run in runs.items() if run.highest}
+def _ratio(rounds: Rounds, baseline: str) -> Row | None:
+    """Returns None if there are too few rounds, or if the baseline has sustained no load in one of them."""
+    ours, theirs = ([run.multiple for run in rounds.get(name, ())] for name in (OARLOCK, baseline))
+    if min(len(ours), len(theirs)) < MIN_ROUNDS or not all(theirs):
+        return None
+    return paired("", ours, theirs, str, at_least(TARGET_RATIO), baseline=baseline)
+
+
+def estimate(rounds: Rounds) -> str:
+    """Compares Oarlock with the fastest etcd, and extrapolates linearly from the median round of each."""
+    highest = {name: step for name, runs in rounds.items() if (step := _median(runs).highest)}
     if (ours := highest.pop(OARLOCK, None)) is None or not highest:
         return ""
     name, theirs = max(highest.items(), key=lambda item: item[1].plan.multiple)
+    if (ratio := _ratio(rounds, name)) is None:
+        return ""
     process_limit, loop_limit = (ours.plan.multiple / max(cores) for cores in (ours.member_cores, ours.loop_cores))
     cores = loop_limit * max(theirs.member_cores) / theirs.plan.multiple
     return (
-        f"On this host, Oarlock sustains {ours.plan.multiple / theirs.plan.multiple:.2f} times the load of {name}.\n"
+        f"On this host, Oarlock sustains {ratio.found} the load of {name}.\n"
         f"By linear extrapolation, Oarlock's busiest member would fill one core at {process_limit:.1f}x, and its event"
         f" loop alone at {loop_limit:.1f}x.\nFor that load, the busiest member of {name} would need {cores:.1f} cores."
         " With more cores than that for each member, expect etcd to win."
     )
 
 
-def section(runs: Mapping[str, Run]) -> str:
-    columns = {name: cells(runs[name]) for name in sorted(runs)}
+def section(rounds: Rounds) -> str:
+    columns = {name: cells(rounds[name]) for name in sorted(rounds)}
     titles = dict.fromkeys(title for column in columns.values() for title in column)
     rows = [[title, *(column.get(title, "") for column in columns.values())] for title in titles]
-    return f"{markdown(['Measurement', *columns], rows)}\n\n{estimate(runs)}".strip()
+    return f"{markdown(['Measurement', *columns], rows)}\n\n{estimate(rounds)}".strip()
 
 
-def target(runs: Mapping[str, Run]) -> str:
-    multiples = {name: run.highest.plan.multiple if run.highest else 0 for name, run in runs.items()}
-    theirs = next((multiple for name, multiple in multiples.items() if name.startswith(TARGET_BASELINE)), 0)
-    verdict = "not measured"
-    if theirs and OARLOCK in multiples:
-        ratio = multiples[OARLOCK] / theirs
-        verdict = f"{ratio:.2f}, {'met' if ratio >= TARGET_RATIO else 'MISSED'}"
+def target(rounds: Rounds) -> str:
+    ratio = _ratio(rounds, next((name for name in rounds if name.startswith(TARGET_BASELINE)), TARGET_BASELINE))
+    verdict = f"{ratio.found}, {'met' if ratio.holds else 'MISSED'}" if ratio else "not measured"
     return f"Target of {TARGET_RATIO} times the sustained load of {TARGET_BASELINE}: {verdict}"

@@ -25,6 +25,7 @@ import msgspec
 from benchmarks.etcd_api.clients import load_program
 from benchmarks.harness import limited_disk
 from benchmarks.harness.clusters import DATA, running
+from benchmarks.harness.rounds import MIN_ROUNDS
 from benchmarks.large_store import publishing, small_store, systems
 from benchmarks.large_store.phases import Phases, Plan
 from benchmarks.large_store.results import Figures, Results, Run, section
@@ -106,7 +107,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--overwrites", type=int, default=4, help="large: how often 10%% of the keys are overwritten (default: 4)")
     add("--kills", type=int, default=3, help="large: the number of restarts (default: 3)")
     add("--members", type=int, choices=(1, 3), default=1, help="small: the members, which share the disk (default: 1)")
-    add("--rounds", type=int, default=3, help="small: the number of rounds (default: 3)")
+    add("--rounds", type=int, default=MIN_ROUNDS, help="small: the number of rounds (default: %(default)s)")
     add("--seconds", type=int, default=10, help="small: the duration of each load (default: 10)")
     add("--results", type=pathlib.Path, default=DATA / "large_store.json", help="the file of the saved results")
     add("--write", type=pathlib.Path, help="replace the tables of results in this Markdown file")
@@ -115,6 +116,8 @@ def parse_arguments() -> argparse.Namespace:
         parser.error(f"no such part: {', '.join(sorted(unknown))}; the parts are {', '.join(PARTS)}")
     if not arguments.gb >= 0.01 or min(arguments.overwrites, arguments.kills, arguments.rounds, arguments.seconds) < 1:
         parser.error("--gb must be at least 0.01, and --overwrites, --kills, --rounds and --seconds at least 1")
+    if arguments.write and arguments.rounds < MIN_ROUNDS:
+        parser.error(f"a published ratio needs {MIN_ROUNDS} rounds; raise --rounds, or omit --write")
     if not arguments.parts and not arguments.results.exists():
         parser.error(f"{arguments.results} does not exist yet; name a part to measure")
     page.check_destination(parser, arguments.write, MARKER)

@@ -45,7 +45,7 @@ async def measure(system: System, plan: Plan, logs: pathlib.Path) -> Run:
     sampler = asyncio.create_task(_sample_memory(system, memory))
     try:
         async with asyncio.timeout(plan.seconds + FIXED_WORK_SECONDS + 60):
-            noisy, quiet = (await _run_noisy(urls, plan), None) if plan.alone else await _run_both(urls, plan, logs)
+            noisy, quiet = await run_clients(urls, plan, logs)
     finally:
         sampler.cancel()
     last_term = await _highest_term(urls)
@@ -59,6 +59,11 @@ async def measure(system: System, plan: Plan, logs: pathlib.Path) -> Run:
         noisy=noisy,
         quiet=quiet,
     )
+
+
+async def run_clients(urls: list[str], plan: Plan, logs: pathlib.Path) -> tuple[Noisy | None, Quiet | None]:
+    """Runs the clients of a plan once. The first URL must be that of the leader."""
+    return (await _run_noisy(urls, plan), None) if plan.alone else await _run_both(urls, plan, logs)
 
 
 async def _run_noisy(urls: list[str], plan: Plan) -> Noisy | None:

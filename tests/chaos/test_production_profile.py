@@ -54,6 +54,16 @@ def test_round_trip_is_delayed_in_both_directions_and_the_namespace_is_left() ->
     assert os.readlink("/proc/thread-self/ns/net") == original
 
 
+def test_exempt_port_has_no_delay() -> None:
+    with delayed_network.entered(60_000_000), socket.create_server((delayed_network.HOST, 0)) as listener:
+        with pytest.raises(TimeoutError):
+            socket.create_connection(listener.getsockname(), timeout=0.1)
+        delayed_network.exempt(listener.getsockname()[1])
+        with socket.create_connection(listener.getsockname(), timeout=30) as client, listener.accept()[0] as server:
+            server.sendall(b".")
+            assert client.recv(1) == b"."
+
+
 def test_batched_packets_are_delayed_and_stay_in_order() -> None:
     with delayed_network.entered(50_000), socket.socket(type=socket.SOCK_DGRAM) as endpoint:
         endpoint.bind((delayed_network.HOST, 0))

@@ -31,8 +31,8 @@ var (
 	duration    = flag.Duration("duration", 0, "send requests for this long, instead of a total number")
 	valueBytes  = flag.Int("val-size", 256, "the size of each value")
 	maxBytes    = flag.Int("max-val-size", 0, "choose each size at random, between --val-size and this size")
-	rotate      = flag.Bool("rotate", false, "send each compare-and-put on the next connection")
-	keys        = flag.Int("key-space-size", 1, "the number of keys that put writes to, or the number of objects")
+	rotate      = flag.Bool("rotate", false, "send each get or compare-and-put on the next connection")
+	keys        = flag.Int("key-space-size", 1, "the number of keys that put writes to or get reads, or the number of objects")
 	seed        = flag.Uint64("seed", 0, "selects the objects that are overwritten")
 	watchers    = flag.Int("watchers", 1, "the number of watchers")
 	pageSize    = flag.Int64("page-size", 500, "the number of values in a page of list")
@@ -47,6 +47,7 @@ var (
 var workloads = map[string]func(){
 	"put":             put,
 	"compare-and-put": compareAndPut,
+	"get":             get,
 	"watch":           watch,
 	"fill":            fill,
 	"list":            list,

@@ -141,7 +141,7 @@ func receiveVersions(responses clientv3.WatchChan, last int64) {
 
 func listKey(number int) string { return fmt.Sprintf("%s%08d", listPrefix, number) }
 
-// fill writes the values that list reads.
+// fill writes the values that get and list read.
 func fill() {
 	connected := connect()
 	send((*total+putsPerFill-1)/putsPerFill, func(client, batch int) {
@@ -151,6 +151,22 @@ func fill() {
 		}
 		_, err := connected.of(client).Txn(background).Then(puts...).Commit()
 		check(err)
+	})
+}
+
+// get reads one value at a time, linearizably.
+func get() {
+	connected := connect()
+	measure(func(client, number int) {
+		key, connection := listKey(number%*keys), connected.of(client)
+		if *rotate {
+			connection = connected.of(number)
+		}
+		response, err := connection.Get(background, key)
+		check(err)
+		if len(response.Kvs) != 1 || len(response.Kvs[0].Value) < *valueBytes {
+			log.Fatalf("the key %s is missing, or has fewer than %d bytes", key, *valueBytes)
+		}
 	})
 }
 

@@ -7,12 +7,15 @@ from collections.abc import Callable
 
 import pytest
 from benchmarks import coordination
-from benchmarks.etcd_api.clients import Sample, parse_benchmark, parse_check, parse_load
+from benchmarks.etcd_api.clients import CpuTime, Sample, parse_benchmark, parse_check, parse_load
+from benchmarks.etcd_api.loads import sample_of_clients
+from benchmarks.etcd_api.results import Result, tables
 from benchmarks.harness.load_generators import Figure, LoadFailed, parse_wrk
-from benchmarks.kubernetes_load.model import Outcome
+from benchmarks.kubernetes_load import results as kubernetes
+from benchmarks.kubernetes_load.model import Outcome, Plan
 from benchmarks.machines import live_queries
 from benchmarks.machines.counter_process import Increments
-from benchmarks.noisy_clients.results import Observation, QuietOutput, Run, breaks_guarantee, summarize
+from benchmarks.noisy_clients.results import Noisy, Observation, QuietOutput, Run, breaks_guarantee, summarize
 from msgspec.structs import replace
 
 WRK = """  Thread Stats   Avg      Stdev     Max   +/- Stdev
@@ -118,6 +121,26 @@ def test_step_with_an_error_or_slow_events_or_no_samples_is_not_sustained() -> N
     assert not Outcome({}, {}, {}).sustained
 
 
+@pytest.mark.parametrize(("rounds", "ratios"), [(2, " | "), (3, "0.50x (0.50 to 0.50) | 2.00x (2.00 to 2.00)")])
+def test_latency_is_compared_with_the_faster_etcd_and_only_after_three_rounds(rounds: int, ratios: str) -> None:
+    figures = {"Oarlock": (0.02, 2), "etcd 3.4": (0.08, 4), "etcd 3.6": (0.04, 1)}
+    samples = {name: [Sample(latency, cpu=CpuTime(cpu))] * rounds for name, (latency, cpu) in figures.items()}
+    assert f"| {rounds} | {ratios} |" in tables({"follower-read": Result(samples)}, list(samples))
+
+
+def test_kubernetes_ratio_is_the_median_of_three_rounds() -> None:
+    def section(*pairs: tuple[float, float]) -> str:
+        rounds: kubernetes.Rounds = {"Oarlock": [], "etcd 3.6": []}
+        for pair in pairs:
+            for runs, multiple in zip(rounds.values(), pair, strict=True):
+                step = kubernetes.Step(Plan(multiple, 30), Outcome({"writes": 1}, {}, {}), [0.5], [0.5], 0.1)
+                runs.append(kubernetes.Run([step], step))
+        return kubernetes.section(rounds)
+
+    assert "Oarlock sustains" not in section((4, 1), (2, 2))
+    assert "Oarlock sustains 1.50x (1.25 to 2.75) the load of etcd 3.6." in section((4, 1), (2, 2), (3, 2))
+
+
 HEALTHY = Run("a", elections=0, killed_members=0, peak_memory_bytes=10**8, loop_cpu_ms=20, noisy=None, quiet=None)
 
 
@@ -130,6 +153,19 @@ def test_failed_requests_count_toward_the_p99() -> None:
     quiet = summarize(QuietOutput([Observation("get", 1)] * 98 + [Observation("put", 5000, "timeout")] * 2, 0))
     assert quiet.p99_ms == {"request": 5000, "get": 1, "put": 5000}
     assert quiet.errors == {"put: timeout": 2}
+
+
+def test_failure_of_either_client_fails_a_load_of_bulk_transactions() -> None:
+    noisy = Noisy(expected=600, completed=600, seconds=3, errors={})
+    assert sample_of_clients(noisy, shared(7, 9).quiet) == Sample(200, 7, operations=600)
+    for clients in (
+        (replace(noisy, errors={"timeout": 1}), None),
+        (replace(noisy, completed=599), None),
+        (noisy, shared(7, 9, "timeout").quiet),
+        (noisy, shared(7, 9, lost_leases=1).quiet),
+    ):
+        with pytest.raises(LoadFailed):
+            sample_of_clients(*clients)
 
 
 def test_lost_lease_or_member_breaks_a_guarantee_but_a_slow_request_does_not() -> None:
