@@ -4,7 +4,7 @@
 //
 // Waking twice for each packet would take CPU time from the members, and would penalize the system that sends more
 // packets. While many packets are in flight, the program therefore handles them in batches. A packet's delay then varies
-// by about a fifth in either direction, with the same mean.
+// by about a fifth, or at most 0.1 ms, in either direction, with the same mean.
 //
 // The descriptor must be nonblocking. The program runs until it is killed.
 
@@ -22,6 +22,7 @@
 
 #define SECOND_NS INT64_C(1000000000)
 #define BATCH_FROM_PACKETS 5
+#define MAX_TICK_NS 200000
 
 struct packet {
     STAILQ_ENTRY(packet) link;
@@ -75,13 +76,13 @@ static void relay_precisely(int tun, int64_t delay_ns) {
     deliver_until(tun, now_ns());
 }
 
-// On average, a packet waits half a tick until it is read, and then two ticks in the queue.
+// On average, a packet waits half a tick until it is read, and then the rest of the delay in the queue.
 static void relay_in_batches(int tun, int64_t delay_ns) {
-    int64_t tick_ns = delay_ns * 2 / 5;
+    int64_t tick_ns = delay_ns * 2 / 5 < MAX_TICK_NS ? delay_ns * 2 / 5 : MAX_TICK_NS;
     for (int64_t at_ns = now_ns() + tick_ns; queued >= BATCH_FROM_PACKETS; at_ns += tick_ns) {
         struct timespec at = timespec_of(at_ns);
         clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &at, NULL);
-        while (receive(tun, now_ns() + 2 * tick_ns)) continue;
+        while (receive(tun, now_ns() + delay_ns - tick_ns / 2)) continue;
         deliver_until(tun, now_ns() + tick_ns / 2);
     }
 }

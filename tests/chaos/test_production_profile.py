@@ -73,7 +73,7 @@ def test_batched_packets_are_delayed_and_stay_in_order() -> None:
             endpoint.sendto(bytes([number]), endpoint.getsockname())
         for number in range(50):
             assert endpoint.recv(1) == bytes([number])
-            assert time.monotonic() - started_at >= 0.03
+            assert time.monotonic() - started_at >= 0.049
 
 
 def test_every_sync_waits_for_a_flush() -> None:
