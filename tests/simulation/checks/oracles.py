@@ -21,6 +21,7 @@ from oarlock.raft.core import Core
 from oarlock.raft.errors import InvariantViolated
 from oarlock.raft.state import Role
 from oarlock.raft.types import Configuration, Entry, NodeId, PlacedConfiguration
+from oarlock.runtime.host.wal_thread import Submission
 from oarlock.runtime.replica.replica import members_of
 
 ALONE_SECONDS = 4.5  # more than two election time-outs, of slow clocks too
@@ -48,6 +49,7 @@ class Oracles:
         self._ahead_ms = float("inf")  # the least that cluster time ever was ahead of `most_ms`
         self._seen: dict[str, tuple[Core, CoreSummary, int]] = {}
         self._alone: dict[str, tuple[float, int]] = {}  # leaders that reach no majority: since when, in which term
+        self._late: dict[NodeId, dict[int, int]] = {}  # durable entries that the core does not count yet: index -> term
         self._on_disk: dict[NodeId, list[Entry]] = {}  # of which `durable` was made
         self._quick: dict[str, tuple[object, ...]] = {}
         self._placed: dict[str, tuple[Core, PlacedConfiguration]] = {}
@@ -59,6 +61,9 @@ class Oracles:
             return
         driver = node.driver
         core, environment = driver.replica.core, driver.environment
+        if (log_thread := process.log) is not None and log_thread.written:
+            self._remember_late_writes(core, log_thread.written)
+            log_thread.written.clear()
         state, log, disk = core._state, core._state.log, core._state.durability
         quick = (core, state.term, state.vote, state.role, state.commit, state.applied, log.last_index, log.last_term,
                  log.start_index, disk.durable_index, environment._committed.position.index, state.leader,
@@ -77,6 +82,7 @@ class Oracles:
         check_basic(core, before[1] if before else None)
         if before is None or before[0] is not core:
             self.witness.forget(core.node_id)
+            self._late.pop(core.node_id, None)
             if core.term < self.terms.get(core.node_id, 0):
                 raise violated("vote", f"{core.node_id} is in term {core.term}, and was in {self.terms[core.node_id]}")
             self._trace(name, core, None)
@@ -210,23 +216,43 @@ class Oracles:
             self.floors[core.node_id] = max(self.floors.get(core.node_id, 0), first - 1)
         state = core._state
         if state.durability.state_is_durable(core.term, core.vote):
-            self.terms[core.node_id] = core.term
-            if core.vote:
-                self.votes.setdefault((core.term, core.vote), set()).add(core.node_id)
-                known = self.voted.setdefault((core.node_id, core.term), core.vote)
-                if known != core.vote:
-                    raise violated("vote", f"{core.node_id} votes for {known} and {core.vote} in term {core.term}")
+            self._remember_vote(core.node_id, core.term, core.vote)
         return lost
+
+    def _remember_late_writes(self, core: Core, written: Sequence[Submission]) -> None:
+        """Records the writes that finished after the member had entered a newer term.
+
+        The core ignores them. They are durable nevertheless, so the member has sent the messages that waited for them.
+        """
+        for submission in written:
+            frame, late = submission.frame, self._late.get(core.node_id, {})
+            if frame.marker is not None:
+                late = {}
+            elif frame.entries:
+                late = {index: term for index, term in late.items() if index < frame.entries[0].index}
+            if submission.token.term < core.term:
+                self._remember_vote(core.node_id, frame.hard_state.term, frame.hard_state.vote)
+                late |= {entry.index: entry.term for entry in frame.entries}
+            self._late[core.node_id] = late
+
+    def _remember_vote(self, id: NodeId, term: int, vote: NodeId) -> None:
+        self.terms[id] = term
+        if vote:
+            self.votes.setdefault((term, vote), set()).add(id)
+            known = self.voted.setdefault((id, term), vote)
+            if known != vote:
+                raise violated("vote", f"{id} votes for {known} and {vote} in term {term}")
+
+    def _holds(self, id: NodeId, index: int, term: int | None) -> bool:
+        """Returns whether the entry is on the member's disk, in its log or in a snapshot."""
+        terms = self.durable.get(id, {}).get(index), self._late.get(id, {}).get(index, -1)
+        return term in terms or self.floors.get(id, 0) >= index
 
     def _kept(self) -> None:
         """An acknowledged write is in every later quorum's log: those that lack the last one are no quorum."""
         index, configuration = self.ledger.acknowledged, self.settled.configuration
         term = self.witness.committed.get(index)
-        lacking = [
-            id
-            for id in participants(configuration)
-            if self.durable.get(id, {}).get(index) != term and self.floors.get(id, 0) < index
-        ]
+        lacking = [id for id in participants(configuration) if not self._holds(id, index, term)]
         if index and has_majorities(configuration, lacking):
             raise violated("lost", f"{term}.{index} was acknowledged, and {lacking} can decide without it")
 
@@ -242,7 +268,7 @@ class Oracles:
         in_force = [one for one in core._state.configurations.newest_first() if one.index >= before.index]
         ids = dict.fromkeys(id for one in in_force for id in participants(one.configuration))
         index, term = core.commit_index, core.term_at(core.commit_index)
-        holders = [id for id in ids if self.durable.get(id, {}).get(index) == term or self.floors.get(id, 0) >= index]
+        holders = [id for id in ids if self._holds(id, index, term)]
         if not any(has_majorities(one.configuration, holders) for one in in_force):
             raise violated("commit quorum", f"{core.node_id} commits {term}.{index}, which is on {holders} alone")
 

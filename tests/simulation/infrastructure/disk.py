@@ -312,9 +312,11 @@ class LogThread(WalThread):
                 isinstance(item, Submission) and item.token.term > last.term for item in (*self._taken, *self._queued)
             ):
                 loop.world.reach("raft: a persist token of an old term")
+            self.written += durable.submissions
             on_durable(durable)
 
         super().__init__(wal, loop, check_and_report, *rest)
+        self.written: list[Submission] = []  # The oracles consume these durable writes.
         self._simulated = loop
         self._queued: deque[Item] = deque()
         self._taken: list[Item] = []
