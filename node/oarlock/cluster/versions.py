@@ -45,6 +45,6 @@ LATEST_VERSION: Final = 5
 """The highest version that this release supports, for the key-value store and for custom state machines."""
 
 
-def previous_release_version(*, is_custom_machine: bool) -> int:
-    """Returns the highest version of the previous release. A new cluster starts with it if the version is held."""
+def initial_held_version(*, is_custom_machine: bool) -> int:
+    """Returns the version with which an empty cluster starts if its version is held. Release 0.3.0 can run it."""
     return EXECUTES_SINCE if is_custom_machine else RANGES_SINCE

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from oarlock.cluster.versions import previous_release_version
+from oarlock.cluster.versions import initial_held_version
 from oarlock.machine.applied_metadata import Applied
 from oarlock.machine.command import Result
 from oarlock.peers.messages import Compared, Diverged, Forward, ForwardReply, PeerMessage, Report, TakeState
@@ -319,8 +319,8 @@ class Replica:
         if self.version_holders:
             if core.term_at(self.applied_index) != core.term:
                 return  # The entry with the active version may not be applied yet.
-            previous = previous_release_version(is_custom_machine=bool(self.executes_since))
-            lowest = min(lowest, self.cluster_version or previous)
+            initial = initial_held_version(is_custom_machine=bool(self.executes_since))
+            lowest = min(lowest, self.cluster_version or initial)
         # A leader can activate only the class version that it runs. If some member runs an older version, nothing is
         # activated. That changes when the member is upgraded, or when a member with the older version becomes leader.
         self.pending_class_version = (
