@@ -166,9 +166,13 @@ class RaftState:
         """Orders the followers' first attempts to replace their leader. Call this when the leader or the voters change.
 
         With random timeouts, the first of two followers would campaign after 1.33 timeouts on average. Without a
-        leader, the members may disagree about the order, so the timeout is random (paper 5.2).
+        leader, the members may disagree about the order, so the timeout is random (paper 5.2). The order starts after
+        the leader, or two unreliable voters could take the leadership from each other indefinitely.
         """
-        followers = [voter for voter in quorum.voters(self.halves) if voter != self.leader]
+        followers = quorum.voters(self.halves)
+        if self.leader in followers:
+            position = followers.index(self.leader)
+            followers = followers[position + 1 :] + followers[:position]
         if self.leader == NOBODY or self.id not in followers:
             self.election_slot = ANY_SLOT
             return

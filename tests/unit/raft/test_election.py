@@ -414,7 +414,7 @@ def test_followers_of_a_silent_leader_campaign_in_order(voters: str, leader: str
     """Rule 11."""
     for seed in range(10):
         waits = []
-        for name in voters.replace(leader, ""):
+        for name in (voters * 2).split(leader)[1]:
             solo = Solo(name, voters, seed=seed)
             solo.step(Heartbeat, leader, 1, 1, 1)
             waits.append(solo.core.deadline - solo.now)
@@ -429,6 +429,18 @@ def seconds_without_leader(cluster: CoreCluster, silent: str) -> float:
     while cluster.leader() is None and cluster.now < start + 5:
         cluster.run(0.01)
     return cluster.now - start
+
+
+@pytest.mark.parametrize("voters", ["abc", "abcde"])
+def test_repeated_failures_of_the_leader_reach_every_voter(voters: str) -> None:
+    """Rule 11: a healthy voter eventually takes over from voters that stall."""
+    cluster = CoreCluster(voters)
+    cluster.elect("a")
+    for silent, successor in itertools.pairwise(voters):
+        seconds_without_leader(cluster, silent)
+        cluster.nodes[node_id(silent)].up = True
+        cluster.run(1)
+        assert cluster.nodes[node_id(successor)].core.role is Role.LEADER
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -459,7 +471,7 @@ def test_lagging_first_voter_delays_the_election_by_one_step(seed: int) -> None:
 
 def test_repeated_pre_votes_end_after_two_timeouts() -> None:
     solo = Solo()
-    solo.step(Heartbeat, "b", 1, 1, 1)
+    solo.step(Heartbeat, "c", 1, 1, 1)
     start, attempts = solo.now, []
     while solo.now < start + 10:
         assert only(solo.time_out(), PreVote)
