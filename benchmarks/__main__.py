@@ -1,6 +1,6 @@
 """Measures Oarlock's HTTP API, and compares the restart time and the memory of a small store with those of etcd.
 
-    python -m benchmarks [--write docs/concepts/performance.md]
+    python -m benchmarks [--write]
 
 It requires wrk and Go. `make bench` runs this benchmark and all the others.
 """
@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import pathlib
 import shutil
 import signal
 import sys
@@ -27,7 +26,7 @@ QUICK = Scale(turns=1, seconds=1, keys=(1_000,))
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     modes = parser.add_mutually_exclusive_group()
-    modes.add_argument("--write", type=pathlib.Path, help="replace the table of results in this Markdown file")
+    modes.add_argument("--write", action="store_true", help="replace the table of results in benchmarks/README.md")
     modes.add_argument("--quick", action="store_true", help="use tiny workloads to test the benchmark code")
     arguments = parser.parse_args()
     etcds = programs.find().etcds
@@ -39,7 +38,7 @@ def main() -> None:
     reports = [asyncio.run(http_api.measure(scale)), asyncio.run(restarts.measure(scale, etcd))]
     print(table(reports))
     if arguments.write:
-        page.replace_table(arguments.write, "bench", page.text(page.describe_environment([etcd.name]), scale, reports))
+        page.replace_table("bench", page.text(scale, reports))
 
 
 if __name__ == "__main__":

@@ -12,7 +12,6 @@ import argparse
 import asyncio
 import contextlib
 import json
-import pathlib
 import statistics
 import time
 from collections.abc import AsyncIterator, Callable
@@ -158,7 +157,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("part", nargs="?", choices=("log", "large"), default="log")
     parser.add_argument("--gb", type=float, default=3, help="the size of the large store (default: 3)")
-    parser.add_argument("--write", type=pathlib.Path, help="replace this part's table in this Markdown file")
+    parser.add_argument("--write", action="store_true", help="replace this part's table in benchmarks/README.md")
     arguments = parser.parse_args()
     compile_sources()
     rows = asyncio.run(measure(arguments.part, arguments.gb))
@@ -167,7 +166,7 @@ def main() -> None:
     )
     print(table)
     if arguments.write:
-        page.replace_table(arguments.write, f"archive-{arguments.part}", f"{page.describe_environment([])}\n\n{table}")
+        page.replace_table(f"archive-{arguments.part}", f"{page.caption()}\n\n{table}")
 
 
 if __name__ == "__main__":

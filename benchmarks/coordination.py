@@ -1,6 +1,6 @@
 """Measures leases, watches, authentication and TLS under load, on three members on this host.
 
-    python -m benchmarks.coordination [NAME...] [--write docs/concepts/performance.md]
+    python -m benchmarks.coordination [NAME...] [--write]
 
 Each result is printed with its target. The exit status is 1 after an error or a broken guarantee, such as a lease that
 expired early, but not if a target for speed or memory is missed.
@@ -31,7 +31,7 @@ from benchmarks.harness.load_generators import wrk
 from benchmarks.harness.probes import own_memory
 from benchmarks.harness.request_formats import Case, OarlockDialect
 from benchmarks.harness.rounds import MIN_ROUNDS
-from benchmarks.report.page import describe_environment, replace_table
+from benchmarks.report.page import caption, replace_table
 from benchmarks.report.table import markdown
 from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 from tools.ci import tiers
@@ -370,7 +370,7 @@ def main() -> int:
     parser.add_argument(
         "names", nargs="*", choices=[[], *LOADS], metavar="NAME", help=f"run only these workloads: {', '.join(LOADS)}"
     )
-    parser.add_argument("--write", type=pathlib.Path, help="replace the table of results in this Markdown file")
+    parser.add_argument("--write", action="store_true", help="replace the table of results in benchmarks/README.md")
     arguments = parser.parse_args()
     if arguments.write and arguments.names:
         parser.error("--write replaces the whole table, so it cannot be combined with NAME")
@@ -378,7 +378,7 @@ def main() -> int:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     rows = asyncio.run(measure(arguments.names or LOADS, tiers.python_313()))
     if arguments.write:
-        replace_table(arguments.write, "loads", f"{describe_environment([])}\n\n{table(rows)}")
+        replace_table("loads", f"{caption()}\n\n{table(rows)}")
     return exit_status(rows)
 
 

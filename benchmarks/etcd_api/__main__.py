@@ -1,9 +1,9 @@
 """Compares Oarlock with etcd 3.4 and 3.6 through etcd's gRPC API, with the same clients, in at most 30 minutes.
 
-    python -m benchmarks.etcd_api --write docs/concepts/performance.md   measures all rows
-    python -m benchmarks.etcd_api put range --servers Oarlock 3.6        measures two rows, without etcd 3.4
-    python -m benchmarks.etcd_api put --commits HEAD~5                   also measures Oarlock of another commit
-    python -m benchmarks.etcd_api --quick                                tests the benchmark code
+    python -m benchmarks.etcd_api --write                           measures all rows
+    python -m benchmarks.etcd_api put range --servers Oarlock 3.6   measures two rows, without etcd 3.4
+    python -m benchmarks.etcd_api put --commits HEAD~5              also measures Oarlock of another commit
+    python -m benchmarks.etcd_api --quick                           tests the benchmark code
 
 Missing client programs are built first, which does not count toward the time limit. If a row fails, the other rows
 still run. The page is updated after each row. If --write is combined with selected rows, the other rows keep the
@@ -16,7 +16,6 @@ import argparse
 import asyncio
 import contextlib
 import dataclasses
-import pathlib
 import signal
 import sys
 import time
@@ -41,7 +40,6 @@ LIMIT_SECONDS = 1770  # The rest of the 30 minutes is for calibration and cleanu
 USUAL_SERVERS = 3  # With more servers, the time limits grow in proportion.
 EXTRA_SECONDS = 90  # A row is considered stuck if it exceeds its share of the time by this much.
 QUICK = Plan(fewest_rounds=1, most_rounds=1, size=0.05)
-MARKER = "etcd-api"
 STORED = DATA / "etcd_api.json"
 
 
@@ -72,18 +70,18 @@ def _profile_of(setup: Setup) -> contextlib.AbstractContextManager[production.Pr
     return contextlib.nullcontext() if setup is Setup.PLAIN else production.profile(is_distant=setup is Setup.DISTANT)
 
 
-def run(names: Sequence[str], servers: Mapping[str, ClusterFactory], plan: Plan, file: pathlib.Path | None) -> bool:
+def run(names: Sequence[str], servers: Mapping[str, ClusterFactory], plan: Plan, *, write: bool) -> bool:
     """Returns True if no row has failed."""
-    about = page.describe_environment(name for name in servers if name != OARLOCK) if file else ""
-    if file or any(WORKLOADS[name].setup is Setup.PRODUCTION for name in names):
+    about = page.describe_environment(name for name in servers if name != OARLOCK) if write else ""
+    if write or any(WORKLOADS[name].setup is Setup.PRODUCTION for name in names):
         with production.profile() as profile:
             about += f"\n{profile.calibrate()}"
     published, results = _stored() if len(names) < len(WORKLOADS) else {}, {}
     for name, result in measure(names, servers, plan):
         results[name] = published[name] = result
-        if file:
+        if write:
             STORED.write_bytes(msgspec.json.encode(published))
-            page.replace_table(file, MARKER, section(about, published, list(servers)))
+            page.replace_table(page.COMPARISON, section(about, published, list(servers)))
     print(about, tables(results, list(servers)), targets(results, list(servers)), sep="\n\n")
     return not any(result.failed for result in results.values())
 
@@ -123,18 +121,17 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--commits", nargs="+", type=commit_of, default=[], help="add Oarlock of these commits")
     parser.add_argument("--rounds", type=int, choices=range(1, 10), metavar="N", help="run exactly N rounds (1 to 9)")
     parser.add_argument("--quick", action="store_true", help="run one tiny round, and omit `check` unless it is named")
-    parser.add_argument("--write", type=pathlib.Path, help="replace the table of results in this Markdown file")
+    parser.add_argument("--write", action="store_true", help="replace the tables in docs/concepts/performance.md")
     arguments = parser.parse_args()
     if unknown := set(arguments.names) - WORKLOADS.keys():
         parser.error(f"no such row: {', '.join(sorted(unknown))}; the rows are {', '.join(WORKLOADS)}")
-    if file := arguments.write:
+    if arguments.write:
         if arguments.quick or arguments.servers or arguments.commits:
             parser.error("--write publishes the standard comparison; omit --quick, --servers and --commits")
         if arguments.rounds and arguments.rounds < MIN_ROUNDS:
             parser.error(f"a published ratio needs {MIN_ROUNDS} rounds; raise --rounds, or omit --write")
-        page.check_destination(parser, arguments.write, MARKER)
-    needs_profile = file or any(WORKLOADS[name].setup is not Setup.PLAIN for name in arguments.names or WORKLOADS)
-    if needs_profile and (missing := production.missing_requirements()):
+    needs_profile = any(WORKLOADS[name].setup is not Setup.PLAIN for name in arguments.names or WORKLOADS)
+    if (arguments.write or needs_profile) and (missing := production.missing_requirements()):
         parser.error(f"the production profile requires {', '.join(missing)}; select other rows, without --write")
     return arguments
 
@@ -148,7 +145,7 @@ def main() -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # A normal exit also stops the members.
     build(names)
     commits = {f"{OARLOCK} {commit}": oarlock_at(commit) for commit in arguments.commits}
-    return 0 if run(names, commits | find_servers(arguments.servers), plan, arguments.write) else 1
+    return 0 if run(names, commits | find_servers(arguments.servers), plan, write=arguments.write) else 1
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 
     python -m benchmarks.kubernetes_load                         measures Oarlock and etcd 3.6 in three rounds
     python -m benchmarks.kubernetes_load --systems oarlock 3.4   compares with etcd 3.4 instead
-    python -m benchmarks.kubernetes_load --saved --write docs/concepts/performance.md   publishes the saved results
+    python -m benchmarks.kubernetes_load --saved --write         publishes the saved results
 
 In each round, each system runs for about six minutes on a new cluster. The results replace those of the same settings.
 The exit status is 1 if a system could not be measured, but not if Oarlock misses its target.
@@ -98,7 +98,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--search-steps", type=int, default=8, help="the most multiples to try after 1x (default: %(default)s)")
     add("--quick", action="store_true", help="test the benchmark with one round, 100 nodes and a few steps of 2 s")
     add("--saved", action="store_true", help="measure nothing, and use the saved results")
-    add("--write", type=pathlib.Path, help="replace the table of results in this Markdown file")
+    add("--write", action="store_true", help="replace the table of results in benchmarks/README.md")
     arguments = parser.parse_args()
     if arguments.quick:
         arguments.nodes, arguments.seconds, arguments.search_steps, arguments.rounds = 100, 2, 1, 1
@@ -110,7 +110,6 @@ def parse_arguments() -> argparse.Namespace:
     missing += production.missing_requirements() if arguments.production else []
     if missing and not arguments.saved:
         parser.error(f"this benchmark requires {', '.join(missing)}")
-    page.check_destination(parser, arguments.write, MARKER)
     return arguments
 
 
@@ -125,10 +124,9 @@ def main() -> int:
     runs = msgspec.json.decode(file.read_bytes(), type=Rounds)
     print(f"\n{section(runs)}\n\n{target(runs)}\nThe results are in {file}.")
     if arguments.write and succeeded:
-        about = page.describe_environment([name for name in runs if name != OARLOCK])
         conditions = "in the production profile" if arguments.production else "without TLS or added delays"
         load = f"{nodes:,} nodes and {nodes * PODS_PER_NODE:,} Pods, in steps of {arguments.seconds} s, {conditions}"
-        page.replace_table(arguments.write, MARKER, f"{about}\n* Load: {load}.\n\n{section(runs)}")
+        page.replace_table(MARKER, f"{page.caption()}\nThe load had {load}.\n\n{section(runs)}")
     return 0 if succeeded else 1
 
 

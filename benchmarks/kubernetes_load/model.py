@@ -1,6 +1,6 @@
 """Defines the load, the criterion for sustaining it, and the search for the highest sustained multiple.
 
-docs/concepts/performance.md gives the sources of the rates. The sizes come from recording.json.
+benchmarks/README.md gives the sources of the rates. The sizes come from recording.json.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
     python -m benchmarks.large_store large --gb 3                  measures this checkout and etcd 3.6
     python -m benchmarks.large_store large --gb 3 --systems 0.3.0  adds a column for release 0.3.0
     python -m benchmarks.large_store small --limited-disk          compares the puts of a small store with 0.3.0
-    python -m benchmarks.large_store --write docs/concepts/performance.md   publishes the saved results
+    python -m benchmarks.large_store --write                       publishes the saved results
 
 The results are saved after each phase. A run replaces only the results of the same size, disk and system. `--write`
 keeps the published tables for which this host has no results. If a measurement fails, nothing is published and the exit
@@ -110,7 +110,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--rounds", type=int, default=MIN_ROUNDS, help="small: the number of rounds (default: %(default)s)")
     add("--seconds", type=int, default=10, help="small: the duration of each load (default: 10)")
     add("--results", type=pathlib.Path, default=DATA / "large_store.json", help="the file of the saved results")
-    add("--write", type=pathlib.Path, help="replace the tables of results in this Markdown file")
+    add("--write", action="store_true", help="replace the tables of results in benchmarks/README.md")
     arguments = parser.parse_args()
     if unknown := set(arguments.parts) - set(PARTS):
         parser.error(f"no such part: {', '.join(sorted(unknown))}; the parts are {', '.join(PARTS)}")
@@ -120,7 +120,6 @@ def parse_arguments() -> argparse.Namespace:
         parser.error(f"a published ratio needs {MIN_ROUNDS} rounds; raise --rounds, or omit --write")
     if not arguments.parts and not arguments.results.exists():
         parser.error(f"{arguments.results} does not exist yet; name a part to measure")
-    page.check_destination(parser, arguments.write, MARKER)
     return arguments
 
 
@@ -132,9 +131,8 @@ def main() -> int:
         benchmark = Benchmark(arguments, parent)
         succeeded = asyncio.run(benchmark.run())
     if arguments.write and succeeded:
-        about = page.describe_environment([systems.TITLES[systems.ETCD]])
-        published, measured = page.read_table(arguments.write, MARKER), f"{about}\n\n{section(benchmark.results)}"
-        page.replace_table(arguments.write, MARKER, publishing.merge(published, measured))
+        published, measured = page.read_table(MARKER), f"{page.caption()}\n\n{section(benchmark.results)}"
+        page.replace_table(MARKER, publishing.merge(published, measured))
     print(f"\n{section(benchmark.results, targets=True)}")
     return 0 if succeeded else 1
 

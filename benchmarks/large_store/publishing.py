@@ -1,7 +1,7 @@
 """Merges new tables into the published tables, which may come from other hosts.
 
-The published text is a sequence of groups. Each group describes an environment, and then has the tables that were
-measured in it, each under a bold title. A table never moves to a different environment.
+The published text is a sequence of groups. Each group has a caption with its date and host, and then the tables that
+were measured there, each under a bold title. A table never moves to a different group.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ def merge(published: str, group: str) -> str:
     """Returns the new `group`, followed by the published tables whose titles it does not have."""
     replaced, groups = _split(group)[1].keys() - {CALIBRATION}, [group]
     for earlier in re.split(f"^(?={MEASURED})", published, flags=re.MULTILINE):
-        environment, tables = _split(earlier)
+        caption, tables = _split(earlier)
         kept = {title: text for title, text in tables.items() if title not in replaced}
         if kept.keys() - {CALIBRATION}:
-            groups.append("\n\n".join([environment, *(f"**{title}**\n\n{text}" for title, text in kept.items())]))
+            groups.append("\n\n".join([caption, *(f"**{title}**\n\n{text}" for title, text in kept.items())]))
     return "\n\n".join(groups)
 
 
 def _split(group: str) -> tuple[str, dict[str, str]]:
-    """Returns the environment of a group, and its tables by title."""
-    environment, *rest = (text.strip() for text in re.split(r"^\*\*(.+)\*\*$", group, flags=re.MULTILINE))
-    return environment, dict(zip(rest[::2], rest[1::2], strict=True))
+    """Returns the caption of a group, and its tables by title."""
+    caption, *rest = (text.strip() for text in re.split(r"^\*\*(.+)\*\*$", group, flags=re.MULTILINE))
+    return caption, dict(zip(rest[::2], rest[1::2], strict=True))

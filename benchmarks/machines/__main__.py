@@ -1,6 +1,6 @@
 """Measures custom state machines on three members on this host, in less than six minutes on two idle cores.
 
-    python -m benchmarks.machines [NAME...] [--write docs/concepts/performance.md]
+    python -m benchmarks.machines [NAME...] [--write]
 
 Each result is printed with its target. A missed target is not a failure. If a part fails, the other parts still run,
 but the page is not updated and the exit status is 1.
@@ -11,7 +11,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import dataclasses
-import pathlib
 import resource
 import shutil
 import signal
@@ -21,7 +20,7 @@ import traceback
 
 from benchmarks.harness.clusters import compile_sources
 from benchmarks.harness.scale import Scale
-from benchmarks.machines import counter, follower_cost, live_queries, pysyncobj_install, queries, throughput, waiting
+from benchmarks.machines import counter, follower_cost, live_queries, queries, throughput, waiting
 from benchmarks.report import page
 from benchmarks.report.table import Report, table
 
@@ -58,7 +57,7 @@ async def measure(names: list[str], scale: Scale) -> dict[str, Report]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"run only these parts: {', '.join(PARTS)}")
-    parser.add_argument("--write", type=pathlib.Path, help="replace the table of results in this Markdown file")
+    parser.add_argument("--write", action="store_true", help="replace the table of results in benchmarks/README.md")
     parser.add_argument("--quick", action="store_true", help="run only one round, to test the benchmark code")
     arguments = parser.parse_args()
     if unknown := set(arguments.names) - PARTS.keys():
@@ -76,8 +75,7 @@ def main() -> None:
     if failed := [name for name in names if name not in reports]:
         raise SystemExit(f"These parts failed, so no page was updated: {', '.join(failed)}")
     if arguments.write:
-        about = page.describe_environment([pysyncobj_install.name()])
-        page.replace_table(arguments.write, "machines", page.text(about, scale, reports.values()))
+        page.replace_table("machines", page.text(scale, reports.values()))
 
 
 if __name__ == "__main__":

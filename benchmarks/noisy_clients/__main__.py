@@ -1,8 +1,8 @@
 """Measures a quiet client that shares three members with one noisy client at a time. It requires root and Go.
 
-    python -m benchmarks.noisy_clients                                          measures every scenario
-    python -m benchmarks.noisy_clients lists --systems oarlock                  repeats one run
-    python -m benchmarks.noisy_clients --saved --write docs/concepts/performance.md   publishes the saved results
+    python -m benchmarks.noisy_clients                           measures every scenario
+    python -m benchmarks.noisy_clients lists --systems oarlock   repeats one run
+    python -m benchmarks.noisy_clients --saved --write           publishes the saved results
 
 The part "shared" runs both clients against this checkout and etcd. `--parts alone` instead runs only the noisy client,
 against this checkout and the baseline, and is not published. Each run replaces its own saved result. The exit status is
@@ -112,7 +112,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--quick", action="store_true", help="test the benchmark with tiny loads, whose results are saved separately")
     add("--saved", action="store_true", help="measure nothing, and use the saved results")
     add("--results", type=pathlib.Path, default=DATA / "noisy_clients.json", help="the file of the saved results")
-    add("--write", type=pathlib.Path, help="replace the tables of results in this Markdown file")
+    add("--write", action="store_true", help="replace the tables of results in benchmarks/README.md")
     arguments = parser.parse_args()
     if arguments.quick:
         arguments.seconds, arguments.results = 1, arguments.results.with_suffix(".quick.json")
@@ -126,7 +126,6 @@ def parse_arguments() -> argparse.Namespace:
         parser.error(f"{arguments.results} does not exist yet; run the benchmark without --saved")
     if not arguments.saved and (os.geteuid() != 0 or not shutil.which("go")):
         parser.error("the memory limits require root, and the clients require Go; run as root with Go installed")
-    page.check_destination(parser, arguments.write, MARKER)
     return arguments
 
 
@@ -137,9 +136,8 @@ def main() -> int:
     results = msgspec.json.decode(file.read_bytes(), type=Results) if file.exists() else {}
     succeeded = arguments.saved or run_all(arguments, results)
     if arguments.write:
-        about = page.describe_environment([TITLES[ETCD]])
         shared = {title: scenarios for title, scenarios in results.items() if not title.startswith(ALONE_TITLE)}
-        page.replace_table(arguments.write, MARKER, f"{about}\n\n{section(shared)}")
+        page.replace_table(MARKER, f"{page.caption()}\n\n{section(shared)}")
     print(f"\n{section(results)}\n\nThe logs are in {LOGS}.")
     for title, scenarios in results.items():
         for name, runs in scenarios.items():

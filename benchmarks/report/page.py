@@ -1,8 +1,7 @@
-"""Writes the generated parts of docs/concepts/performance.md: the test environment and the tables."""
+"""Publishes the results: the main comparison in docs/concepts/performance.md, and the rest in benchmarks/README.md."""
 
 from __future__ import annotations
 
-import argparse
 import os
 import pathlib
 import platform
@@ -17,27 +16,35 @@ from benchmarks.harness.scale import Scale
 from benchmarks.report.table import Report, table
 from tools.ci import tiers
 
-MEASURED = "These figures were measured"  # Every description of an environment starts with these words.
+COMPARISON = "etcd-api"  # the marker of the main comparison
+MEASURED = "Measured on"  # Every caption starts with these words.
 
 
 def describe_environment(baselines: Iterable[str]) -> str:
-    """Describes the date, this host and the software under test, in Markdown."""
+    """Describes the date, this host and the software under test in Markdown, for the main comparison."""
     p50, p99 = sync_milliseconds()
     python = [*tiers.python_313(), "--version"]
     version = subprocess.run(python, capture_output=True, text=True, check=True).stdout.strip()
-    cpu = next((n for n in pathlib.Path("/proc/cpuinfo").read_text().splitlines() if n.startswith("model name")), "?")
     memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / (1 << 30)
-    beside = " and ".join(baselines) or "no etcd"
     return "\n".join(
         [
-            f"{MEASURED} on {time.strftime('%Y-%m-%d')} in the following environment:",
+            f"These figures were measured on {time.strftime('%Y-%m-%d')} in the following environment:",
             "",
-            f"* Host: {os.cpu_count()} cores ({cpu.partition(':')[2].strip()}), {memory:.0f} GiB of memory, "
-            f"Linux {platform.release()}.",
+            f"* Host: {_cores()}, {memory:.0f} GiB of memory, Linux {platform.release()}.",
             f"* Disk: a write of 20 KiB with `fdatasync` takes {p50:.2f} ms (p50) and {p99:.2f} ms (p99).",
-            f"* Software: {version} (as in the container image), {beside}.",
+            f"* Software: {version} (as in the container image), {' and '.join(baselines)}.",
         ]
     )
+
+
+def caption() -> str:
+    """Returns one sentence with the date and the processor, for every other table."""
+    return f"{MEASURED} {time.strftime('%Y-%m-%d')} with {_cores()}."
+
+
+def _cores() -> str:
+    cpu = next((n for n in pathlib.Path("/proc/cpuinfo").read_text().splitlines() if n.startswith("model name")), "?")
+    return f"{os.cpu_count()} cores ({cpu.partition(':')[2].strip()})"
 
 
 def sync_milliseconds() -> tuple[float, float]:
@@ -55,27 +62,26 @@ def sync_milliseconds() -> tuple[float, float]:
     return statistics.median(taken), statistics.quantiles(taken, n=100)[98]
 
 
-def text(about: str, scale: Scale, reports: Collection[Report]) -> str:
-    """Returns a generated section of the page. `about` describes the environment."""
-    rounds = f"* Loads: up to {scale.turns} rounds of {scale.seconds} s each."
-    return "\n\n".join([f"{about}\n{rounds}", table(reports), *(remark for one in reports for remark in one.remarks)])
+def text(scale: Scale, reports: Collection[Report]) -> str:
+    """Returns the caption, the table and the remarks of `reports`."""
+    about = f"{caption()}\nEach load had up to {scale.turns} rounds of {scale.seconds} s."
+    return "\n\n".join([about, table(reports), *(remark for one in reports for remark in one.remarks)])
 
 
-def read_table(file: pathlib.Path, name: str) -> str:
-    """Returns the text between the `name:begin` and `name:end` markers in `file`."""
-    return file.read_text().partition(f"<!-- {name}:begin -->")[2].partition(f"<!-- {name}:end -->")[0].strip()
+def file_of(name: str) -> pathlib.Path:
+    """Returns the page that has the markers `name:begin` and `name:end`."""
+    return tiers.ROOT / ("docs/concepts/performance.md" if name == COMPARISON else "benchmarks/README.md")
 
 
-def check_destination(parser: argparse.ArgumentParser, file: pathlib.Path | None, name: str) -> None:
-    """Rejects the argument of --write before a long run, if the file has no place for the table `name`."""
-    begin = f"<!-- {name}:begin -->"
-    if file and not (file.is_file() and begin in file.read_text()):
-        parser.error(f"{file} is not a file with the marker {begin}")
+def read_table(name: str) -> str:
+    """Returns the text between the markers `name:begin` and `name:end`."""
+    page = file_of(name).read_text()
+    return page.partition(f"<!-- {name}:begin -->")[2].partition(f"<!-- {name}:end -->")[0].strip()
 
 
-def replace_table(file: pathlib.Path, name: str, text: str) -> None:
-    """Replaces the text between the `name:begin` and `name:end` markers in `file`."""
-    begin, end = f"<!-- {name}:begin -->", f"<!-- {name}:end -->"
+def replace_table(name: str, text: str) -> None:
+    """Replaces the text between the markers `name:begin` and `name:end`."""
+    file, begin, end = file_of(name), f"<!-- {name}:begin -->", f"<!-- {name}:end -->"
     page = file.read_text()
     assert begin in page, f"{file} does not contain the marker {begin}"
     head, _, rest = page.partition(begin)
