@@ -13,6 +13,30 @@ from oarlock.cli.app import build_app
 from oarlock.cli.help_page import DURATION_FORMS
 from oarlock_kubectl.app import app as kubectl_app
 
+KUBECTL_ERRORS = {
+    "not_found": "The RaftCluster, or the RaftBackup to restore, does not exist.",
+    "forbidden": "You lack the Kubernetes permission that the message names.",
+    "not_installed": "The CRDs are missing, or a listing did not find the operator and needs `--operator-image`.",
+    "no_kubectl": "`kubectl` is not on the `PATH`, or cannot be run.",
+    "kubectl_failed": "A `kubectl` call failed for a different reason.",
+    "no_answer": "A `kubectl` call or the wait for a backup timed out. The backup continues.",
+    "timeout": "The command stopped waiting. A recovery or restore that the operator has started continues.",
+    "declined": "You answered no at the prompt.",
+    "no_leader": "`transfer` needs a leader, and the cluster has none.",
+    "unknown_member": "The Pod given to `transfer` is not a voter.",
+    "not_needed": "The cluster does not need `recover` or `detach`, or it is paused.",
+    "recovered": "It is too late for `recover --cancel`, because the new cluster exists.",
+    "backup_failed": "The backup failed. `restore` also backs up a serving cluster before it replaces that cluster.",
+    "no_backup": "No usable backup was found.",
+    "ambiguous": "`--latest` found backups of different clusters with the same name. The message lists them.",
+    "in_the_way": "The existing cluster or volumes were kept, for example because the backup may be incomplete.",
+    "broken_off": "An earlier restore under this name was interrupted. The message explains how to continue.",
+    "not_restorable": "The requested point of the archive cannot be restored. Nothing was deleted.",
+    "restore_failed": "The restore failed.",
+    "storage_failed": "The bucket or PVC could not be read.",
+    "listing_failed": "The Pod that lists the backups failed, or returned an incomplete list.",
+}
+
 
 def oarlock_page() -> str:
     guides = (
@@ -23,8 +47,13 @@ def oarlock_page() -> str:
 
 
 def kubectl_page() -> str:
-    guide = "For installation and permissions, see [Use the kubectl plugin](../guides/kubectl-plugin.md)."
-    return page("kubectl raft", kubectl_app, guide)
+    guide = "For examples and permissions, see [Manage a cluster on Kubernetes](../run/kubernetes-tasks.md)."
+    codes = table(("Code", "Meaning"), ((f"`{code}`", meaning) for code, meaning in KUBECTL_ERRORS.items()))
+    errors = (
+        "## Error codes\n\nThe exit codes and the JSON error format are those of the "
+        f"[`oarlock` command](../use/command-line.md). An error's `code` can also have these values:\n\n{codes}\n"
+    )
+    return f"{page('kubectl raft', kubectl_app, guide)}\n{errors}"
 
 
 def page(program: str, app: typer.Typer, introduction: str) -> str:
