@@ -39,12 +39,12 @@ def namespace(server: ApiServer) -> str:
 
 
 def test_the_api_server_knows_every_field_that_the_manual_changes(shell: Shell, namespace: str) -> None:
-    """docs/guides/manage-clusters.md; its scenario carries the commands out, which takes long."""
+    """A dry run of the commands that the long scenario operations_manual.py executes."""
     typed = [change for blocks in SECTIONS.values() for block in blocks for change in CHANGES.findall(block)]
     assert len(typed) > 5, "the reader is blind"
     for change in typed:
         command = filled(change, {"NODE-ID": "three-2-0123456789abcdef", "VERSION": "0.3.1"}).partition("  #")[0]
-        done = shell.run(f"now=x; {command} -n {namespace} --dry-run=server")
+        done = shell.run(f"now=x image=x; {command} -n {namespace} --dry-run=server")
         assert (done.returncode, done.stderr) == (0, ""), change
 
 

@@ -108,7 +108,7 @@ async def test_the_documented_command_removes_only_the_operator(
 ) -> None:
     install = (ROOT / "manifests/install.yaml").read_text()
     assert UNINSTALL in install
-    assert UNINSTALL in (ROOT / "docs/guides/helm.md").read_text()
+    assert UNINSTALL in (ROOT / "docs/run/kubernetes.md").read_text()
     objects = list(yaml.load_all(install, yaml.CSafeLoader))
     definitions = [one for one in objects if one["kind"] == "CustomResourceDefinition"]
     for one in definitions:  # They exist already, and only need the labels that the command could select.

@@ -1,6 +1,6 @@
 """Measures the operator's cost and reaction times, first with one cluster and then with a fleet.
 
-Only the first cluster has running Pods. See docs/guides/fleet.md for the command.
+Only the first cluster has running Pods. See benchmarks/README.md for the command.
 """
 
 from __future__ import annotations

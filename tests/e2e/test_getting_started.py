@@ -17,7 +17,7 @@ from tests.support import manual
 pytestmark = pytest.mark.long
 
 
-SECTIONS = manual.sections(manual.page("getting-started/kubernetes.md"))
+SECTIONS = manual.sections(manual.page("run/kubernetes.md"))
 NAMESPACE = "tutorial"  # The other tests share a cluster with the same name in the namespace `default`.
 
 

@@ -60,11 +60,9 @@ def lives(cluster: RaftCluster, shell: Shell) -> None:
 
 
 def may_do_what_the_manual_permits(cluster: RaftCluster, shell: Shell) -> None:
-    """The Role in docs/guides/kubectl-plugin.md is enough, but for `doctor`'s look at the operator; a right that lacks
-    is named."""
-    (role,) = (
-        one for one in manual.code_blocks(manual.page("guides/kubectl-plugin.md"), "yaml") if "kind: Role" in one
-    )
+    """The Role in docs/run/kubernetes-tasks.md is enough, except for `doctor`'s checks of the operator. A missing
+    permission is named."""
+    (role,) = (one for one in manual.code_blocks(manual.page("run/kubernetes-tasks.md"), "yaml") if "kind: Role" in one)
     cluster.kube.kubectl("apply", "-f", "-", stdin=role)
     config = yaml.safe_load(cluster.kube.kubeconfig.read_text())
     config["users"][0]["user"]["as"] = "jane"

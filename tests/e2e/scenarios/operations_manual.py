@@ -1,4 +1,4 @@
-"""docs/guides/manage-clusters.md: a person goes through it from the top, and types each command of it."""
+"""Executes the commands of docs/run/kubernetes-tasks.md from the top, and those that upgrade or rotate a token."""
 
 from __future__ import annotations
 
@@ -13,12 +13,40 @@ from tests.e2e.raftcluster import RaftCluster
 from tests.e2e.shell import Shell
 from tests.support import manual
 
-PAGE = manual.page("guides/manage-clusters.md")
+from oarlock import __version__
+
 SETTLED_SECONDS = 240.0
+FROM_OTHER_PAGES = {  # The page and the title of a section, by the task after which it is executed.
+    "Restart members": ("run/upgrade.md", "Upgrade on Kubernetes"),
+    "Drain a Node": ("run/upgrade.md", "Roll back"),
+    "Pause the operator": ("run/security.md", "Rotate the cluster token on Kubernetes"),
+}
+ELSEWHERE = {
+    "Change the storage class",  # See storage.py.
+    "Roll out a change with Helm",  # See production.py.
+    "Grant permissions for the plugin",  # See ../test_kubectl_raft.py.
+}
 
 
-SECTIONS = {title: manual.code_blocks(text, "sh") for title, text in manual.sections(PAGE).items()}
-ELSEWHERE = {"Recover a lost quorum", "Recover from the loss of all disks"}  # See recovery.py and backups.py.
+def commands_by_title(page: str) -> dict[str, list[str]]:
+    """Returns the shell blocks below each second-level or third-level heading of a page."""
+    sections = manual.sections(manual.page(page).replace("\n### ", "\n## "))
+    return {title: manual.code_blocks(text, "sh") for title, text in sections.items()}
+
+
+def sections_in_order() -> dict[str, list[str]]:
+    tasks, sections = commands_by_title("run/kubernetes-tasks.md"), {}
+    assert {*FROM_OTHER_PAGES, *ELSEWHERE} <= set(tasks), "a section was renamed"
+    for task, blocks in tasks.items():
+        sections[task] = blocks
+        if task in FROM_OTHER_PAGES:
+            page, title = FROM_OTHER_PAGES[task]
+            # This scenario's operator is not a Helm release. upgrades.py upgrades the operator.
+            sections[title] = [block for block in commands_by_title(page)[title] if not block.startswith("helm ")]
+    return sections
+
+
+SECTIONS = sections_in_order()
 
 
 def filled(commands: str, what: Mapping[str, str]) -> str:
@@ -49,7 +77,7 @@ def test_every_command_in_the_operations_manual_works(
     three.wait_members(3, 60)
     shell.check("kubectl exec three-0 -- oarlock put greeting hello")
     for commands in typed:
-        what = {"VERSION": NEXT}
+        what = {"VERSION": __version__ if title == "Roll back" else NEXT}
         if "VERSION" in commands:
             request.getfixturevalue("newer")
         if "NODE" in commands:
