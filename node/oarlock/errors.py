@@ -46,6 +46,9 @@ class Rejected(Error):
     """A command raises this exception to reject a call.
 
     The state is unchanged, and the caller receives the message and code.
+
+    A code consists of up to 64 lowercase letters, digits and underscores, and defaults to `rejected`. If a command
+    raises a subclass, the caller receives a plain `Rejected`.
     """
 
     code = "rejected"
@@ -71,6 +74,10 @@ class NotYet(Rejected):
     If the command can succeed once enough time has passed, set `retry_after` to a number of seconds, a `timedelta`, or
     a `datetime` with a time zone. A waiting command or a timer then runs again at that time. In the exception that a
     caller receives, the attribute `retry_after` is the delay in seconds, or None.
+
+    Without `retry_after`, a command that read the time from `self.context` is tried again periodically. Oarlock does
+    not notice changes to other inputs, such as `time.time()`. The oldest waiting command is tried first, but a new
+    command can overtake it.
     """
 
     code = "not_yet"

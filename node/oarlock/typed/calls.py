@@ -42,7 +42,14 @@ def command(
     a `MachineError`.
 
     The method cannot be `async` or a generator, and cannot take `*args` or `**kwargs`. Its arguments and its result are
-    validated against its type annotations, and the result must be encodable as JSON.
+    validated against its type annotations, and the result must be encodable as JSON. pydantic's constraints and
+    validators apply to the arguments, but not to stored values. A `Decimal` argument can be infinite unless it has
+    `Field(allow_inf_nan=False)`. It can be NaN only in a pydantic model with `allow_inf_nan`.
+
+    The leader aborts a command at its time limit, and the caller receives `command_timeout`. For five minutes, that
+    leader then rejects calls with the same arguments, which would block the cluster again. After three timeouts in
+    five minutes, it rejects all calls of the command. If C code holds the global interpreter lock beyond the limit, or
+    the process is paused for that long during a command, `oarlock serve` exits.
 
     If `every` is set (in seconds or as a `timedelta`), the leader also calls the command at that interval. If
     several runs were missed, the command runs only once to catch up. The optional argument `since` is the
@@ -62,6 +69,16 @@ def query(function: F, /) -> F:
 
     Queries run in threads, possibly several at a time. Each query sees one consistent state. The member aborts a query
     at its time limit, which is five seconds by default.
+
+    A query that takes more than 5 ms is slow. A member runs at most 32 slow queries: 16 of one caller, 16 of one
+    method, and four of one caller and one method. They share one CPU core, and get about half of it while the member is
+    busy. A call that cannot start within the time limit fails with `overloaded`.
+
+    To abort a query, the member raises an exception in its next read of the state, or in a loop or recursion that runs
+    for another half second. Keep `finally` clauses short, and do not read the state in them. A query keeps its thread
+    while it blocks, runs only C code, or catches `BaseException` and continues, but its caller still receives
+    `query_timeout`. Interrupting a loop needs `ctypes` on Python 3.11, and otherwise a free `sys.monitoring` tool ID
+    from 2 to 5.
     """
     return typing.cast(F, _mark_method(function, MethodMark("query", 1)))
 

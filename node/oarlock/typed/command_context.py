@@ -69,6 +69,8 @@ class Context:
         """The sequence number of this command, which increases with each command and can serve as a unique ID.
 
         It is not the log index. In a query, it is the number of the last applied command.
+
+        After a restore from a backup, it jumps to a very large number, so store it as a 64-bit integer.
         """
         self._was_counted = True
         return self._index
@@ -109,6 +111,10 @@ class Context:
 
         If the timer's command raises an unexpected exception, the timer is kept as a failed timer, which an
         administrator can retry or discard. To retry automatically first, add an argument such as `retry=Retry(5)`.
+        `NotYet` without a delay counts as such an exception, and so does a rejection by Oarlock itself, such as
+        `unique_violation`. A timer that exceeds the time limit is kept without automatic retries.
+
+        If the command has its own parameter named `key` or `retry`, pass that argument by position.
 
         Raises `TypeError` if the arguments do not match the command, or if this method is called in a query. Raises
         `ValueError` for a `datetime` without a time zone, and `Rejected` with the code `too_many_timers` if 1,000,000

@@ -21,6 +21,10 @@ class Machine:
     Subclass it, declare the state with `Table` and `Value` annotations, and mark methods with `@command` or `@query`.
     Declarations are inherited from all base classes, including mixins. Oarlock creates a new instance for each command
     or read, so a subclass cannot define `__init__` or set attributes. Defining an invalid subclass raises `TypeError`.
+
+    An annotated mutable attribute, such as `seen: dict[str, int] = {}`, is not replicated. It causes a warning, and a
+    command that changes it fails. Commands, queries, validators and migrations each run in a copy of the `decimal`
+    context of the module that defines the class. A `read` block uses the caller's context.
     """
 
     version: ClassVar[int] = 1
@@ -91,6 +95,8 @@ class Machine:
         All steps are applied atomically. Commands wait during the migration, and queries see the old state. If a step
         raises an exception, the old version stays active, and the leader tries again later. Like a command, a migration
         must have no side effects outside the state. It has no time limit.
+
+        A migration can start and cancel timers. It cannot read indexes, because they are rebuilt after it.
         """
 
     @classmethod

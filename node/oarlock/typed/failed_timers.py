@@ -27,6 +27,9 @@ _END: Final = b"\xff"  # A page that starts here is empty, but still has the num
 class FailedTimer:
     """A timer whose command has failed.
 
+    A failed timer keeps its key, and counts toward the limit on timers. It never blocks the activation of a class
+    version. If the new version lacks its command or rejects its arguments, the timer's next attempt fails too.
+
     * `id`: identifies this failure. If the timer is retried and fails again, it gets a new ID.
     * `command`, `key`: the name of the command, and the timer's key or None.
     * `arguments`: the arguments in their JSON form, with secrets masked, or None if they exceed 64 KiB.

@@ -39,7 +39,17 @@ class Table(MutableMapping[K, V]):
     tuples of these. A key of the wrong type raises `TypeError`. An encoded key and the table's name together can have
     up to 1,800 bytes, and writing a longer key raises `Rejected` with the code `key_too_long`.
 
-    Values can be scalars, collections, dataclasses, pydantic models and msgspec Structs, nested up to 100 levels deep.
+    Keys can also be `bool`. `Enum` keys are sorted by value. Keys are normalized, so `Decimal("1.50")` is returned as
+    `Decimal("1.5")`, and a `datetime` is returned in UTC.
+
+    Values can have these types, and any union of them, nested up to 100 levels deep:
+
+    * `None`, `bool`, `int`, `float`, `str`, `bytes`, `Decimal`, `UUID`, `date`, `time`, `datetime`, `timedelta`, `Enum`
+      and `Literal`.
+    * `list`, `tuple`, `set`, `frozenset`, `dict`, `defaultdict`, `deque` and `Counter`.
+    * Dataclasses, pydantic models, msgspec Structs, attrs classes, `NamedTuple` and `TypedDict`.
+    * `Any`, which holds built-in types, but no instances of your own classes.
+
     The values are checked when the command returns. The command fails if a value does not have the declared type, or if
     storing it and reading it back would give a different value.
     """

@@ -46,6 +46,11 @@ def check(
     cluster, and does not change the backup. The exit code is 0 if the class passes, 1 if it fails, and 2 if the check
     could not run.
 
+    A problem has one of these codes: `incompatible` (a member with this class would be Outdated), `activation_failed`,
+    `unreadable_rows` or `index_mismatch` (usually a changed function without a new version). Its text can quote stored
+    data. The copy needs the size of the backup plus the migration's changes, and the activation needs as much memory as
+    on a leader.
+
     Examples:
 
       oarlock machine check backup.snapshot --machine bank.py:Bank

@@ -59,6 +59,17 @@ class Index(Generic[K, V]):
     same index key are ordered by their table key. A command that reads an index sees its own changes, including the
     values that it has modified in place. A new index, or a change to the function, needs a higher `Machine.version`.
     For type checkers, you can annotate the attribute with the table's types, as `Index[int, Job]`.
+
+    Only a `prefix` is checked against the type of the index key, and a computed key needs a return annotation for that
+    check. A complete key, a `start` or a `stop` of the wrong type selects the wrong rows, or none.
+
+    To process a large batch, iterate once, because repeated calls of `first` take quadratic time. If a command loads
+    more than 1,000 rows, assign each modified value immediately, as in `self.jobs[key] = job`. Each read checks the
+    loaded rows for changes, but after a million checks it skips most of them, and logs `index_checks_limited`. The
+    command then fails if a skipped row has moved into a range that was read, unless that change was later overwritten.
+
+    During a rollout, Oarlock detects a changed function by its bytecode and the helpers and constants that it names. A
+    function that uses more than about 100,000 objects always counts as changed.
     """
 
     def __init__(self, table: str, key: Callable[[V], object], *, unique: bool = False) -> None:
@@ -104,6 +115,9 @@ class Index(Generic[K, V]):
         `items`. A cursor is a URL-safe string that names a position in the index. It works on every member, and stays
         valid if its row is deleted. Raises `Rejected` with the code `invalid_page` if `limit` is less than 1, or if the
         cursor is not from this index.
+
+        A cursor contains the last row's index key and table key, and is not encrypted. It cannot select rows outside
+        the range. A row whose index key changes between two pages can be repeated or missed.
         """
         if limit < 1:
             raise Rejected(f"the limit of a page must be at least 1, not {limit}", code="invalid_page")
