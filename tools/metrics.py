@@ -1,4 +1,4 @@
-"""Generates docs/reference/metrics.md, and the table in docs/guides/etcd-alerts.md, from the declared metrics."""
+"""Generates docs/reference/metrics.md, and the table in docs/reference/etcd.md, from the declared metrics."""
 
 from __future__ import annotations
 

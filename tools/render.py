@@ -42,7 +42,7 @@ from oarlock_operator import crd, names  # noqa: E402
 NAMESPACE = "oarlock-system"
 CHART = ROOT / "charts/oarlock-operator"
 REFERENCE = ROOT / "docs/reference"
-ETCD_ALERTS = ROOT / "docs/guides/etcd-alerts.md"
+ETCD_ALERTS = REFERENCE / "etcd.md"
 KUBE_VERSION = "1.36.3"
 UNINSTALL = (
     f"kubectl -n {NAMESPACE} delete deployment,service,serviceaccount,clusterrole,clusterrolebinding "

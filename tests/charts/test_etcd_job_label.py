@@ -28,7 +28,7 @@ def test_only_pods_with_the_annotation_get_a_job_for_their_cluster(tmp_path: Pat
         {field.replace("Label", "_label"): value for field, value in rule.items()}
         for rule in monitor["spec"]["podMetricsEndpoints"][0]["relabelings"]
     ]
-    documented = re.findall(r"```yaml\n(- source_labels:.*?)```", (DOCS / "guides/etcd-alerts.md").read_text(), re.S)
+    documented = re.findall(r"```yaml\n(- source_labels:.*?)```", (DOCS / "reference/etcd.md").read_text(), re.S)
     assert yaml.safe_load(documented[0]) == rules[-1:]
 
     pod = {meta_label("label", key): value for key, value in names.labels("db").items()}

@@ -18,7 +18,7 @@ from tests.etcd.suites.programs import etcdctl
 from tests.support.etcd_client import EtcdClient
 from tests.support.manual import code_blocks
 
-GUIDE = ROOT / "docs/guides/migrate-from-etcd.md"
+GUIDE = ROOT / "docs/etcd/migrate.md"
 KEYS = 100
 LEASE = 0x1234
 

@@ -1,7 +1,7 @@
 """Evaluates etcd's standard alerts with a real Prometheus that scrapes members with `--etcd-metrics`.
 
 The alerts are rendered from etcd's Go module. Their expressions are queried directly, which skips their waiting times.
-The tables in docs/guides/etcd-alerts.md are the expected results.
+The tables in docs/reference/etcd.md are the expected results.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from tests.support.process_cluster import cluster
 from tools import go_build
 from tools.conform import ROOT
 
-PAGE = (ROOT / "docs/guides/etcd-alerts.md").read_text()
+PAGE = (ROOT / "docs/reference/etcd.md").read_text()
 WORKS = {name: works == "Yes" for name, works in re.findall(r"^\| `(etcd[A-Z]\w+)` \| (Yes|No) \|", PAGE, re.M)}
 METRICS = set(re.findall(r"^\| `((?:etcd|grpc)_\w+)` \|", PAGE, re.M))
 NAMES = ("m1", "m2", "m3")

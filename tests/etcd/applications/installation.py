@@ -22,7 +22,7 @@ from tools.conform import ROOT
 from tools.helm import pip
 
 HERE = Path(__file__).parent
-GUIDE = manual.sections(manual.page("guides/etcd-applications.md"))
+GUIDE = manual.sections(manual.page("etcd/clients.md"))
 EXAMPLES = ROOT / "examples/etcd"
 SYSTEM_PYTHON = (
     "/usr/bin/python3"  # Patroni runs as an unprivileged user, who may be unable to read other interpreters.

@@ -12,7 +12,7 @@ import pytest
 from oarlock import Rejected, command
 from oarlock.testing import LocalMember
 
-GUIDES = Path(__file__).parents[3] / "docs/guides"
+GUIDES = Path(__file__).parents[3] / "docs/machines"
 
 
 def run_snippet(page: str, marker: str, scope: dict[str, Any]) -> None:
@@ -27,26 +27,26 @@ def scope(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     """Returns the namespace of the quick start's module `seats`."""
     module = types.ModuleType("seats")
     monkeypatch.setitem(sys.modules, "seats", module)
-    run_snippet("state-machines.md", "class Seats", vars(module))
+    run_snippet("write.md", "class Seats", vars(module))
     return vars(module)
 
 
 def test_quick_start_passes_the_test_in_the_guide(scope: dict[str, Any]) -> None:
-    run_snippet("state-machines.md", "def test_", scope)
+    run_snippet("write.md", "def test_", scope)
     scope["test_a_hold_expires"]()
 
 
 def test_upgrade_passes_the_test_in_the_guide(scope: dict[str, Any]) -> None:
     scope.update(OldSeats=scope["Seats"], LocalMember=LocalMember)
-    run_snippet("state-machine-upgrades.md", "class Seats", scope)
-    run_snippet("state-machine-upgrades.md", "def test_the_migration", scope)
-    run_snippet("state-machine-upgrades.md", "def test_the_release", scope)
+    run_snippet("upgrade.md", "class Seats", scope)
+    run_snippet("upgrade.md", "def test_the_migration", scope)
+    run_snippet("upgrade.md", "def test_the_release", scope)
     scope["test_the_release_can_be_rolled_back"]()
     scope["test_the_migration_counts_existing_holds"]()
 
 
 def test_periodic_command_expires_sessions(scope: dict[str, Any]) -> None:
-    run_snippet("state-machines.md", "class Sessions", scope)
+    run_snippet("write.md", "class Sessions", scope)
 
     class Sessions(scope["Sessions"]):
         @command
@@ -61,7 +61,7 @@ def test_periodic_command_expires_sessions(scope: dict[str, Any]) -> None:
 
 
 def test_indexes_find_users(scope: dict[str, Any]) -> None:
-    run_snippet("state-machines.md", "class Users", scope)
+    run_snippet("write.md", "class Users", scope)
 
     class Users(scope["Users"]):
         @command
@@ -75,3 +75,4 @@ def test_indexes_find_users(scope: dict[str, Any]) -> None:
             member.do(Users.add, "ann", 3)
         assert member.query(Users.find, "ANN").score == 1
         assert [user.email for user in member.query(Users.top_ten, "red")] == ["Bob", "Ann"]
+        assert [user.email for _, user in member.query(Users.ranking, "red").items] == ["Bob", "Ann"]
