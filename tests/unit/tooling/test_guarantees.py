@@ -1,4 +1,4 @@
-"""tools/guarantees.py reports a guarantee that CI does not test, and a test or a file that does not exist."""
+"""tools/guarantees.py reports a guarantee that CI does not test, a row without a guarantee, and a missing test."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from tools import evidence, guarantees
 HERE = "tests/unit/tooling/test_guarantees.py::test_a_row_needs_a_test_that_runs"
 LONG = "tests/chaos/test_partitions.py::test_ring_of_overlapping_majorities_keeps_accepting_writes"  # marked `long`
 SCENARIO = "tests/e2e/scenarios/scaling.py::test_scaling_with_retained_volumes_never_reuses_a_node_id[plain]"
+USER_PAGE = f"{guarantees.GUARANTEED}\n* **Durable.** Text.\n"
+ROW = f"| **Durable** | A statement. | `{HERE}` |\n"
 
 
 def faults(page: str) -> list[str]:
@@ -31,14 +33,36 @@ def test_a_row_needs_a_test_that_runs(tests: str, kept: bool) -> None:
     assert len(faults(f"| guarantee | {tests} |")) == (not kept)
 
 
-def test_recorded_long_run_does_not_count_as_coverage_of_a_guarantee(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+@pytest.mark.parametrize(
+    ("name", "test", "status"), [("Durable", HERE, 0), ("Durable", SCENARIO, 1), ("Renamed", HERE, 1)]
+)
+def test_check_passes_only_with_a_matching_row_that_ci_tests_despite_a_recorded_long_run(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, name: str, test: str, status: int
 ) -> None:
-    passed = evidence.Run("e2e", ("0123456789ab",), "2026-01-01", "passed", "1 test")
+    passed = evidence.Run("e2e", "0123456789ab", "2026-01-01", "passed", "1 test")
     monkeypatch.setattr(evidence, "read", lambda: {"e2e": passed})
-    monkeypatch.setattr(guarantees, "PAGE", tmp_path / "page.md")
-    guarantees.PAGE.write_text(f"| guarantee | `{SCENARIO}` |")
-    assert guarantees.main() == 1
+    monkeypatch.setattr(guarantees, "USER_PAGE", tmp_path / "user.md")
+    monkeypatch.setattr(guarantees, "TESTS_PAGE", tmp_path / "tests.md")
+    guarantees.USER_PAGE.write_text(USER_PAGE)
+    guarantees.TESTS_PAGE.write_text(f"| **{name}** | A statement. | `{test}` |")
+    assert guarantees.main() == status
+
+
+@pytest.mark.parametrize(
+    ("user_page", "tests_page", "fault"),
+    [
+        (f"{USER_PAGE}* **Atomic.** Text.", ROW, 'no row that CI tests for "Atomic"'),
+        (USER_PAGE, f"{guarantees.LONG_ONLY}\n{ROW}", 'no row that CI tests for "Durable"'),
+        (USER_PAGE, f"{ROW}| **Atomic** | | |", 'no guarantee "Atomic"'),
+        (USER_PAGE, f"{ROW}{guarantees.LONG_ONLY}\n| **Atomic** | | |", 'no guarantee "Atomic"'),
+        (f"{USER_PAGE}## What is not guaranteed\n* **Fast.** Text.", f"{ROW}| **Fast** | | |", 'no guarantee "Fast"'),
+        (f"{USER_PAGE}* Text without a name.", ROW, "must start with"),
+        (f"{USER_PAGE}* **Durable.** Again.", ROW, "two guarantees are named"),
+    ],
+)
+def test_guarantees_and_rows_must_correspond(user_page: str, tests_page: str, fault: str) -> None:
+    (found,) = guarantees.check_names(user_page, tests_page)
+    assert fault in found
 
 
 def test_rows_with_only_long_tests_are_listed_separately_and_not_counted() -> None:
