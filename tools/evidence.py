@@ -20,7 +20,9 @@ NOT_RUN = "not run"
 
 SOURCES = (  # The outcome of a long test can depend on these paths.
     *("node", "operator", "charts", "manifests", "Dockerfile", "requirements", "pyproject.toml"),
-    *("tests", "tools", "benchmarks", "examples", "docs/guides"),  # Some scenarios run the commands of the guides.
+    *("tests", "tools", "benchmarks", "examples"),
+    # Some scenarios run the commands of these pages.
+    *("docs/install.md", "docs/quick-start.md", "docs/use", "docs/run", "docs/etcd", "docs/machines"),
     f":!{RESULTS}",
     ":!tests/simulation/kept.json",  # a soak writes it
 )
@@ -28,10 +30,16 @@ SOURCES = (  # The outcome of a long test can depend on these paths.
 _HEAD = """\
 # Long test results
 
-`make test-long` runs the tests that take too long for CI, and records the result of each part on this page.
-A row combines the latest result of each scenario, and applies only to the commits that it lists, in the order in which
-they were tested. Its date is that of its oldest result. `git log COMMIT..` lists what has changed since. A part is
-**incomplete** if no scenario has failed, but some have no result.
+`make test-long` runs the tests that take too long for CI, and writes this page. If the scenarios of a part last ran on
+different commits, its row shows the oldest commit and date. A part is **incomplete** if no scenario has failed, but
+some have no result. `tests/long-results` has the result and the commits of each scenario.
+
+| Part | Commit | Date | Outcome | Result |
+|---|---|---|---|---|
+"""
+
+_FOOT = """
+## Parts
 
 * **tiers** runs every test of the tiers that have no part of their own, such as unit, simulation and integration.
 * **e2e** installs, scales, updates, breaks and deletes clusters under load, on a real three-Node Kubernetes.
@@ -46,9 +54,6 @@ they were tested. Its date is that of its oldest result. `git log COMMIT..` list
 * **limits** takes real members to the documented limits, such as 100,000 leases, while another client is served.
 * **mutants** introduces known bugs into the sources, one at a time, and checks that the tests detect each of them.
 * **soak** runs complete clusters in the simulator, with new random faults in each run.
-
-| Part | Commit | Date | Outcome | Results |
-|---|---|---|---|---|
 """
 
 
@@ -57,7 +62,7 @@ class Run:
     """The row of a part on the page."""
 
     part: str
-    commits: tuple[str, ...]  # in the order in which they were tested
+    commit: str  # the commit of the oldest result
     date: str  # YYYY-MM-DD
     outcome: str  # passed | failed | incomplete
     figures: str
@@ -69,18 +74,18 @@ def parse(page: str) -> dict[str, Run]:
         if line.startswith("| ") and not line.startswith("| Part |") and f"| {NOT_RUN} |" not in line:
             cells = line.strip("| ").split(" | ")
             if len(cells) != 5:
-                raise ValueError(f"{PAGE.name}: a row needs a part, commit, date, outcome and results: {line}")
-            runs[cells[0]] = Run(cells[0], tuple(cells[1].replace("`", "").split(", ")), *cells[2:])
+                raise ValueError(f"{PAGE.name}: a row needs a part, commit, date, outcome and result: {line}")
+            runs[cells[0]] = Run(cells[0], cells[1].strip("`"), *cells[2:])
     return runs
 
 
 def render(runs: dict[str, Run]) -> str:
-    return _HEAD + "".join(_row(runs.get(part, Run(part, (), "", NOT_RUN, ""))) for part in PARTS)
+    return _HEAD + "".join(_row(runs.get(part, Run(part, "", "", NOT_RUN, ""))) for part in PARTS) + _FOOT
 
 
 def _row(run: Run) -> str:
-    commits = ", ".join(f"`{commit}`" for commit in run.commits)
-    return f"| {run.part} | {commits} | {run.date} | {run.outcome} | {run.figures} |\n"
+    commit = f"`{run.commit}`" if run.commit else ""
+    return f"| {run.part} | {commit} | {run.date} | {run.outcome} | {run.figures} |\n"
 
 
 def read() -> dict[str, Run]:
@@ -132,14 +137,14 @@ def refuse_changes(commit: str) -> None:
 def age(run: Run, today: datetime.date) -> str:
     """How long ago it ran; the commits since then only if git has them."""
     days = (today - datetime.date.fromisoformat(run.date)).days
-    commits = git("rev-list", "--count", f"{run.commits[0]}..HEAD")
+    commits = git("rev-list", "--count", f"{run.commit}..HEAD")
     return f"{days} days" + (f" and {commits} commits" if commits else "") + " ago"
 
 
 def main() -> None:
     today = datetime.datetime.now(datetime.UTC).date()
     for run in read().values():
-        print(f"long tests: {run.part} {run.outcome} {age(run, today)}, on {', '.join(run.commits)}")
+        print(f"long tests: {run.part} {run.outcome} {age(run, today)}, on {run.commit}")
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 
 A part is a list of scenarios. Each result is recorded in the repository when its scenario ends, so a later run
 continues with the remaining scenarios, in any clone. A result names a commit, so the sources must be committed.
-CONTRIBUTING.md describes the options.
+tests/README.md describes the options.
 """
 
 from __future__ import annotations
@@ -187,7 +187,7 @@ def run_part(part: str, arguments: argparse.Namespace, has_time: Callable[[], bo
     if not results:
         return True
     row = record(part, known, results)
-    print(f"{part} {row.outcome} on {', '.join(row.commits)}: {row.figures}")
+    print(f"{part} {row.outcome} on {row.commit}: {row.figures}")
     return row.outcome != "failed"
 
 

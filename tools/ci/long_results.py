@@ -46,18 +46,14 @@ def summarize(
     part: str, names: Collection[str], results: Mapping[str, Result], failed_checks: Collection[str] = ()
 ) -> evidence.Run:
     """Returns the row of a part whose scenarios are `names`. At least one scenario must have a result."""
-    runs = sorted((time, commit) for result in results.values() for commit, time in result["commits"].items())
-    commits = tuple(dict.fromkeys(commit for _, commit in runs))
+    time, commit = min((time, commit) for result in results.values() for commit, time in result["commits"].items())
     notes = [_figures(results.values())]
-    if len(commits) > 1:
-        latest = sum(list(result["commits"]) == [commits[-1]] for result in results.values())
-        notes.append(f"{latest} of {len(results)} scenarios ran completely on the last commit")
     if missing := [name for name in names if name not in results]:
         notes.append(f"no result for {len(missing)} of {len(names)} scenarios")
     if failed := [*(name for name, result in results.items() if not result["passed"]), *failed_checks]:
         notes.append("failed: " + ", ".join(f'"{name}"' for name in failed))
     outcome = "failed" if failed else "incomplete" if missing else "passed"
-    return evidence.Run(part, commits, runs[0][0].partition("T")[0], outcome, "; ".join(notes))
+    return evidence.Run(part, commit, time.partition("T")[0], outcome, "; ".join(notes))
 
 
 def _figures(results: Collection[Result]) -> str:

@@ -74,7 +74,7 @@ def test_run_that_reached_its_time_limit_continues_in_another_clone(project: Pro
     assert row().figures == "2 minutes; no result for 1 of 3 scenarios"
     project.clone()
     assert project.run() == ("c", "passed")
-    assert (row().commits, row().figures) == ((project.first,), "3 minutes")
+    assert (row().commit, row().figures) == (project.first, "3 minutes")
 
 
 def test_failure_survives_an_interruption_and_a_shallow_clone(project: Project) -> None:
@@ -86,15 +86,15 @@ def test_failure_survives_an_interruption_and_a_shallow_clone(project: Project) 
     assert project.run() == ("bc", "failed")
 
 
-def test_row_lists_exactly_the_commits_of_the_current_results(project: Project) -> None:
+def test_row_shows_the_oldest_commit_of_the_current_results(project: Project) -> None:
     project.run(failing="b")
     fix = project.change_source("fix")
     assert project.run("--fixed") == ("b", "passed")
-    assert row().commits == (project.first, fix)
-    assert row().figures == "3 minutes; 1 of 3 scenarios ran completely on the last commit"
+    assert (row().commit, row().figures) == (project.first, "3 minutes")
     assert project.run("--only=b; c") == ("c", "passed")
+    assert row().commit == project.first
     assert project.run() == ("a", "passed")
-    assert row().commits == (fix,)
+    assert row().commit == fix
 
 
 def test_run_without_a_part_continues_through_all_parts(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:

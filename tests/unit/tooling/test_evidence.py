@@ -14,8 +14,8 @@ from tools.ci import long
 from charts import alerts
 
 FAULTS = evidence.ROOT / "tests/alerts/scenarios.py"
-SOAK = evidence.Run("soak", ("0123456789ab",), "2026-01-02", "passed", "7 scenarios, 0 failed")
-CHAOS = evidence.Run("chaos", ("ba9876543210", "cccccccccccc"), "2026-01-03", "failed", "1 scenario")
+SOAK = evidence.Run("soak", "0123456789ab", "2026-01-02", "passed", "7 scenarios, 0 failed")
+CHAOS = evidence.Run("chaos", "ba9876543210", "2026-01-03", "failed", "1 scenario")
 
 
 @pytest.fixture
@@ -31,8 +31,17 @@ def test_run_replaces_only_its_own_section_of_the_page(page: pathlib.Path) -> No
     assert evidence.read() == {"chaos": CHAOS, "soak": SOAK}
     before = page.read_text()
     assert "| limits |  |  | not run |  |" in before
-    evidence.write(evidence.Run("soak", ("000000000000",), "2026-01-04", "passed", "8 scenarios, 0 failed"))
+    evidence.write(evidence.Run("soak", "000000000000", "2026-01-04", "passed", "8 scenarios, 0 failed"))
     assert page.read_text() == before.replace("0123456789ab", "0" * 12).replace("-02 ", "-04 ").replace("7 sc", "8 sc")
+
+
+def test_page_is_as_the_generator_writes_it() -> None:
+    assert evidence.PAGE.read_text() == evidence.render(evidence.read())
+
+
+def test_every_source_exists() -> None:
+    paths = [path.removeprefix(":!") for path in evidence.SOURCES]
+    assert [path for path in paths if not (evidence.ROOT / path).exists()] == []
 
 
 def test_every_mutant_is_in_exactly_one_scenario() -> None:
