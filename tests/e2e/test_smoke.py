@@ -85,7 +85,7 @@ async def test_scaling_and_loss_of_pods_and_a_node_under_load_lose_no_writes(
 def check_routes(three: RaftCluster) -> None:
     """Fails before any write is sent, unless the addresses of the Service and the Pods lead to this cluster."""
     expected = three.get()["status"]["clusterID"]
-    advice = "This host needs routes to the Pod and Service networks. See CONTRIBUTING.md."
+    advice = "This host needs routes to the Pod and Service networks. See tests/README.md."
     for url in (three.service(), *three.members().values()):
         try:
             found = httpx.get(f"{url}/v1/status", trust_env=False, timeout=10).json()["cluster_id"]

@@ -1,4 +1,4 @@
-"""docs/architecture.md names only files, classes and methods that exist."""
+"""docs/development/architecture.md names only files, classes and methods that exist."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from oarlock.wire.admin_models import State
 
 ROOT = Path(__file__).parents[3]
 SOURCES = [*(ROOT / "node").rglob("*.py"), *(ROOT / "operator").rglob("*.py")]
-NAMES = set(re.findall(r"`([\w./]+)`", (ROOT / "docs/architecture.md").read_text()))
+NAMES = set(re.findall(r"`([\w./]+)`", (ROOT / "docs/development/architecture.md").read_text()))
 
 
 def test_files_named_on_the_architecture_page_exist() -> None:
