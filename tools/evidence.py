@@ -23,6 +23,7 @@ SOURCES = (  # The outcome of a long test can depend on these paths.
     *("tests", "tools", "benchmarks", "examples"),
     # Some scenarios run the commands of these pages.
     *("docs/install.md", "docs/quick-start.md", "docs/use", "docs/run", "docs/etcd", "docs/machines"),
+    "docs/reference/etcd.md",  # A test compares its tables with the alerts that fire.
     f":!{RESULTS}",
     ":!tests/simulation/kept.json",  # a soak writes it
 )
