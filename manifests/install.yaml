@@ -117,7 +117,7 @@ spec:
                 description: Continuous backup. If set, the Deployment NAME-archiver
                   copies every write to an archive, from which any point can be restored.
                   A change does not restart any member. Removing the field keeps the
-                  archive. Members with images up to 0.3.0 cannot be archived.
+                  archive.
                 properties:
                   destination:
                     description: Location of the archive. Give each cluster its own
@@ -411,8 +411,7 @@ spec:
               autoDefragment:
                 description: Whether a member defragments its state file automatically
                   when most of the file is free. If unset, it does. A requested defragmentation
-                  is not affected. Images with Oarlock up to 0.4.0 ignore this field.
-                  Disabling or re-enabling it starts a rolling update.
+                  is not affected. Disabling or re-enabling it starts a rolling update.
                 type: boolean
               bootstrap:
                 description: Initial data of the cluster. If unset, the cluster starts
@@ -606,16 +605,15 @@ spec:
               commandTimeoutSeconds:
                 description: Number of seconds after which the leader aborts a running
                   command of a custom state machine. If unset, the timeout is 30 seconds.
-                  Older images ignore this field. A change starts a rolling update.
+                  A change starts a rolling update.
                 format: int32
                 maximum: 86400
                 minimum: 1
                 type: integer
               console:
                 description: Whether the members serve the web console at /console
-                  on the client port. If unset, the console is enabled. Older images
-                  have no console, and ignore this field. Disabling or re-enabling
-                  the console starts a rolling update.
+                  on the client port. If unset, the console is enabled. Disabling
+                  or re-enabling the console starts a rolling update.
                 type: boolean
               dnsCacheSeconds:
                 description: Number of seconds for which clients may cache the DNS
@@ -641,8 +639,8 @@ spec:
                 description: If true, the members also export etcd's most important
                   metrics under their etcd names. The PodMonitor of the operator's
                   Helm chart then sets the members' job label to etcd/NAMESPACE/NAME,
-                  so that etcd's standard alerts apply to them. Older images do not
-                  export these metrics. A change starts a rolling update.
+                  so that etcd's standard alerts apply to them. A change starts a
+                  rolling update.
                 type: boolean
               finalBackup:
                 default: None
@@ -760,15 +758,13 @@ spec:
                 description: If true, a new version of the custom state machine is
                   not activated, so that the members can return to the previous image.
                   Set this field before or together with the new image, and remove
-                  it to activate the version. Images with Oarlock up to 0.3.0 ignore
-                  this field. A change starts a rolling update.
+                  it to activate the version. A change starts a rolling update.
                 type: boolean
               holdClusterVersion:
                 description: If true, the cluster keeps its active cluster version
                   after an upgrade, so that the members can return to the previous
                   image. Set this field before or together with the new image, and
-                  remove it to make the upgrade final. Images up to 0.3.0 ignore this
-                  field. A change starts a rolling update.
+                  remove it to make the upgrade final. A change starts a rolling update.
                 type: boolean
               image:
                 description: Container image of the members. Defaults to the image
@@ -927,8 +923,7 @@ spec:
               keepHistorySeconds:
                 description: Period for which automatic compaction keeps all history,
                   regardless of `keepRevisions`, if the volumes have enough space.
-                  If unset, it is 300 seconds. Images up to 0.3.0 ignore this field.
-                  A change starts a rolling update.
+                  If unset, it is 300 seconds. A change starts a rolling update.
                 format: int32
                 maximum: 1000000000
                 minimum: 300
@@ -941,8 +936,7 @@ spec:
                   keeps. The last five minutes of history are kept regardless of this
                   number. Set this field to `all` if the clients compact the history
                   themselves, as the Kubernetes API server does. If unset, the members
-                  keep 10,000 revisions. Older images ignore this field. A change
-                  starts a rolling update.
+                  keep 10,000 revisions. A change starts a rolling update.
                 maximum: 1000000000
                 minimum: 0
                 pattern: ^all$
@@ -968,8 +962,8 @@ spec:
               maxRequestBytes:
                 description: Maximum size of a request to the key-value store. If
                   unset, it is 1.5 MiB. It can be at most an eighth of `requestMemoryMib`.
-                  Do not set it for a custom state machine. Images up to 0.3.0 ignore
-                  this field. A change starts a rolling update.
+                  Do not set it for a custom state machine. A change starts a rolling
+                  update.
                 format: int32
                 maximum: 16777216
                 minimum: 1572864
@@ -977,8 +971,8 @@ spec:
               maxTxnOps:
                 description: Maximum number of operations in a transaction. If unset,
                   it is 128. Each operation needs 8 KiB of `requestMemoryMib`. Do
-                  not set it for a custom state machine. Images up to 0.3.0 ignore
-                  this field. A change starts a rolling update.
+                  not set it for a custom state machine. A change starts a rolling
+                  update.
                 format: int32
                 maximum: 16384
                 minimum: 128
@@ -1522,7 +1516,7 @@ spec:
               queryTimeoutSeconds:
                 description: Number of seconds after which a member aborts a running
                   query of a custom state machine. If unset, the timeout is 5 seconds.
-                  Older images ignore this field. A change starts a rolling update.
+                  A change starts a rolling update.
                 format: int32
                 maximum: 86400
                 minimum: 1
@@ -1539,8 +1533,7 @@ spec:
                 description: Memory that all requests and responses of a member may
                   use together, in MiB. It must be below the memory limit in `resources`.
                   If unset, it is a third of that limit, or 512 MiB without a limit.
-                  Images up to 0.3.0 ignore this field. A change starts a rolling
-                  update.
+                  A change starts a rolling update.
                 format: int32
                 maximum: 1048576
                 minimum: 32
@@ -1583,8 +1576,8 @@ spec:
                 description: Whether each member keeps two snapshots, from which it
                   can repair its state without a peer. They need a larger volume.
                   If unset or `auto`, a member keeps them if it is the only voter
-                  or its state is small (up to 256 to 384 MiB). Images up to 0.3.0
-                  always keep them. A change starts a rolling update.
+                  or its state is small (up to 256 to 384 MiB). A change starts a
+                  rolling update.
                 enum:
                 - always
                 - auto
@@ -2316,7 +2309,7 @@ spec:
                 type: object
               rotateToken:
                 description: The most recent value of the oarlock.dev/rotate-token
-                  annotation that caused a rotation of the admin token.
+                  annotation that caused a rotation of the cluster token.
                 type: string
               selector:
                 description: Label selector for the members' Pods. The scale subresource
@@ -3028,8 +3021,8 @@ spec:
                 minimum: 0
                 type: integer
               revision:
-                description: Latest revision in the backup. Members of older Oarlock
-                  versions do not report the revision, so it is 0 for their snapshots.
+                description: Latest revision in the backup. It is 0 if the member
+                  did not report the revision.
                 format: int64
                 type: integer
               sha256:

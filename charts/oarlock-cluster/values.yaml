@@ -47,62 +47,59 @@ dnsCacheSeconds: null
 
 # If true, the members also export etcd's most important metrics under their etcd names. The PodMonitor of the
 # operator's Helm chart then sets the members' job label to etcd/NAMESPACE/NAME, so that etcd's standard alerts apply to
-# them. Older images do not export these metrics. A change starts a rolling update.
+# them. A change starts a rolling update.
 etcdMetrics: null
 
 # Number of seconds after which the leader aborts a running command of a custom state machine. If unset, the timeout is
-# 30 seconds. Older images ignore this field. A change starts a rolling update.
+# 30 seconds. A change starts a rolling update.
 commandTimeoutSeconds: null
 
 # Number of seconds after which a member aborts a running query of a custom state machine. If unset, the timeout is 5
-# seconds. Older images ignore this field. A change starts a rolling update.
+# seconds. A change starts a rolling update.
 queryTimeoutSeconds: null
 
 # Memory that all requests and responses of a member may use together, in MiB. It must be below the memory limit in
-# `resources`. If unset, it is a third of that limit, or 512 MiB without a limit. Images up to 0.3.0 ignore this field.
-# A change starts a rolling update.
+# `resources`. If unset, it is a third of that limit, or 512 MiB without a limit. A change starts a rolling update.
 requestMemoryMib: null
 
 # Number of recent revisions that automatic compaction keeps. The last five minutes of history are kept regardless of
 # this number. Set this field to `all` if the clients compact the history themselves, as the Kubernetes API server does.
-# If unset, the members keep 10,000 revisions. Older images ignore this field. A change starts a rolling update.
+# If unset, the members keep 10,000 revisions. A change starts a rolling update.
 keepRevisions: null
 
 # Period for which automatic compaction keeps all history, regardless of `keepRevisions`, if the volumes have enough
-# space. If unset, it is 300 seconds. Images up to 0.3.0 ignore this field. A change starts a rolling update.
+# space. If unset, it is 300 seconds. A change starts a rolling update.
 keepHistorySeconds: null
 
 # Maximum size of a request to the key-value store. If unset, it is 1.5 MiB. It can be at most an eighth of
-# `requestMemoryMib`. Do not set it for a custom state machine. Images up to 0.3.0 ignore this field. A change starts a
-# rolling update.
+# `requestMemoryMib`. Do not set it for a custom state machine. A change starts a rolling update.
 maxRequestBytes: null
 
 # Maximum number of operations in a transaction. If unset, it is 128. Each operation needs 8 KiB of `requestMemoryMib`.
-# Do not set it for a custom state machine. Images up to 0.3.0 ignore this field. A change starts a rolling update.
+# Do not set it for a custom state machine. A change starts a rolling update.
 maxTxnOps: null
 
 # Whether each member keeps two snapshots, from which it can repair its state without a peer. They need a larger volume.
-# If unset or `auto`, a member keeps them if it is the only voter or its state is small (up to 256 to 384 MiB). Images
-# up to 0.3.0 always keep them. A change starts a rolling update.
+# If unset or `auto`, a member keeps them if it is the only voter or its state is small (up to 256 to 384 MiB). A change
+# starts a rolling update.
 retainSnapshots: null
 
 # Whether a member defragments its state file automatically when most of the file is free. If unset, it does. A
-# requested defragmentation is not affected. Images with Oarlock up to 0.4.0 ignore this field. Disabling or re-enabling
-# it starts a rolling update.
+# requested defragmentation is not affected. Disabling or re-enabling it starts a rolling update.
 autoDefragment: null
 
 # If true, the cluster keeps its active cluster version after an upgrade, so that the members can return to the previous
-# image. Set this field before or together with the new image, and remove it to make the upgrade final. Images up to
-# 0.3.0 ignore this field. A change starts a rolling update.
+# image. Set this field before or together with the new image, and remove it to make the upgrade final. A change starts
+# a rolling update.
 holdClusterVersion: null
 
 # If true, a new version of the custom state machine is not activated, so that the members can return to the previous
-# image. Set this field before or together with the new image, and remove it to activate the version. Images with
-# Oarlock up to 0.3.0 ignore this field. A change starts a rolling update.
+# image. Set this field before or together with the new image, and remove it to activate the version. A change starts a
+# rolling update.
 holdClassVersion: null
 
-# Whether the members serve the web console at /console on the client port. If unset, the console is enabled. Older
-# images have no console, and ignore this field. Disabling or re-enabling the console starts a rolling update.
+# Whether the members serve the web console at /console on the client port. If unset, the console is enabled. Disabling
+# or re-enabling the console starts a rolling update.
 console: null
 
 # Election timeout T in milliseconds. A follower starts an election if it receives nothing from the leader for a random

@@ -94,7 +94,7 @@ def detach(
 ) -> None:
     """Turn a copy of a cluster into an independent cluster with the copied data.
 
-    A copy does not serve clients until it is detached. The detached cluster gets a new cluster ID and its own admin
+    A copy does not serve clients until it is detached. The detached cluster gets a new cluster ID and its own cluster
     token and CA, and its revision number jumps ahead. The original cluster is not contacted. You can interrupt the
     command and run it again.
 

@@ -1,6 +1,6 @@
 """The operator's client for the admin API on a member's peer port (2380).
 
-Each request carries the admin token as a bearer token. The request and response models are in
+Each request carries the cluster token as a bearer token. The request and response models are in
 `oarlock.wire.admin_models`.
 
 The client connects to the Pod's IP address instead of its DNS name, because a resolver may cache a negative response

@@ -41,8 +41,8 @@ SNAPSHOT_ANNOTATION = f"{GROUP}/snapshot-now"
 """On a RaftCluster: each new value makes every participating member take one snapshot."""
 
 ROTATE_ANNOTATION = f"{GROUP}/rotate-token"
-"""On a RaftCluster: each new value rotates the admin token once. On the admin Secret: the last value that the operator
-has handled."""
+"""On a RaftCluster: each new value rotates the cluster token once. On the admin Secret: the last value that the
+operator has handled."""
 ETCD_METRICS_ANNOTATION = f"{GROUP}/etcd-metrics"
 """On a Pod: indicates that `spec.etcdMetrics` is true. The Helm chart's PodMonitor then sets the Prometheus `job` label
 to the value that etcd's alerts expect."""
@@ -73,8 +73,8 @@ MANAGERS_ANNOTATION = f"{GROUP}/field-managers"
 APPLIED_ANNOTATION = f"{GROUP}/last-applied"
 """On a RaftCluster that was restored in place: kubectl's last applied configuration, until it is reinstated."""
 ORIGIN_ANNOTATION = f"{GROUP}/origin"
-"""On the Secrets with the admin token, the CA and the certificate: the scope (`NAMESPACE/NAME`) of the cluster that the
-Secret was created for."""
+"""On the Secrets with the cluster token, the CA and the certificate: the scope (`NAMESPACE/NAME`) of the cluster that
+the Secret was created for."""
 REFRESHED_ANNOTATION = f"{GROUP}/refreshed"
 """On a PodDisruptionBudget: the operator changes this annotation's value to make Kubernetes count the healthy Pods
 again."""

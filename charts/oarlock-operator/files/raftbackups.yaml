@@ -420,8 +420,7 @@ spec:
                 format: int64
                 type: integer
               revision:
-                description: Latest revision in the backup. Members of older Oarlock versions do not report the revision,
-                  so it is 0 for their snapshots.
+                description: Latest revision in the backup. It is 0 if the member did not report the revision.
                 format: int64
                 type: integer
               clusterID:

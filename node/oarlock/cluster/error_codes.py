@@ -99,7 +99,7 @@ CLIENT_ERRORS: Final = (
         " `current_mod_revision` contains the key's current revision.",
     ),
     ErrorCode(412, "stale_fence", "The fencing token does not belong to the current holder of the lock."),
-    ErrorCode(413, "request_too_large", "The key or the body exceeds a [limit](http-api.md#limits)."),
+    ErrorCode(413, "request_too_large", "The key or the body exceeds a [limit](limits.md)."),
     ErrorCode(415, "not_grpc", "The path is a gRPC method, but the HTTP/2 request is not a gRPC call."),
     ErrorCode(415, "packed_body", "The request has a `Content-Encoding`, which members do not decode."),
     ErrorCode(422, "idempotency_key_reused", "The `Idempotency-Key` was used for a different request."),

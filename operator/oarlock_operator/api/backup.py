@@ -116,8 +116,7 @@ class BackupStatus(Model):
     revision: Annotated[
         int,
         Field(
-            description="Latest revision in the backup. Members of older Oarlock versions do not report the revision, "
-            "so it is 0 for their snapshots.",
+            description="Latest revision in the backup. It is 0 if the member did not report the revision.",
             json_schema_extra=INT64,
         ),
     ] = 0

@@ -446,8 +446,7 @@ class Spec(Model):
         Field(
             description="If true, the members also export etcd's most important metrics under their etcd names. The "
             "PodMonitor of the operator's Helm chart then sets the members' job label to etcd/NAMESPACE/NAME, so that "
-            "etcd's standard alerts apply to them. Older images do not export these metrics. A change starts a "
-            "rolling update."
+            "etcd's standard alerts apply to them. A change starts a rolling update."
         ),
     ] = None
     command_timeout_seconds: Annotated[
@@ -457,7 +456,7 @@ class Spec(Model):
             ge=1,
             le=86400,
             description="Number of seconds after which the leader aborts a running command of a custom state machine. "
-            "If unset, the timeout is 30 seconds. Older images ignore this field. A change starts a rolling update.",
+            "If unset, the timeout is 30 seconds. A change starts a rolling update.",
             json_schema_extra={"format": "int32"},
         ),
     ] = None
@@ -468,7 +467,7 @@ class Spec(Model):
             ge=1,
             le=86400,
             description="Number of seconds after which a member aborts a running query of a custom state machine. "
-            "If unset, the timeout is 5 seconds. Older images ignore this field. A change starts a rolling update.",
+            "If unset, the timeout is 5 seconds. A change starts a rolling update.",
             json_schema_extra={"format": "int32"},
         ),
     ] = None
@@ -480,7 +479,7 @@ class Spec(Model):
             le=1 << 20,
             description="Memory that all requests and responses of a member may use together, in MiB. It must be below "
             "the memory limit in `resources`. If unset, it is a third of that limit, or 512 MiB without a limit. "
-            "Images up to 0.3.0 ignore this field. A change starts a rolling update.",
+            "A change starts a rolling update.",
             json_schema_extra={"format": "int32"},
         ),
     ] = None
@@ -490,8 +489,8 @@ class Spec(Model):
         Field(
             description="Number of recent revisions that automatic compaction keeps. The last five minutes of history "
             "are kept regardless of this number. Set this field to `all` if the clients compact the history "
-            "themselves, as the Kubernetes API server does. If unset, the members keep 10,000 revisions. Older images "
-            "ignore this field. A change starts a rolling update."
+            "themselves, as the Kubernetes API server does. If unset, the members keep 10,000 revisions. "
+            "A change starts a rolling update."
         ),
     ] = None
     keep_history_seconds: Annotated[
@@ -502,7 +501,7 @@ class Spec(Model):
             le=1_000_000_000,
             description="Period for which automatic compaction keeps all history, regardless of `keepRevisions`, "
             "if the volumes have enough space. If unset, it is 300 seconds. "
-            "Images up to 0.3.0 ignore this field. A change starts a rolling update.",
+            "A change starts a rolling update.",
             json_schema_extra={"format": "int32"},
         ),
     ] = None
@@ -514,7 +513,7 @@ class Spec(Model):
             le=16 << 20,
             description="Maximum size of a request to the key-value store. If unset, it is 1.5 MiB. It can be at most "
             "an eighth of `requestMemoryMib`. Do not set it for a custom state machine. "
-            "Images up to 0.3.0 ignore this field. A change starts a rolling update.",
+            "A change starts a rolling update.",
             json_schema_extra={"format": "int32"},
         ),
     ] = None
@@ -526,7 +525,7 @@ class Spec(Model):
             le=16_384,
             description="Maximum number of operations in a transaction. If unset, it is 128. Each operation needs "
             "8 KiB of `requestMemoryMib`. Do not set it for a custom state machine. "
-            "Images up to 0.3.0 ignore this field. A change starts a rolling update.",
+            "A change starts a rolling update.",
             json_schema_extra={"format": "int32"},
         ),
     ] = None
@@ -536,7 +535,7 @@ class Spec(Model):
         Field(
             description="Whether each member keeps two snapshots, from which it can repair its state without a peer. "
             "They need a larger volume. If unset or `auto`, a member keeps them if it is the only voter or its state "
-            "is small (up to 256 to 384 MiB). Images up to 0.3.0 always keep them. A change starts a rolling update."
+            "is small (up to 256 to 384 MiB). A change starts a rolling update."
         ),
     ] = None
     auto_defragment: Annotated[
@@ -544,8 +543,8 @@ class Spec(Model):
         Usage(variable="OARLOCK_AUTO_DEFRAGMENT", omit=True),
         Field(
             description="Whether a member defragments its state file automatically when most of the file is free. If "
-            "unset, it does. A requested defragmentation is not affected. Images with Oarlock up to 0.4.0 ignore "
-            "this field. Disabling or re-enabling it starts a rolling update."
+            "unset, it does. A requested defragmentation is not affected. "
+            "Disabling or re-enabling it starts a rolling update."
         ),
     ] = None
     hold_cluster_version: Annotated[
@@ -554,7 +553,7 @@ class Spec(Model):
         Field(
             description="If true, the cluster keeps its active cluster version after an upgrade, so that the members "
             "can return to the previous image. Set this field before or together with the new image, and remove it to "
-            "make the upgrade final. Images up to 0.3.0 ignore this field. A change starts a rolling update."
+            "make the upgrade final. A change starts a rolling update."
         ),
     ] = None
     hold_class_version: Annotated[
@@ -563,7 +562,7 @@ class Spec(Model):
         Field(
             description="If true, a new version of the custom state machine is not activated, so that the members can "
             "return to the previous image. Set this field before or together with the new image, and remove it to "
-            "activate the version. Images with Oarlock up to 0.3.0 ignore this field. A change starts a rolling update."
+            "activate the version. A change starts a rolling update."
         ),
     ] = None
     console: Annotated[
@@ -571,8 +570,7 @@ class Spec(Model):
         Usage(variable="OARLOCK_CONSOLE", omit=True),
         Field(
             description="Whether the members serve the web console at /console on the client port. If unset, the "
-            "console is enabled. Older images have no console, and ignore this field. Disabling or re-enabling the "
-            "console starts a rolling update."
+            "console is enabled. Disabling or re-enabling the console starts a rolling update."
         ),
     ] = None
     election_timeout_milliseconds: Annotated[
@@ -695,7 +693,7 @@ class Spec(Model):
         Field(
             description="Continuous backup. If set, the Deployment NAME-archiver copies every write to an archive, "
             "from which any point can be restored. A change does not restart any member. Removing the field keeps "
-            "the archive. Members with images up to 0.3.0 cannot be archived."
+            "the archive."
         ),
     ] = None
     final_backup: Annotated[Literal["None", "Required"], NOT_RECORDED] = Field(

@@ -400,7 +400,7 @@ class Status(Model):
     rotate_token: str = Field(
         default="",
         description="The most recent value of the oarlock.dev/rotate-token annotation that caused a rotation of the "
-        "admin token.",
+        "cluster token.",
     )
     auth_left_enabled: Annotated[
         bool | None,

@@ -52,7 +52,7 @@ def build_deployment(
     meta["labels"] |= selector | job_pod.claim_labels(archive.destination)
     if cluster.spec.pod is not None and names.OWN_MONITOR_LABEL in (labels := cluster.spec.pod.labels or {}):
         meta["labels"][names.OWN_MONITOR_LABEL] = labels[names.OWN_MONITOR_LABEL]
-    # The client token is for commands such as `oarlock undo`. The admin token could issue such a token anyway.
+    # The client token is for commands such as `oarlock undo`. The cluster token could issue such a token anyway.
     job_pod.mount_cluster_secrets(pod, cluster.name, with_client_token=True)
     probe = {"httpGet": {"path": "/livez", "port": "metrics"}, "timeoutSeconds": 5}
     pod["restartPolicy"] = "Always"

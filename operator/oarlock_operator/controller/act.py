@@ -10,7 +10,7 @@
 | Adopt a PVC | The UID and resourceVersion. |
 | Delete a PVC | The UID and resourceVersion. |
 | Delete a child object | The UID. |
-| Write the admin tokens | The UID and resourceVersion. |
+| Write the cluster tokens | The UID and resourceVersion. |
 | Record an operation, a rollout or a recovery | The resourceVersion of the RaftCluster. |
 | Recover or unfreeze | The members check each attempt's request ID. See safety rule 37 (quorum recovery). |
 | Evict a Ready Pod | The UID and the PodDisruptionBudget. |
@@ -108,7 +108,7 @@ async def perform_child_step(step: ChildStep, world: ObservedState, kube: Kube) 
 
 
 async def _replace_token(world: ObservedState, kube: Kube) -> str:
-    """Replaces the admin token in the admin Secret and in the copy of that Secret.
+    """Replaces the cluster token in the admin Secret and in the copy of that Secret.
 
     The copy is written first. Otherwise, after a crash, the next reconcile could restore the old token from the copy.
     """

@@ -209,7 +209,7 @@ async def query_members(members: MemberClient, world: ObservedState) -> Observed
         if not pod.ip:
             return MemberObservation(pod, None, pod.why or "its Pod has no IP address yet")
         if not world.token:
-            return MemberObservation(pod, None, pod.why or "the operator has no admin token to query it with")
+            return MemberObservation(pod, None, pod.why or "the operator has no cluster token to query it with")
         try:
             status = await members.status(world.endpoint(pod))
         except MemberError as error:

@@ -4,7 +4,7 @@ A cluster's *scope* is `NAMESPACE/NAME`. Data, Pod templates and credentials rec
 
 * A copy has the node IDs and the peer URLs of the original cluster, but the operator always treats it as a different
   cluster.
-* A copy never uses the admin token or the CA of the original cluster. Members of older versions cannot detect that
+* A copy never uses the cluster token or the CA of the original cluster. Members of older versions cannot detect that
   their data was copied, but the different credentials still keep the two clusters apart.
 """
 
@@ -115,7 +115,7 @@ def find_operator_secret(world: ObservedState, name: str) -> Manifest | None:
 
 
 def inherits_token(world: ObservedState, *, is_copy: bool) -> bool:
-    """Returns True if the admin token must be replaced because another cluster might accept it.
+    """Returns True if the cluster token must be replaced because another cluster might accept it.
 
     A Secret from an older operator does not record which cluster it was created for. If a backup tool has restored such
     a Secret and the cluster has no Pods, the token is replaced as a precaution. This is safe because no member uses the

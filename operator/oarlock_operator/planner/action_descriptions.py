@@ -41,7 +41,7 @@ _ACTIONS: dict[type, tuple[str, str]] = {  # the reason of the condition Progres
     RemovePod: ("RestartingPod", "Restarting a Pod"),
     WriteOperation: ("Reconciling", "Recording the current operation"),
     WriteRollout: ("RollingUpdate", "Recording the state of the rolling update"),
-    WriteTokens: ("RotatingToken", "Rotating the admin token"),
+    WriteTokens: ("RotatingToken", "Rotating the cluster token"),
     WriteRecovery: ("Recovering", "Recording the state of the recovery"),
     Recover: ("Recovering", "Recovering the quorum"),
     Unfreeze: ("Recovering", "Unfreezing the members"),

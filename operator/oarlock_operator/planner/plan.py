@@ -3,7 +3,7 @@
 The rules run in this order:
 
 1. If a cluster is being deleted, it is left to garbage collection. The operator also leaves a cluster alone if it is
-   paused or hibernated, or if its admin token is missing. If a user has requested a quorum recovery, nothing else
+   paused or hibernated, or if its cluster token is missing. If a user has requested a quorum recovery, nothing else
    happens until the cluster has a leader again.
 2. If the members report different cluster IDs, a user must choose which cluster to keep. If the IDs agree, the operator
    recreates the outdated Pods of members that are not participating. This step needs no quorum, and may bring the
@@ -22,7 +22,7 @@ The rules run in this order:
 10. During a storage class change, the next member gets a new volume.
 11. During a migration to or from TLS, the members' URLs are changed.
 12. If none of the rules above has work to do, the rolling update restarts the participating members.
-13. The admin token is rotated.
+13. The cluster token is rotated.
 
 If a rule removes a member that may have clients, that member is drained first (see `drain.py`).
 

@@ -1,4 +1,4 @@
-"""Builds the Secrets `<name>-admin` and `<name>-admin-copy`, which hold the admin token for the peer port (2380).
+"""Builds the Secrets `<name>-admin` and `<name>-admin-copy`, which hold the cluster token for the peer port (2380).
 
 * The key `token` holds the token that is sent with requests. During a rotation, members also accept `next` or
   `previous`. Each key is mounted as a file in the Pods.

@@ -49,7 +49,7 @@ USER_CA_DIRECTORY = "/etc/oarlock/user-ca"
 NAMESPACE_DIRECTORY = "/etc/oarlock/namespace"
 """This directory stops a member from starting in a Pod that was copied to another namespace.
 
-The admin token is mounted in a subdirectory that is named after the namespace for which the Pod template was created.
+The cluster token is mounted in a subdirectory that is named after the namespace for which the Pod template was created.
 However, the member looks for a subdirectory named after the namespace in which its Pod actually runs. If a Pod is
 copied into another namespace, the two names differ, so its member finds no token. The member then exits before it opens
 its volume or contacts the original cluster."""

@@ -312,7 +312,7 @@ def list_status_changes(before: Status, after: Status) -> list[StatusChange]:
         changes.append(StatusChange("SnapshotsTaken", message))
     if after.rotate_token and after.rotate_token != before.rotate_token:
         changes.append(
-            StatusChange("TokenReplaced", f"The admin token was rotated as requested ({after.rotate_token}).")
+            StatusChange("TokenReplaced", f"The cluster token was rotated as requested ({after.rotate_token}).")
         )
     if (blocked := _find_stuck_condition(after)) is not None and _find_stuck_condition(before) is None:
         changes.append(StatusChange(blocked.reason, blocked.message, type="Warning"))

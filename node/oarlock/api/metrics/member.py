@@ -358,8 +358,8 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
         Metric(
             "oarlock_store_keys",
             "gauge",
-            "Keys in the key-value store. After an upgrade from 0.3.0 or an import, the series is absent until cluster "
-            "version 5 is active and the member has counted its keys once.",
+            "Keys in the key-value store. The series is absent until cluster version 5 is active and the member has "
+            "counted its keys once.",
             unit="keys",
             read=_count_keys,
         ),

@@ -64,8 +64,8 @@ class MemberOptions:
         "--skip",
         Section.MACHINE,
         "Skip a stuck command of a custom state machine. Give the log index that the command_stuck event reports, and"
-        " pass the same value to all members. This option applies only to log entries in the format of release 0.2.0."
-        " Repeatable.",
+        " pass the same value to all members. This option applies only to commands that were logged before cluster"
+        " version 3. Repeatable.",
         default=None,
         min=1,
     )

@@ -3,7 +3,7 @@
 Each Job runs one Pod with the operator's image and without any Kubernetes permissions.
 
 * The Pod has none of the labels that Services, PodDisruptionBudgets and StatefulSets use to select members.
-* The Pod can read the cluster's admin token and CA certificate, but no private key.
+* The Pod can read the cluster token and CA certificate, but no private key.
 * A backup's replacement Pod starts only after the previous Pod has terminated, because a Pod on an unreachable Node
   may still be running. If two Pods ran at the same time, each could delete the files that the other Pod has just
   verified.

@@ -79,7 +79,7 @@ def mount_tmp(pod: Manifest) -> None:
 
 
 def mount_cluster_secrets(pod: Manifest, cluster: str, *, with_client_token: bool = False) -> None:
-    """Mounts the cluster's admin token and CA certificate, but no private key."""
+    """Mounts the cluster token and CA certificate, but no private key."""
     secrets: list[Manifest] = [
         {"name": names.admin_secret(cluster), "items": [{"key": "token", "path": "token"}]},
         {"name": names.certificate_secret(cluster), "items": [{"key": "ca.crt", "path": "ca.crt"}], "optional": True},

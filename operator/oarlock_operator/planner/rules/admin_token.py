@@ -1,4 +1,4 @@
-"""Reports a missing admin token, and rotates the token without interrupting the cluster.
+"""Reports a missing cluster token, and rotates the token without interrupting the cluster.
 
 A rotation changes the keys of the admin Secret in three steps:
 
@@ -28,7 +28,7 @@ REQUEST_LENGTH = 128
 
 
 def wait_for_token(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Returns a `Wait` with `blocked=True` if Pods are running but the operator has no admin token."""
+    """Returns a `Wait` with `blocked=True` if Pods are running but the operator has no cluster token."""
     running = [pod.name for pod in world.pods if pod.started]
     if world.token or not running:
         return None
@@ -74,7 +74,9 @@ def rotate_token(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
         return WriteTokens(live, both, request, "every member accepts the new token, so it becomes the active token")
     if requested_rotation in ("", request):
         return None
-    return WriteTokens(live, {TOKEN: now, NEXT: ""}, request, f"a new admin token was requested ({requested_rotation})")
+    return WriteTokens(
+        live, {TOKEN: now, NEXT: ""}, request, f"a new cluster token was requested ({requested_rotation})"
+    )
 
 
 def _list_pods_without_token(world: ObservedState, has_tokens: Callable[[list[str]], bool]) -> str:
@@ -102,4 +104,4 @@ def _explain_missing_token(observation: MemberObservation) -> str:
 
 
 def _wait(why: str) -> Wait:
-    return Wait("RotatingToken", f"The admin token is being rotated: {why}. This takes up to two minutes.")
+    return Wait("RotatingToken", f"The cluster token is being rotated: {why}. This takes up to two minutes.")
