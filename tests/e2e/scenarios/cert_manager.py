@@ -1,4 +1,4 @@
-"""Real cert-manager issues and renews a cluster's certificate under load, from the manifests in docs/guides/tls.md."""
+"""Real cert-manager issues and renews a cluster's certificate under load, as docs/run/security.md describes."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def controllers(kube: Kubernetes) -> Iterator[None]:
 
 def documented(cluster: str) -> dict[str, Object]:
     """Returns the manifests of the manual by kind and name, with the cluster's name replaced."""
-    (text,) = (one for one in manual.code_blocks(manual.page("guides/tls.md"), "yaml") if "cert-manager.io" in one)
+    (text,) = (one for one in manual.code_blocks(manual.page("run/security.md"), "yaml") if "cert-manager.io" in one)
     manifests = yaml.safe_load_all(text.replace("three", cluster))
     return {f"{one['kind']}/{one['metadata']['name']}": one for one in manifests}
 

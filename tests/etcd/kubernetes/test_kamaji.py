@@ -1,6 +1,6 @@
 """Makes the calls of Kamaji's `internal/datastore/etcd.go`, and runs a real kube-apiserver as one of the tenants.
 
-Kamaji itself does not run. The certificates follow docs/guides/users-and-roles.md.
+Kamaji itself does not run. The certificates follow docs/run/security.md.
 """
 
 from __future__ import annotations

@@ -34,8 +34,9 @@ from oarlock.tls import TlsFiles
 pytestmark = pytest.mark.long
 
 
-GUIDE = manual.sections(manual.page("guides/reverse-proxies.md"))
-LANGUAGES = {"nginx": "nginx", "haproxy": "text", "traefik": "yaml"}
+GUIDE = manual.sections(manual.page("run/hosts.md").replace("\n### ", "\n## "))
+ONE_ROUTE, PATH_PREFIX = GUIDE["Serve all APIs through one route"], GUIDE["Serve the HTTP API below a path prefix"]
+LANGUAGES = {"nginx": "nginx", "haproxy": "haproxy", "traefik": "yaml"}
 LARGE = bytes(range(256)) * 5000
 
 
@@ -84,7 +85,7 @@ def member(tmp_path_factory) -> Iterator[Member]:
 
 @pytest.fixture(scope="module", params=[*PROXIES, pytest.param("traefik", marks=pytest.mark.long)])
 def url(request, member: Member, tmp_path_factory) -> Iterator[str]:
-    blocks = manual.code_blocks(GUIDE["Serve all APIs through one route"], LANGUAGES[request.param])
+    blocks = manual.code_blocks(ONE_ROUTE, LANGUAGES[request.param])
     with member.behind(request.param, tmp_path_factory.mktemp(request.param), *blocks) as port:
         url = f"https://127.0.0.1:{port}"
         # Traefik opens its port before it has loaded its certificate and its routes.
@@ -162,12 +163,12 @@ def test_disconnect_removes_a_lock_waiter(curl: Curl, tmp_path: Path) -> None:
     eventually(lambda: not json.loads(curl(path)[1])["queue"])
 
 
-@pytest.mark.parametrize("name", ["nginx", "HAProxy"])
+@pytest.mark.parametrize("name", PROXIES)
 def test_http_1_configurations_reach_a_member_with_tls(name: str, member: Member, tmp_path: Path) -> None:
-    (config,) = manual.code_blocks(GUIDE[f"Configure {name}"], LANGUAGES[name.lower()])
-    config = config.replace("http://oarlock", "https://oarlock")
-    config = config.replace("port 2381", "port 2381 ssl verify required ca-file ca.pem")
-    with member.behind(name.lower(), tmp_path, config) as port:
-        curl = Curl(f"http://127.0.0.1:{port}/oarlock", member.files.authority, "1.1")
+    (config,) = manual.code_blocks(PATH_PREFIX, name)
+    if name == "haproxy":  # The guide shows only the line to add.
+        config = manual.code_blocks(ONE_ROUTE, name)[0] + config
+    with member.behind(name, tmp_path, config) as port:
+        curl = Curl(f"https://127.0.0.1:{port}/oarlock", member.files.authority, "1.1")
         assert curl(f"/v1/kv/{name}", "-XPUT", body=LARGE)[0] == 201
         assert curl(f"/v1/kv/{name}") == (200, LARGE)

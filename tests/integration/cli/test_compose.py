@@ -26,7 +26,8 @@ from oarlock.version import __version__
 ROOT = manual.DOCS.parent
 COMPOSE = yaml.safe_load((ROOT / "examples/compose/compose.yaml").read_text())
 SERVICES = COMPOSE["services"]
-BUILD, TOKEN, START, USE = manual.code_blocks(manual.page("guides/docker-compose.md"), "sh")
+GUIDE = manual.sections(manual.page("run/hosts.md"))["Run with Docker Compose"]
+BUILD, TOKEN, START, USE = manual.code_blocks(GUIDE, "sh")
 
 
 class Project:

@@ -15,6 +15,7 @@ import contextlib
 import os
 import re
 import shlex
+import shutil
 import signal
 import socket
 import subprocess
@@ -23,13 +24,14 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from tests.integration.support.systemd_hosts import REMOTE_COMMANDS, Host
 from tests.support import manual
 from tests.support.process_cluster import OARLOCK, free_ports
 from tests.support.waiting import wait_until
 
 TIMEOUT_SECONDS = 120.0
 MAKEFILE = manual.DOCS.parent / "Makefile"
-DEV = ".venv/bin/oarlock dev"
+DEV = "oarlock dev"
 
 # The pages use the default ports of `oarlock dev`: three consecutive ports for each member, and members are 10 apart.
 FIRST_PORT = 2379
@@ -45,7 +47,7 @@ VARIABLE_PARTS = [
     r"(?<=pid )\d+",
     r"(?:(?<=term )|(?<=\"term\": )|(?<=log index )|(?<=with token ))\d+",
     r"\d+(?= bytes)",
-    r"/\S*oarlock-dev-[\w./]+",
+    r"\S*demo-data/[\w.]+",
     # Any member can be the leader.
     r"\bm\d(?= \(pid| was killed| restarted)|(?<=\"leader\": \")m\d",
 ]
@@ -104,7 +106,7 @@ class Reader:
             (programs / name).chmod(0o755)
         (root / ".curlrc").write_text("silent\n")  # curl shows a progress meter only if its output is not a terminal.
         self._environment = {
-            "PATH": "/usr/bin:/bin",
+            "PATH": f"{programs}:/usr/bin:/bin",
             "PYTHONPATH": os.environ.get("PYTHONPATH", ""),
             "HOME": str(root),
             "TMPDIR": str(root),
@@ -145,8 +147,6 @@ class Reader:
 
     def _run(self, commands: str) -> str:
         """Runs one block in the terminal that it belongs in, and returns its stdout and stderr."""
-        if commands == "make demo\n":
-            return self._start_dev(DEV)
         if commands.startswith(DEV):
             return self._start_dev(commands)
         script, log, done = (self._root / name for name in ("block.sh", "block.log", "block.done"))
@@ -209,11 +209,88 @@ def test_local_cluster_tutorial_works_as_shown(reader: Reader) -> None:
     makefile = MAKEFILE.read_text()
     assert "\nBIN := .venv/bin\n" in makefile
     assert re.findall(r"^demo: \.venv/member .*\n((?:\t.*\n)+)", makefile, re.MULTILINE) == ["\t@$(BIN)/oarlock dev\n"]
-    reader.follow("getting-started/local-cluster.md")
+    reader.follow("quick-start.md")
+
+
+class Administrator(Reader):
+    """A reader at the workstation of docs/run/hosts.md, whose hosts 10.0.0.N are simulated at 127.0.0.N."""
+
+    def __init__(self, root: Path) -> None:
+        super().__init__(root)
+        self.hosts = {number: Host(root, number, self._environment) for number in range(1, 6)}
+        shutil.copytree(manual.DOCS.parent / "node/packaging", self.clone / "node/packaging")
+        self._run(REMOTE_COMMANDS)
+
+    def blocks(self, page: str, heading: str) -> list[str]:
+        """Returns the `sh` blocks below a heading of any level."""
+        return manual.code_blocks(self._section(page, heading), "sh")
+
+    def do(self, page: str, heading: str, node_id: str = "ID") -> str:
+        """Runs the `sh` blocks below a heading, checks the `text` blocks after each, and returns all output."""
+        outputs = []
+        for step in re.split(r"^(?=```sh$)", self._section(page, heading), flags=re.MULTILINE)[1:]:
+            (commands,) = manual.code_blocks(step, "sh")
+            outputs.append(self.run(re.sub(r"\bID\b", node_id, commands)))
+            for expected in manual.code_blocks(step, "text"):
+                assert shows(outputs[-1], expected), f"The page shows:\n{expected}"
+        assert outputs, f"{heading} has no commands"
+        return "".join(outputs)
+
+    def run(self, commands: str) -> str:
+        output = self._run(commands)
+        print(commands, output, sep="")  # pytest shows this transcript if the test fails.
+        return output
+
+    def voters(self) -> dict[str, str]:
+        """Returns the voters' node IDs by their names."""
+        found = re.findall(r"^((m\d)-\w+) +voter", self.run("oarlock member list\n"), re.MULTILINE)
+        return {name: node_id for node_id, name in found}
+
+    def close(self) -> None:
+        for host in self.hosts.values():
+            host.destroy_member()
+        super().close()
+
+    def _section(self, page: str, heading: str) -> str:
+        text = manual.sections(manual.page(page).replace("\n### ", "\n## "))[heading].replace("10.0.0.", "127.0.0.")
+        return PAGE_PORT.sub(lambda port: str(int(port[0]) - FIRST_PORT + self._first_port), text)
 
 
 @pytest.mark.long
-def test_secure_cluster_tutorial_works_as_shown(reader: Reader) -> None:
-    assert "\n.venv/member:" in MAKEFILE.read_text()
-    reader.follow("getting-started/secure-cluster.md")
-    assert [path.name for path in reader.clone.iterdir()] == [".venv"], "the tutorial must delete the files it created"
+def test_secure_cluster_on_hosts_is_set_up_restored_and_managed_as_shown(tmp_path: Path) -> None:
+    page, certificates = "run/hosts.md", "1. Create the certificates and the cluster token"
+    with contextlib.closing(Administrator(tmp_path)) as admin:
+        checkout = set(admin.clone.rglob("*"))
+        founders = [admin.hosts[number] for number in (1, 2, 3)]
+        admin.do(page, certificates)
+        (start,) = admin.blocks(page, "2. Start the members")
+        for host in founders:
+            host.set_up(start)
+        admin.do(page, "3. Bootstrap the cluster")
+        admin.do(page, "4. Enable authentication")
+
+        assert "and verified the backup" in admin.do("run/backup.md", "Save a backup on hosts")
+        for host in founders:
+            host.destroy_member()
+        for host in founders:
+            host.start_empty()
+        restored = admin.do("run/recover.md", "Restore a backup on hosts")
+        assert shows(restored, "revision 1\nkeys 1")
+        assert re.search(r"restored 1 key at revision \d{13,}; the content hash matches the backup", restored)
+        assert "(unauthenticated)" in admin.run("oarlock get app/greeting || true\n")
+        admin.do("run/security.md", "Enable authentication")
+        assert admin.run("oarlock get app/greeting\n").strip() == "hello"
+        admin.do("run/security.md", "Create and revoke tokens")
+
+        admin.do(page, "Check and restart a member")
+        admin.do(page, "Transfer leadership", admin.voters()["m2"])
+        admin.run(admin.blocks(page, certificates)[-1].replace("1 2 3", "4 5"))
+        admin.hosts[4].set_up(start)
+        admin.do(page, "Add a member")
+        admin.do(page, "Remove a member", admin.voters()["m4"])
+        admin.hosts[5].set_up(start)
+        lost = admin.voters()["m3"]
+        admin.hosts[3].destroy_member()
+        admin.do(page, "Replace a member", lost)
+        assert set(admin.voters()) == {"m1", "m2", "m5"}
+        assert set(admin.clone.rglob("*")) == checkout, "the secrets must stay outside the checkout"
