@@ -1,11 +1,11 @@
-"""Runs the tutorials in docs/getting-started as a reader would, and compares the output with what the pages show.
+"""Runs docs/quick-start.md and docs/run/hosts.md as a reader would, and compares the output with what the pages show.
 
 The `sh` blocks of a page run in order in one bash process with `set -e`. The `text` blocks after an `sh` block are its
 expected output, in which a line `...` stands for omitted lines. The tests differ from a reader in these ways only:
 
 * The ports of the page are replaced with free ports, and `PID` is replaced with the leader's process ID.
-* Nothing is installed. `.venv/bin` contains scripts that run the code under test, and `make .venv/member` does nothing.
-  For `make demo`, the test checks that the recipe in the Makefile is `oarlock dev`, and starts that command.
+* Nothing is installed. `.venv/bin` contains scripts that run the code under test, and is on the PATH.
+  For `make demo`, the test checks that the recipe in the Makefile is `oarlock dev`.
 * `oarlock dev` occupies the reader's first terminal, so it runs in a separate process next to the shell.
 """
 
@@ -117,7 +117,6 @@ class Reader:
         self._shell = subprocess.Popen(
             ["bash", "-e"], stdin=subprocess.PIPE, bufsize=0, cwd=self.clone, env=self._environment, process_group=0
         )
-        self._type('make() { test "$*" = .venv/member; }')
 
     def follow(self, page: str) -> None:
         """Runs every `sh` block of the page, and checks the `text` blocks between it and the next `sh` block."""

@@ -1,4 +1,4 @@
-"""Every program of docs/guides/recipes.md, as it stands there, while members and programs are killed.
+"""Runs every recipe of docs/use/python.md exactly as printed, while members and programs are killed.
 
 Nothing is lost, nothing doubled, and nothing stays held by a dead process. `OARLOCK_RECIPES_SECONDS` makes it last
 longer (`make test-long PART=soak`).
@@ -25,7 +25,7 @@ from tests.support.waiting import wait_until
 
 from oarlock.client import Client, uuid7
 
-BLOCKS = manual.code_blocks(manual.page("guides/recipes.md"), "python")
+BLOCKS = manual.code_blocks(manual.sections(manual.page("use/python.md"))["Recipes"], "python")
 PROGRAMS = {re.match(r'"""(\w+)\.py', text)[1]: text for text in BLOCKS}  # type: ignore[index]
 SECONDS = float(os.environ.get("OARLOCK_RECIPES_SECONDS", "12"))
 PATIENCE_SECONDS = 120.0
