@@ -50,7 +50,7 @@ check: .venv/ready ## Run the static checks: lint, formatting, types, imports, g
 	@$(BIN)/python tools/check.py
 
 docs: .venv/ready ## Build the manual as a searchable site in build/site, and fail on broken links
-	@$(BIN)/zensical build --strict --clean
+	@$(BIN)/python -m tools.docs_site
 
 screenshots: .venv/ready ## Regenerate the pictures of the web console in docs/images (requires Debian's Chromium and the font Inter)
 	@$(BIN)/python -m tools.ci.run --prepare screenshots
@@ -95,17 +95,17 @@ kube-clean: ## Remove everything that `make kube` left on this host
 	@$(PYTHON) -m tools.kube.footprint clean
 
 BENCHMARKS := etcd_api kubernetes_load coordination machines noisy_clients archive
-bench: .venv/ready ## Benchmark Oarlock and etcd, and update docs/concepts/performance.md (about 90 minutes; requires root, Go and an idle host)
+bench: .venv/ready ## Benchmark Oarlock and etcd, and update docs/concepts/performance.md and benchmarks/README.md (about 90 minutes; requires root, Go and an idle host)
 	@$(BIN)/python -m tools.ci.run --prepare bench
 	@status=0; for module in benchmarks $(BENCHMARKS:%=benchmarks.%); do \
-	  $(BIN)/python -m $$module --write docs/concepts/performance.md || status=1; done; exit $$status
+	  $(BIN)/python -m $$module --write || status=1; done; exit $$status
 
 GB ?= 3
-bench-large: .venv/ready ## Benchmark a store of GB=N gigabytes and a slow disk, and update docs/concepts/performance.md (requires root, Go and an idle host)
+bench-large: .venv/ready ## Benchmark a store of GB=N gigabytes and a slow disk, and update benchmarks/README.md (requires root, Go and an idle host)
 	@$(BIN)/python -m tools.ci.run --prepare bench
 	@status=0; for parts in "large --gb $(GB)" "small --limited-disk"; do \
-	  $(BIN)/python -m benchmarks.large_store $$parts --write docs/concepts/performance.md || status=1; done; \
-	  $(BIN)/python -m benchmarks.archive large --gb $(GB) --write docs/concepts/performance.md || status=1; exit $$status
+	  $(BIN)/python -m benchmarks.large_store $$parts --write || status=1; done; \
+	  $(BIN)/python -m benchmarks.archive large --gb $(GB) --write || status=1; exit $$status
 
 image: .venv/ready ## Build the member and operator images as OCI archives, without a registry (requires root)
 	@for target in node operator; do $(BIN)/python tools/images/build.py $$target; done

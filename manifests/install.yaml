@@ -4,7 +4,7 @@
 #
 # WARNING: do not uninstall with `kubectl delete -f install.yaml`. That deletes the CustomResourceDefinitions, and with
 # them every RaftCluster, its pods and possibly its volumes. This command removes only the operator
-# (docs/guides/helm.md):
+# (docs/run/kubernetes.md#uninstall):
 #
 #   kubectl -n oarlock-system delete deployment,service,serviceaccount,clusterrole,clusterrolebinding -l app.kubernetes.io/name=oarlock-operator,app.kubernetes.io/instance=oarlock-operator
 #

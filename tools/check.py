@@ -28,7 +28,7 @@ CHECKS: dict[str, list[object]] = {
     "import contracts": [BIN / "lint-imports"],
     "rendered manifests": [sys.executable, "tools/render.py", "--check"],
     "locked packages": [sys.executable, "tools/locked.py"],
-    "manual": [BIN / "zensical", "build", "--strict", "--clean"],
+    "manual": [sys.executable, "-m", "tools.docs_site"],
     "guarantees": [sys.executable, "tools/guarantees.py"],
 }
 

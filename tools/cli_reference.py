@@ -39,10 +39,7 @@ KUBECTL_ERRORS = {
 
 
 def oarlock_page() -> str:
-    guides = (
-        "For walkthroughs, see [Use the command line](../guides/command-line.md) and "
-        "[Run without Kubernetes](../guides/run-without-kubernetes.md)."
-    )
+    guides = "For walkthroughs, see [Use the command line](../use/command-line.md) and [Run on hosts](../run/hosts.md)."
     return page("oarlock", build_app(), guides)
 
 

@@ -24,9 +24,9 @@ This page lists the Prometheus metrics that Oarlock exports. Each member serves 
 and the operator serves its metrics at `/metrics` on port 8080. New releases can add metrics, but they do not rename
 existing metrics or change their meaning.
 
-To set up scraping and the Grafana dashboard, see [Monitoring](../guides/monitoring.md). The dashboard's panels describe
+To set up scraping and the Grafana dashboard, see [Monitoring](../run/monitor.md). The dashboard's panels describe
 the normal range of each value. The [runbook](../runbook.md) explains the alerts that are based on these metrics.
-With `--etcd-metrics`, a member also exports [some metrics under etcd's names](../guides/etcd-alerts.md#metrics).
+With `--etcd-metrics`, a member also exports [some metrics under etcd's names](etcd.md#metrics).
 
 These conventions apply to all tables:
 
@@ -34,7 +34,7 @@ These conventions apply to all tables:
   and `instance`. The `peer` label contains the node ID of another member.
 * A command is a write that goes through the Raft log. The store is the member's key-value store.
 * The operator also exports the `process_*` metrics. It has no memory-mapped store.
-* An [archiver](../guides/continuous-backup.md#monitor-the-archive) serves its metrics at the address in `--listen`.
+* An [archiver](../run/backup.md#monitor-the-archive) serves its metrics at the address in `--listen`.
 * Counters start at 0 when the process starts.
 * Each histogram is exported as three series, with the suffixes `_bucket`, `_sum` and `_count`.
 * The description "Leader only" means that the current leader measures the metric. On other members, the metric is

@@ -22,8 +22,8 @@ from oarlock.typed import failed_timers
 HEAD = """\
 # Python API reference
 
-This page is generated from the docstrings. For an introduction, see [Use the Python client](../guides/python-client.md)
-and [Write a state machine](../guides/state-machines.md)."""
+This page is generated from the docstrings. For an introduction, see [Use the Python client](../use/python.md)
+and [Write a state machine](../machines/write.md)."""
 
 # Each section has a title, an introduction and the objects that it documents.
 SECTIONS: tuple[tuple[str, str, tuple[Any, ...]], ...] = (
@@ -59,7 +59,7 @@ SECTIONS: tuple[tuple[str, str, tuple[Any, ...]], ...] = (
     (
         "State machines",
         "Import these names from `oarlock.typed`. All except `Context` are also available from `oarlock`. The"
-        " annotation `oarlock.Removed` [removes a field](../guides/state-machine-upgrades.md#remove-a-field).",
+        " annotation `oarlock.Removed` [removes a field](../machines/upgrade.md#remove-a-field).",
         (typed.Machine, typed.Table, typed.Value, typed.Index, typed.Page, typed.command, typed.query, typed.Context),
     ),
     (

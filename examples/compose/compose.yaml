@@ -1,4 +1,4 @@
-# Runs three members on one host. docs/guides/docker-compose.md explains how to build the image and create the token.
+# Runs three members on one host. docs/run/hosts.md explains how to build the image and create the token.
 #
 #   docker compose up --detach          # Start the members.
 #   docker compose run --rm bootstrap   # Create the cluster. Run this command only once.

@@ -6,4 +6,4 @@ metadata:
 spec:
   replicas: 3
   storage:
-    size: 1Gi # enough for about 170 MB of data; see docs/guides/disk-space.md
+    size: 1Gi # enough for about 170 MB of data; see docs/run/sizing.md

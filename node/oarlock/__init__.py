@@ -1,4 +1,4 @@
-"""Oarlock is a Raft consensus service, and a library that replicates a Python class (docs/guides/state-machines.md).
+"""Oarlock is a Raft consensus service, and a library that replicates a Python class (docs/machines/write.md).
 
 The public names are imported on first use, so `import oarlock` alone does not load the server.
 """

@@ -223,7 +223,7 @@ def parse_denials(errors: str) -> dict[str, str]:
 
 
 def missing_permission(denied: Mapping[str, str]) -> CommandError:
-    text = f"{'; '.join(denied.values())}: see docs/guides/kubectl-plugin.md for the required permissions"
+    text = f"{'; '.join(denied.values())}: see docs/run/kubernetes-tasks.md#grant-permissions-for-the-plugin"
     return CommandError(text, reason="forbidden")
 
 

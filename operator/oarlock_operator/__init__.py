@@ -3,7 +3,8 @@
 `manager` runs one loop for each RaftCluster, and `Reconciler` in `controller` performs each reconcile. A reconcile
 reads an `ObservedState` (`state`), interprets it (`diagnosis`), chooses the writes (`planner` and `resources`),
 performs them, and reports the result (`status`). `backups` has separate loops. The operator reaches Kubernetes through
-`k8s`, and the members' admin API through `MemberClient`. docs/architecture.md follows a reconcile through the code.
+`k8s`, and the members' admin API through `MemberClient`. docs/development/architecture.md follows a reconcile
+through the code.
 
 Invariants:
 * The packages `api`, `state`, `resources`, `diagnosis`, `planner` and `status` do no I/O.

@@ -120,7 +120,7 @@ class Scenario:
         return found if self.replaced is None else [part for one in found for part in _split(one, self.replaced)]
 
     def labels(self, number: int) -> dict[str, str]:
-        """Of a target, as docs/guides/monitoring.md has it."""
+        """Of a target, as docs/run/monitor.md has it."""
         at = {"job": "db", "instance": f"10.0.0.{number}:2381"}
         return {**at, "job": "oarlock", "namespace": "shop", "pod": f"db-{number}"} if self.kubernetes else at
 

@@ -86,7 +86,7 @@ class ExistingKubernetes(Kubernetes):
         if others := sorted({item["metadata"]["namespace"] for item in items} - {self.namespace}):
             raise Refused(
                 f"Oarlock stays installed, because somebody created its resources in {', '.join(others)} during the "
-                "run. To remove it, follow docs/guides/helm.md."
+                "run. To remove it, follow docs/run/kubernetes.md#uninstall."
             )
         if items:
             self.kubectl("delete", ",".join(served), "--all", "-n", self.namespace, "--timeout=120s")

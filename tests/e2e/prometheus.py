@@ -81,7 +81,7 @@ def scraping(
     """Prometheus, scraping each job's targets (name -> host:port) every second.
 
     They carry the labels that a scrape of pods gives, `pod` and `namespace` ("default" for a job that is not in
-    `namespaces`), and `member`; the labels that a target itself gives win, as docs/guides/monitoring.md
+    `namespaces`), and `member`; the labels that a target itself gives win, as docs/run/monitor.md
     asks for. The files of `rules` are evaluated every second, too.
     """
     configuration = {

@@ -46,7 +46,7 @@ def plan() -> None:
             check_requirement()
     except CannotRun as why:
         raise CannotRun(
-            f"{why}\ndocs/getting-started/kubernetes.md describes an alternative that uses Docker"
+            f"{why}\ndocs/run/kubernetes.md#use-a-local-kubernetes describes an alternative that uses Docker"
         ) from None
     missing = host_capabilities.missing_packages(PACKAGES)
     print("This runs a Kubernetes of three nodes on this machine, with Oarlock's operator in it, until Ctrl-C.")

@@ -1,4 +1,4 @@
-"""Runs three Oarlock members on node 0 as the store of Kubernetes, as docs/guides/kubernetes-store.md describes.
+"""Runs three Oarlock members on node 0 as the store of Kubernetes, as docs/etcd/clients.md describes.
 
 The members run from this checkout. They listen on loopback addresses in the node's own network namespace, use TLS on
 their client and peer ports, and require a client certificate.

@@ -1,5 +1,5 @@
 # A production cluster with TLS, authentication, users, backups, monitoring and a NetworkPolicy.
-# Copy this file and adapt it as docs/guides/production.md describes. Then run:
+# Copy this file and adapt it as docs/run/kubernetes.md describes. Then run:
 #
 #   helm install db charts/oarlock-cluster -n shop --create-namespace -f production.yaml --wait
 

@@ -1,4 +1,4 @@
-// A worker that uses Oarlock through jetcd. See docs/guides/etcd-applications.md.
+// A worker that uses Oarlock through jetcd. See docs/etcd/clients.md#connect-with-jetcd.
 //
 // The worker holds a lock until it receives a message, and then leads an election until it receives another message.
 import static io.etcd.jetcd.common.exception.EtcdExceptionFactory.toEtcdException;

@@ -1,4 +1,4 @@
-// A worker that uses Oarlock through the npm package etcd3. See docs/guides/etcd-applications.md.
+// A worker that uses Oarlock through the npm package etcd3. See docs/etcd/clients.md#java-and-nodejs.
 //
 // The worker holds a lock until it receives a message, and then leads an election until it receives another message.
 import { on } from "node:events";

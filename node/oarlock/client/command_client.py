@@ -2,7 +2,7 @@
 
 `CommandClient` is a `Client`, and its inherited methods retry until their timeout. Its own methods `read` and `write`
 retry as described below. The commands `get`, `put`, `delete`, `list` and `token` follow the rules below (see
-docs/guides/command-line.md):
+docs/use/command-line.md):
 
 * A failed write is retried on the next member in only three cases: it was never sent, it is safe to repeat (it is
   idempotent or has an idempotency key), or it was certainly not applied. See safety rule 8 (write outcomes).

@@ -35,16 +35,18 @@ CLIENT_ERRORS: Final = (
         "The revision does not exist yet. For a read, the field `current_revision` contains the latest revision.",
     ),
     ErrorCode(400, "malformed_request", "The request is not valid HTTP."),
-    ErrorCode(400, "tls_required", "The port accepts only [TLS](../guides/tls.md)."),
+    ErrorCode(400, "tls_required", "The port accepts only [TLS](../run/security.md#tls)."),
     ErrorCode(401, "unauthenticated", "The token is missing, unknown, expired or revoked."),
     ErrorCode(
-        403, "certificate_required", "The member requires a [client certificate](../guides/client-certificates.md)."
+        403,
+        "certificate_required",
+        "The member requires a [client certificate](../run/security.md#client-certificates).",
     ),
-    ErrorCode(403, "forbidden", "The token lacks a [permission](../guides/authentication.md)."),
+    ErrorCode(403, "forbidden", "The token lacks a [permission](../run/security.md#permissions)."),
     ErrorCode(
         403,
         "foreign_origin",
-        "A web page of [another site](../concepts/security.md#browsers) may have sent the request.",
+        "A web page of [another site](../run/security.md#browsers) may have sent the request.",
     ),
     ErrorCode(404, "key_not_found", "The key does not exist."),
     ErrorCode(404, "lease_not_found", "The lease has expired, was revoked, or never existed."),
@@ -80,7 +82,7 @@ CLIENT_ERRORS: Final = (
     ),
     ErrorCode(409, "token_exists", "A token with this name already exists."),
     ErrorCode(409, "access_rights_off", "Tokens cannot be managed on this port while authentication is disabled."),
-    ErrorCode(409, "rejected", "A [custom state machine](../guides/state-machines.md) rejected the call."),
+    ErrorCode(409, "rejected", "A [custom state machine](../machines/write.md) rejected the call."),
     ErrorCode(409, "not_yet", "A command raised `NotYet`, and did not succeed within `wait_seconds`."),
     ErrorCode(409, "unique_violation", "A command would give two rows the same key in a unique index."),
     ErrorCode(409, "invalid_page", "The cursor or the limit for a page of an index is not valid."),
@@ -128,8 +130,8 @@ CLIENT_ERRORS: Final = (
     ErrorCode(
         503,
         "state_damaged",
-        "The request needs data that is [damaged](../guides/damaged-state.md) on this member, or the member is"
-        " repairing its state.",
+        "The request needs data that is [damaged](../run/recover.md#repair-a-damaged-state) on this member, or the"
+        " member is repairing its state.",
     ),
     ErrorCode(503, "corrupt", "The member's data is damaged or has diverged."),
     ErrorCode(
@@ -139,7 +141,11 @@ CLIENT_ERRORS: Final = (
         " state machine.",
     ),
     ErrorCode(503, "frozen", "The member is frozen for a quorum recovery."),
-    ErrorCode(503, "copied", "The member runs on a [copy](../concepts/cluster-copies.md) of another member's data."),
+    ErrorCode(
+        503,
+        "copied",
+        "The member runs on a [copy](../run/recover.md#restore-or-copy-volumes) of another member's data.",
+    ),
     ErrorCode(503, "too_many_connections", "The port is at its connection limit, and has no idle connection to close."),
     ErrorCode(
         503,

@@ -4,7 +4,7 @@ A member reads its files with `read_pem`, and passes their content to `build_cre
 `client_context`. When the files change, new contexts are built, and established connections are not affected. `ca`
 issues certificates, and `checks` finds the reasons why a certificate would be rejected. These two modules are not
 imported here, because they load `cryptography`, which would slow down the start of every command. For the user's view,
-see docs/guides/tls.md.
+see docs/run/security.md#tls.
 
 Invariants:
 * An incomplete or damaged PEM block raises `TlsError` and is never skipped, because the file may be half written.

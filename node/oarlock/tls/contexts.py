@@ -1,5 +1,5 @@
 """Builds TLS contexts from certificate files, and reads the names and expiry dates of certificates
-(docs/guides/tls.md).
+(docs/run/security.md#tls).
 
 Invariants:
 

@@ -29,7 +29,7 @@ class Machine:
 
     version: ClassVar[int] = 1
     """The version of the class. Increase it whenever a table, a value, an index or the signature of a command changes;
-    see docs/guides/state-machine-upgrades.md."""
+    see docs/machines/upgrade.md."""
 
     context: Context
     """The time, the sequence number and the timers of the current command or query."""

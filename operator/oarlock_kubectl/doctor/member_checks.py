@@ -50,14 +50,12 @@ def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
             what,
             why,
             (format_kubectl(observed, status_command),),
-            "docs/guides/kubectl-plugin.md#permissions",
+            "docs/run/kubernetes-tasks.md#grant-permissions-for-the-plugin",
         )
     backups = format_kubectl(observed, "get raftbackups --sort-by=.metadata.creationTimestamp")
     if has_only_corrupt_data(observed.statuses.values(), max(len(observed.pods), len(voters))):
         why = ". ".join(f"{pod}: {status.reason or status.state.value}" for pod, status in observed.statuses.items())
-        yield Finding(
-            "DataLost", ONLY_CORRUPT_DATA, why, (backups,), "docs/guides/damaged-state.md#if-a-member-is-corrupt"
-        )
+        yield Finding("DataLost", ONLY_CORRUPT_DATA, why, (backups,), "docs/run/recover.md#if-a-member-is-corrupt")
         return
     if not voters or (not observed.statuses and ready):
         return
@@ -75,7 +73,7 @@ def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
             f"All data is lost, because every voter ({len(voters)} in total) has lost its disk.",
             evidence,
             (backups,),
-            "docs/guides/backup-and-restore.md#restore-a-backup",
+            "docs/run/recover.md#restore-a-backup",
         )
         return
     if is_quorum_lost(voters, lost):
@@ -84,7 +82,7 @@ def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
             f"The quorum is lost, because {len(lost)} of {len(voters)} voters have lost their disks.",
             evidence,
             (format_kubectl_raft(observed, "recover"),),
-            "docs/guides/manage-clusters.md#recover-a-lost-quorum",
+            "docs/run/recover.md#recover-a-lost-quorum",
         )
         return
     pods = [names.member_name(voter) for voter in absent]
@@ -266,7 +264,7 @@ def check_copied(observed: ObservedCluster) -> Iterator[Finding]:
             what,
             condition.message,
             (format_kubectl_raft(observed, "detach"),),
-            "docs/guides/velero.md#copy-a-namespace",
+            "docs/run/recover.md#copy-a-namespace",
         )
 
 
@@ -274,7 +272,7 @@ def check_restored(observed: ObservedCluster) -> Iterator[Finding]:
     condition = observed.condition("Degraded")
     if condition is not None and condition.reason == "VolumesRestored":
         what = f"{observed.name} is running on restored volumes."
-        section = "docs/guides/velero.md#restore-a-namespace"
+        section = "docs/run/recover.md#restore-a-namespace-with-velero"
         yield Finding("VolumesRestored", what, condition.message, (format_kubectl_raft(observed, "recover"),), section)
 
 

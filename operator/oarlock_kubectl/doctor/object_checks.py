@@ -145,7 +145,7 @@ def check_claims(observed: ObservedCluster) -> Iterator[Finding]:
                 f"{user}Remaining finalizers: {holders}. The operator replaces the member once the other members can "
                 "continue without it.",
                 (format_kubectl(observed, f"describe pvc {name}"),),
-                "docs/guides/troubleshooting.md#lost-disks-and-volumes",
+                "docs/runbook.md#lost-disks-and-volumes",
             )
         elif phase == "Lost" or (phase == "Pending" and not _waits_for_its_pod(observed, claim)):
             why = (
@@ -159,7 +159,7 @@ def check_claims(observed: ObservedCluster) -> Iterator[Finding]:
                 f"The PVC {name} has no volume.",
                 f"{why}.",
                 (inspect_command,),
-                "docs/guides/troubleshooting.md#lost-disks-and-volumes",
+                "docs/runbook.md#lost-disks-and-volumes",
             )
 
 
@@ -236,5 +236,5 @@ def check_clocks(observed: ObservedCluster) -> Iterator[Finding]:
             "Elections and leases do not depend on synchronized clocks, but certificates, expiring tokens and log "
             "timestamps do.",
             (f"kubectl debug node/{first} -it --image=busybox -- date -u",),
-            "docs/guides/troubleshooting.md#clock-skew",
+            "docs/runbook.md#clocks",
         )

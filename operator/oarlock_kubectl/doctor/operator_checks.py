@@ -96,7 +96,7 @@ def check_definition(observed: ObservedCluster) -> Iterator[Finding]:
             "Kubernetes drops any field that the older CRD does not define. This affects both the objects that you "
             "apply and the status that the operator writes.",
             (_format_upgrade_command(newest),),
-            "docs/guides/helm.md#upgrade",
+            "docs/run/upgrade.md#upgrade-on-kubernetes",
         )
 
 
@@ -125,7 +125,7 @@ def check_pause(observed: ObservedCluster) -> Iterator[Finding]:
             f"The cluster has been paused since {since:%Y-%m-%d %H:%M} UTC.",
             "The operator does not change or repair the cluster until it is resumed.",
             (format_kubectl_raft(observed, "resume"),),
-            "docs/guides/manage-clusters.md#pause-the-operator",
+            "docs/run/kubernetes-tasks.md#pause-the-operator",
         )
 
 

@@ -138,7 +138,7 @@ class Snapshots(Model):
 
 
 class ClientCa(Model):
-    """A reference to the CAs that sign client certificates (docs/guides/client-certificates.md)."""
+    """A reference to the CAs that sign client certificates (docs/run/security.md)."""
 
     secret_name: Annotated[
         str | None,
@@ -214,7 +214,7 @@ class Tls(Model):
 
 
 class Auth(Model):
-    """The authentication settings of the client port (docs/guides/authentication.md)."""
+    """The authentication settings of the client port (docs/run/security.md)."""
 
     enabled: bool = Field(
         default=True,

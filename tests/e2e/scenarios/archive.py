@@ -1,4 +1,4 @@
-"""Follows docs/guides/continuous-backup-kubernetes.md, with an S3 server on the bridge of the tests' Kubernetes."""
+"""Follows docs/run/backup.md, with an S3 server on the bridge of the tests' Kubernetes."""
 
 from __future__ import annotations
 

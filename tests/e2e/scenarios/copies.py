@@ -1,4 +1,4 @@
-"""A namespace is copied or restored with its volumes and Secrets, as docs/guides/velero.md describes it."""
+"""A namespace is copied or restored with its volumes and Secrets, as docs/run/recover.md describes it."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Runs the applications of docs/guides/etcd-applications.md. No file is named test_*.py, so CI runs none of them."""
+"""Runs the applications of docs/etcd/clients.md. No file is named test_*.py, so CI runs none of them."""

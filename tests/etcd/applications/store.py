@@ -71,7 +71,7 @@ class Store:
         await until(f"{prefix} has {count} keys", reached)
 
     async def import_from_etcd(self) -> None:
-        """Creates the cluster from the file etcd.snapshot, as in docs/guides/migrate-from-etcd.md."""
+        """Creates the cluster from the file etcd.snapshot, as in docs/etcd/migrate.md."""
         peers = ",".join(self.cluster.add(name).peer_url for name in NAMES)
         for name in NAMES:
             await self.cluster.answering(name)

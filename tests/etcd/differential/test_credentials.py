@@ -1,6 +1,6 @@
 """Changes a user's credentials under open streams and waiting calls, in a real etcd and in Oarlock.
 
-Each change must have the same effects on both, except for those that docs/reference/etcd-compatibility.md lists.
+Each change must have the same effects on both, except for those that docs/reference/etcd.md lists.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Sends the same random permission changes and requests to a real etcd and to Oarlock, and compares the verdicts.
 
-The requests avoid the differences that docs/reference/etcd-compatibility.md lists for users: no two grants start at the
+The requests avoid the differences that docs/reference/etcd.md lists for users: no two grants start at the
 same key, only root attaches keys to leases, and every watched range has an end.
 """
 

@@ -1,4 +1,4 @@
-"""Moves the data of a real etcd into a new cluster with the commands of docs/guides/migrate-from-etcd.md."""
+"""Moves the data of a real etcd into a new cluster with the commands of docs/etcd/migrate.md."""
 
 from __future__ import annotations
 

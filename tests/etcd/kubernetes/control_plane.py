@@ -53,7 +53,7 @@ class OarlockStore:
 
 @contextlib.asynccontextmanager
 async def oarlock_store(root: Path, *options: str, keeps_all_revisions: bool = True) -> AsyncIterator[OarlockStore]:
-    """Runs an empty store as docs/guides/kubernetes-store.md describes it, with these further options of `serve`."""
+    """Runs an empty store as docs/etcd/clients.md describes it, with these further options of `serve`."""
     directory = root / "oarlock"
     directory.mkdir(parents=True)
     own = new_ca(directory / "members").issue("member", ["127.0.0.1"])

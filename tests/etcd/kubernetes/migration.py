@@ -1,4 +1,4 @@
-"""Moves the three-node cluster from etcd to Oarlock and back while Pods run, as docs/guides/kubernetes-store.md says.
+"""Moves the three-node cluster from etcd to Oarlock and back while Pods run, as docs/etcd/migrate.md says.
 
 Each move must keep every key with its revision, and must not restart a container. The controllers and kubelets keep
 running, and must act on new objects afterward.

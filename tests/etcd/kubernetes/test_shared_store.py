@@ -1,4 +1,4 @@
-"""Runs two Kubernetes clusters on one store, as docs/guides/kubernetes-store.md describes it. One of them floods it."""
+"""Runs two Kubernetes clusters on one store, as docs/etcd/clients.md describes it. One of them floods it."""
 
 import asyncio
 import contextlib

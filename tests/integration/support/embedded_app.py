@@ -1,4 +1,4 @@
-"""A program that embeds a member, as docs/guides/state-machines.md shows it: what uvicorn runs in
+"""A program that embeds a member, as docs/machines/embed.md shows it: what uvicorn runs in
 machines/test_embedded.py."""
 
 import asyncio

@@ -115,5 +115,5 @@ def unescaped(text: str) -> str:
 
 
 def bytes_of_field(field: str) -> bytes:
-    """Reads a field of `list` or `watch` as docs/guides/command-line.md describes it."""
+    """Reads a field of `list` or `watch` as docs/use/command-line.md describes it."""
     return base64.b64decode(field[7:]) if field.startswith("base64:") else unescaped(field).encode()

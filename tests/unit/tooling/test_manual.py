@@ -1,76 +1,111 @@
-"""The manual's navigation is complete, and every link from a message or from the repository's own pages resolves.
-
-`make check` builds the site strictly, which checks the links between the pages of the manual.
-"""
+"""The manual's index is complete, and every link resolves, including those in the programs of earlier releases."""
 
 from __future__ import annotations
 
+import functools
+import os
 import re
 import tomllib
 from collections.abc import Iterator
-from typing import Any
+from pathlib import Path
 
 import pytest
 from tests.support import manual
-from tools import python_reference
+from tests.support.manual import DOCS
+from tools import docs_site, python_reference, redirects
 
-ROOT = manual.DOCS.parent
-RELEASED_LINKS = (  # The alerts' links are checked in tests/charts/test_alerts.py.
-    *("access.md", "backup.md#restore", "helm.md#upgrade", "kubectl.md#rights", "machines.md", "tls.md"),
-    *("operations.md#lost-quorum", "operations.md#pause", "velero.md#duplicates", "velero.md#copy-a-namespace"),
-    *("velero.md#restore-a-namespace", "runbook.md#available", "runbook.md#progressing", "runbook.md#degraded"),
-    *("runbook.md#raftbackup", "runbook.md#raftusers", "runbook.md#clocks", "runbook.md#log-events"),
-    *("runbook.md#lost-disks-and-volumes", "runbook.md#states-that-differ"),
-    *("guides/playground.md", "guides/console-overview.md#use-the-terminal"),
-)
+ROOT = DOCS.parent
+DIRECTORIES = ("benchmarks", "charts", "docs", "examples", "manifests", "node", "operator", "tests", "tools", ".github")
+SOURCES = (".py", ".js", ".yaml", ".yml", ".json", ".txt", ".tpl", ".toml", ".java", ".go", ".md")
+REDIRECTS = redirects.load()
+MOVED = {DOCS / redirect.page for redirect in REDIRECTS}
 
 
-def resolves(link: str) -> bool:
-    """Returns whether a page below docs/ exists, and has a heading for the link's anchor."""
+@functools.cache
+def files() -> list[Path]:
+    """Returns the repository's sources and pages, except for the stubs."""
+    found = [ROOT / "Makefile", *ROOT.glob("*.*")]
+    for directory in DIRECTORIES:
+        for parent, children, names in os.walk(ROOT / directory):
+            children[:] = [child for child in children if child != "node_modules"]
+            found += [Path(parent, name) for name in names]
+    return [file for file in found if file.name.endswith(("Makefile", *SOURCES)) and file not in MOVED]
+
+
+def prose(file: Path) -> str:
+    return re.sub(r"^ *```.*?^ *```$", "", file.read_text(), flags=re.MULTILINE | re.DOTALL)
+
+
+@functools.cache
+def anchors(file: Path) -> set[str]:
+    """Returns the anchors that GitHub gives to a page."""
+    text = prose(file)
+    found = set(re.findall(r'<a id="([^"]+)"', text))
+    for heading in re.findall(r"^#+ (.*)", text, re.MULTILINE):
+        anchor = re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-")
+        found.add(next(name for n in range(1000) if (name := f"{anchor}-{n}" if n else anchor) not in found))
+    return found
+
+
+def resolves(link: str, base: Path = DOCS) -> bool:
     name, _, anchor = link.partition("#")
-    if not (manual.DOCS / name).is_file():
-        return False
-    headings = re.findall(r"^#+ (.*)", manual.page(name), re.MULTILINE)
-    return not anchor or anchor in {re.sub(r"[^\w -]", "", one).lower().replace(" ", "-") for one in headings}
+    file = (base / name).resolve()
+    return file.exists() and (not anchor or anchor in anchors(file))
 
 
-def pages_in(navigation: Any) -> Iterator[str]:
-    if isinstance(navigation, str):
-        yield navigation
-    else:
-        for entry in navigation.values() if isinstance(navigation, dict) else navigation:
-            yield from pages_in(entry)
+def is_current(link: str, base: Path = DOCS) -> bool:
+    """Returns whether a link resolves without a stub."""
+    return (base / link.partition("#")[0]).resolve() not in MOVED and resolves(link, base)
 
 
-def test_missing_page_or_anchor_does_not_resolve() -> None:
+def links_in(file: Path) -> Iterator[str]:
+    """Yields the relative links of a Markdown file."""
+    for link in re.findall(r"\]\(([^)\s]+)\)", re.sub(r"`[^`\n]*`", "", prose(file))):
+        if not re.match(r"\w+:", link):
+            yield file.name + link if link.startswith("#") else link
+
+
+def test_missing_page_or_anchor_does_not_resolve_and_a_stub_is_not_current() -> None:
     assert not resolves("missing.md")
     assert not resolves("runbook.md#missing")
+    assert resolves("backup.md#restore")
+    assert not is_current("backup.md#restore")
 
 
-def test_links_in_the_messages_of_released_versions_resolve() -> None:
-    assert [link for link in RELEASED_LINKS if not resolves(link)] == []
+def test_links_of_all_markdown_files_are_current() -> None:
+    links = [(file, link) for file in files() if file.suffix == ".md" for link in links_in(file)]
+    assert {ROOT / "README.md", DOCS / "development/safety-rules.md"} <= set(files())
+    assert len(links) > 300
+    assert [f"{file.relative_to(ROOT)}: {link}" for file, link in links if not is_current(link, file.parent)] == []
 
 
-def test_links_from_the_sources_and_the_top_level_pages_resolve() -> None:
-    patterns = (
-        "*.md",
-        "node/**/*.py",
-        "operator/**/*.py",
-        "charts/**/*.yaml",
-        "charts/**/*.txt",
-        "manifests/**/*.yaml",
-    )
-    files = [file for pattern in patterns for file in ROOT.glob(pattern)]
-    links = {link for file in files for link in re.findall(r"docs/([\w/-]+\.md(?:#[\w-]+)?)", file.read_text())}
-    assert len(links) > 30
-    assert [link for link in sorted(links) if not resolves(link)] == []
+def test_pages_that_the_sources_name_are_current() -> None:
+    pattern = r"(?:(?<![\w-])|(?<=\\n))(?<!\w/)docs/([\w/-]+\.md(?:#[\w-]+)?)"
+    links = {(file, link) for file in files() for link in re.findall(pattern, file.read_text(errors="replace"))}
+    assert len(links) > 50
+    assert sorted(f"{file.relative_to(ROOT)}: {link}" for file, link in links if not is_current(link)) == []
 
 
-def test_every_page_is_in_the_navigation_and_in_the_index() -> None:
-    pages = {str(file.relative_to(manual.DOCS)) for file in manual.DOCS.rglob("*.md")}
-    pages = {name for name in pages if "# This page has moved" not in manual.page(name)}
-    assert set(pages_in(tomllib.loads((ROOT / "zensical.toml").read_text())["project"]["nav"])) == pages
-    assert set(re.findall(r"\]\(([\w/-]+\.md)", manual.page("README.md"))) == pages - {"README.md"}
+def test_redirects_lead_from_removed_pages_to_current_pages() -> None:
+    targets = [target for redirect in REDIRECTS for target in (redirect.target, *redirect.anchors.values())]
+    assert [target for target in targets if not is_current(target)] == []
+    assert [one.page for one in REDIRECTS if (DOCS / one.page).exists() != one.has_stub] == []
+
+
+def test_links_in_the_programs_of_earlier_releases_resolve() -> None:
+    table = tomllib.loads((DOCS / "redirects.toml").read_text())
+    assert [link for link in (*table["kept"], *table["stubs"]) if not resolves(link)] == []
+
+
+def test_redirect_of_the_site_is_relative_and_honors_anchors() -> None:
+    moved = redirects.Redirect("guides/old.md", "run/new.md", {"before": "faq.md#after"}, has_stub=False)
+    assert '{"#before": "../faq.html#after"}[location.hash] ?? "../run/new.html"' in redirects.html(moved)
+    assert "href" not in redirects.html(redirects.Redirect("old.md", "development/new.md", {}, has_stub=False))
+
+
+def test_every_page_of_the_site_is_in_the_navigation_once() -> None:
+    listed = [name for names in docs_site.navigation(manual.page("README.md")).values() for name in names]
+    assert sorted(listed) == sorted(docs_site.pages() - {"README.md"})
 
 
 def test_public_name_without_a_docstring_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:

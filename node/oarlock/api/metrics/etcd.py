@@ -1,7 +1,7 @@
 """Declares metrics under etcd's names, for `oarlock serve --etcd-metrics`.
 
 * A metric is exported only if Oarlock measures the same quantity as etcd, because a wrong value would be misleading.
-  An etcd alert never fires if it depends on a metric that is not exported. docs/guides/etcd-alerts.md lists those
+  An etcd alert never fires if it depends on a metric that is not exported. docs/reference/etcd.md lists those
   alerts.
 * The types, label names and label values are etcd's. The histograms keep Oarlock's buckets.
 """

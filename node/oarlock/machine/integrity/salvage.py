@@ -44,7 +44,7 @@ _PAGE_KEY_BYTES = 16
 
 
 class Loss(StrEnum):
-    """The kinds of lines in the report of a salvage. docs/guides/damaged-state.md explains them."""
+    """The kinds of lines in the report of a salvage. docs/run/recover.md explains them."""
 
     KEY = "key"
     ROW = "row"

@@ -1,4 +1,4 @@
-/** Describes the response of `GET /v1/overview`. See docs/reference/overview-api.md. */
+/** Describes the response of `GET /v1/overview`. See docs/reference/http-api.md#cluster-health-and-load. */
 
 /** @typedef {"healthy" | "warning" | "critical"} Level */
 /** @typedef {"notice" | "warning" | "critical"} Severity */

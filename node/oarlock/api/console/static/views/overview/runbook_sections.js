@@ -7,17 +7,17 @@ export const SECTIONS = {
     {"paragraph": ["Too few voters are running and can reach each other, so writes and linearizable reads fail."]},
     {"code": "kubectl raft doctor NAME\nkubectl get pods -l oarlock.dev/cluster=NAME -o wide\noarlock member status"},
     {"paragraph": ["Bring back enough members, with their original disks, to form a majority. The cluster then resumes with all of its data."]},
-    {"list": [["If a Pod is ", {"code": "Pending"}, ", ", {"code": "kubectl describe pod"}, " gives the reason. If a process on a host has exited, read ", {"code": "journalctl -u oarlock"}, ", and then run ", {"code": "systemctl start oarlock"}, "."], ["If the members are running, allow port 2380 between them in your firewall or NetworkPolicy."], ["If all Pods have just restarted, wait for the cluster's DNS cache to expire, which usually takes 30 seconds."], ["If a majority of the disks is lost, ", {"strong": "do not delete anything that remains"}, ", and ", {"link": "recover the quorum", "target": "guides/manage-clusters.md#recover-a-lost-quorum"}, "."]]},
+    {"list": [["If a Pod is ", {"code": "Pending"}, ", ", {"code": "kubectl describe pod"}, " gives the reason. If a process on a host has exited, read ", {"code": "journalctl -u oarlock"}, ", and then run ", {"code": "systemctl start oarlock"}, "."], ["If the members are running, allow port 2380 between them in your firewall or NetworkPolicy."], ["If all Pods have just restarted, wait for the cluster's DNS cache to expire, which usually takes 30 seconds."], ["If a majority of the disks is lost, ", {"strong": "do not delete anything that remains"}, ", and ", {"link": "recover the quorum", "target": "run/recover.md#recover-a-lost-quorum"}, "."]]},
   ]},
   oarlockleaderchanges: {title: "OarlockLeaderChanges", blocks: [
     {"paragraph": ["Heartbeats arrive late, usually because of disk stalls, packet loss or too little CPU. Find out which members lose their leadership:"]},
     {"code": "kubectl logs -l oarlock.dev/cluster=NAME --prefix --since=30m --tail=-1 | grep -E 'leader_lost|leader_elected'\nkubectl top pod -l oarlock.dev/cluster=NAME\njournalctl -u oarlock --since=-30min | grep -E 'leader_lost|leader_elected'"},
-    {"list": [["If it is always the same member, its host is slow. Move its Pod with ", {"code": "kubectl cordon NODE"}, " and ", {"code": "kubectl delete pod NAME-1"}, ". On hosts, make a different member the leader with ", {"code": "oarlock member transfer ID"}, ", and then repair or replace the slow host."], ["If a member's CPU usage is near its limit, raise or remove the limit."], ["If round trips between members exceed 50 ms, ", {"link": "raise the election timeout", "target": "guides/tune-members.md"}, "."]]},
+    {"list": [["If it is always the same member, its host is slow. Move its Pod with ", {"code": "kubectl cordon NODE"}, " and ", {"code": "kubectl delete pod NAME-1"}, ". On hosts, make a different member the leader with ", {"code": "oarlock member transfer ID"}, ", and then repair or replace the slow host."], ["If a member's CPU usage is near its limit, raise or remove the limit."], ["If round trips between members exceed 50 ms, ", {"link": "raise the election timeout", "target": "run/sizing.md#tune-timeouts-and-connections"}, "."]]},
   ]},
   oarlockmemberdown: {title: "OarlockMemberDown", blocks: [
     {"paragraph": ["A member does not respond, or cannot participate. The cluster serves clients while a majority of the voters works. The node ID in the alert starts with the name of the member or its Pod."]},
     {"code": "kubectl describe pod NAME-1\nkubectl logs NAME-1 --previous\noarlock member status\njournalctl -u oarlock -n 50"},
-    {"list": [["If the process has exited, the end of its log gives the reason. If it ran out of memory, raise its memory limit, which is ", {"code": "spec.resources.limits.memory"}, " on Kubernetes."], ["If the member is ", {"code": "Corrupt"}, ", replace it only if another member is intact. Otherwise, keep its data, and ", {"link": "salvage it or restore a backup", "target": "guides/damaged-state.md#if-a-member-is-corrupt"}, "."], ["If the member is ", {"code": "Outdated"}, ", its data is intact, but a newer release wrote it. Run that release again."], ["If the member is ", {"code": "Isolated"}, ", allow port 2380 between the members. If its process hangs, restart it."], ["If the member is ", {"code": "Stale"}, ", or its host is permanently down, ", {"link": "replace it", "target": "runbook.md#lost-disks-and-volumes"}, "."]]},
+    {"list": [["If the process has exited, the end of its log gives the reason. If it ran out of memory, raise its memory limit, which is ", {"code": "spec.resources.limits.memory"}, " on Kubernetes."], ["If the member is ", {"code": "Corrupt"}, ", replace it only if another member is intact. Otherwise, keep its data, and ", {"link": "salvage it or restore a backup", "target": "run/recover.md#if-a-member-is-corrupt"}, "."], ["If the member is ", {"code": "Outdated"}, ", its data is intact, but a newer release wrote it. Run that release again."], ["If the member is ", {"code": "Isolated"}, ", allow port 2380 between the members. If its process hangs, restart it."], ["If the member is ", {"code": "Stale"}, ", or its host is permanently down, ", {"link": "replace it", "target": "runbook.md#lost-disks-and-volumes"}, "."]]},
   ]},
   oarlockquorumatrisk: {title: "OarlockQuorumAtRisk", blocks: [
     {"paragraph": ["One more failure would stop the cluster. ", {"strong": "Do not restart members, drain Nodes or start updates"}, " until the missing voters are back."]},
@@ -37,13 +37,13 @@ export const SECTIONS = {
   oarlockslowdisk: {title: "OarlockSlowDisk", blocks: [
     {"paragraph": ["A slow disk delays writes, and latency above one second also causes elections. A healthy disk completes the following 200 synchronous writes in less than 2 seconds."]},
     {"code": "kubectl exec NAME-1 -- sh -c 'dd if=/dev/zero of=/data/probe bs=4k count=200 oflag=dsync; rm /data/probe'\nsudo sh -c 'cd /var/lib/oarlock && dd if=/dev/zero of=probe bs=4k count=200 oflag=dsync && rm probe'\niostat -x 5"},
-    {"paragraph": ["Move other workloads off the disk, or move the member to a faster disk. On Kubernetes, ", {"link": "change the storage class", "target": "run/kubernetes-tasks.md#change-the-storage-class"}, ". On hosts, ", {"link": "replace the member", "target": "guides/run-without-kubernetes.md#replace-a-member"}, "."]},
+    {"paragraph": ["Move other workloads off the disk, or move the member to a faster disk. On Kubernetes, ", {"link": "change the storage class", "target": "run/kubernetes-tasks.md#change-the-storage-class"}, ". On hosts, ", {"link": "replace the member", "target": "run/hosts.md#replace-a-member"}, "."]},
   ]},
   oarlockdiskfillingup: {title: "OarlockDiskFillingUp", blocks: [
     {"paragraph": ["While half or more of the voters are low on space, the cluster rejects puts with status 507. It still serves reads and deletes, and loses no data. A custom state machine then serves only queries, and its timers wait."]},
     {"code": "kubectl exec NAME-1 -- du -sh /data/state /data/snapshots /data/wal\nsudo du -h -d 1 /var/lib/oarlock\noarlock usage"},
     {"paragraph": ["Do one of the following. The members continue automatically."]},
-    {"list": [["Enlarge the file system. On Kubernetes, run ", {"code": "kubectl patch raft/NAME --type=merge -p '{\"spec\": {\"storage\": {\"size\": \"20Gi\"}}}'"}, "."], ["Delete keys. Their space ", {"link": "becomes free after a compaction", "target": "guides/disk-space.md#when-a-disk-fills-up"}, "."], ["Delete files that do not belong to Oarlock. ", {"strong": "Never delete a member's files"}, ", except for ", {"link": "quarantined data", "target": "guides/disk-space.md#quarantined-data"}, "."]]},
+    {"list": [["Enlarge the file system. On Kubernetes, run ", {"code": "kubectl patch raft/NAME --type=merge -p '{\"spec\": {\"storage\": {\"size\": \"20Gi\"}}}'"}, "."], ["Delete keys. Their space ", {"link": "becomes free after a compaction", "target": "run/sizing.md#when-a-disk-fills-up"}, "."], ["Delete files that do not belong to Oarlock. ", {"strong": "Never delete a member's files"}, ", except for ", {"link": "quarantined data", "target": "run/sizing.md#quarantined-data"}, "."]]},
   ]},
   oarlocksnapshotfailing: {title: "OarlockSnapshotFailing", blocks: [
     {"paragraph": ["A member cannot take or download a snapshot. Backups can fail, new members cannot catch up, and the log can fill the disk. The field ", {"code": "why"}, " of the log event has the error:"]},
@@ -59,15 +59,15 @@ export const SECTIONS = {
   oarlockstatedamaged: {title: "OarlockStateDamaged", blocks: [
     {"paragraph": ["A member has found damage in its state file, which indicates a failing disk or faulty memory. ", {"strong": "Keep the member's data"}, ", because its log may be needed for a quorum."]},
     {"code": "kubectl logs NAME-1 --since=2h | grep state_\njournalctl -u oarlock --since=-2h | grep state_"},
-    {"list": [["With the severity ", {"code": "warning"}, ", the member repairs itself. Check its disk and memory, and move it to different hardware if the damage recurs."], ["With ", {"code": "critical"}, ", requests for the damaged data fail, and so do backups from this member. See ", {"link": "If no intact copy exists", "target": "guides/damaged-state.md#if-no-intact-copy-exists"}, "."], ["After ", {"code": "state_file_lost"}, ", ", {"strong": "do not kill the member"}, ", because it is ", {"link": "writing a new state file", "target": "run/recover.md#repair-a-damaged-state"}, "."]]},
+    {"list": [["With the severity ", {"code": "warning"}, ", the member repairs itself. Check its disk and memory, and move it to different hardware if the damage recurs."], ["With ", {"code": "critical"}, ", requests for the damaged data fail, and so do backups from this member. See ", {"link": "If no intact copy exists", "target": "run/recover.md#if-no-intact-copy-exists"}, "."], ["After ", {"code": "state_file_lost"}, ", ", {"strong": "do not kill the member"}, ", because it is ", {"link": "writing a new state file", "target": "run/recover.md#repair-a-damaged-state"}, "."]]},
   ]},
   oarlockrepairchangedresults: {title: "OarlockRepairChangedResults", blocks: [
     {"paragraph": ["A member has repaired its state, and the result differs from the state that clients saw. Acknowledged writes may have been undone."]},
     {"code": "kubectl logs NAME-1 | grep -E 'state_damaged|repair_changed_results|revision_jumped'\njournalctl -u oarlock | grep -E 'state_damaged|repair_changed_results|revision_jumped'"},
-    {"paragraph": ["Check the data of your applications, and the host's disk and memory. Then ", {"link": "clear the alarm", "target": "guides/damaged-state.md#if-a-repair-changes-results"}, " with ", {"code": "oarlock member clear-alarm"}, "."]},
+    {"paragraph": ["Check the data of your applications, and the host's disk and memory. Then ", {"link": "clear the alarm", "target": "run/recover.md#if-a-repair-changes-results"}, " with ", {"code": "oarlock member clear-alarm"}, "."]},
   ]},
   oarlocktimersfailed: {title: "OarlockTimersFailed", blocks: [
-    {"paragraph": ["The commands of some ", {"link": "timers", "target": "guides/timers.md#failed-timers"}, " raised an exception or timed out, so their work is not done. The tracebacks are in the leader's log. With authentication, ", {"code": "oarlock machine"}, " needs an administrator token."]},
+    {"paragraph": ["The commands of some ", {"link": "timers", "target": "machines/write.md#handle-failed-timers"}, " raised an exception or timed out, so their work is not done. The tracebacks are in the leader's log. With authentication, ", {"code": "oarlock machine"}, " needs an administrator token."]},
     {"code": "kubectl logs -l oarlock.dev/cluster=NAME --tail=-1 | grep timer_failed\noarlock machine timers failed"},
     {"paragraph": ["Correct the class or the data, and then run ", {"code": "oarlock machine timers retry --all"}, ". Use ", {"code": "oarlock machine timers discard ID"}, " only if a timer's work is not needed. Embedded members have ", {"code": "member.failed_timers"}, " instead."]},
   ]},
@@ -79,13 +79,13 @@ export const SECTIONS = {
   oarlockduplicatemember: {title: "OarlockDuplicateMember", blocks: [
     {"paragraph": ["A process runs on a copy of a member's data directory, and the members have rejected one of the two processes. The rejected process is ", {"code": "Isolated"}, " or ", {"code": "Copied"}, ". Find out whether it runs on the copy or on the original. The URL in the log event does not prove either, because an unchanged copy advertises the original's URL."]},
     {"code": "kubectl logs -l oarlock.dev/cluster=NAME --tail=-1 | grep member_duplicated\noarlock member status\njournalctl -u oarlock | grep member_duplicated"},
-    {"list": [["If the copy was rejected, stop it, or ", {"link": "detach it", "target": "guides/velero.md#copy-a-namespace"}, " as an independent cluster."], ["If the original was rejected, the copy took its place while it was down. ", {"strong": "Stop both processes and replace the member"}, ", because either data directory may lack some writes."]]},
+    {"list": [["If the copy was rejected, stop it, or ", {"link": "detach it", "target": "run/recover.md#copy-a-namespace"}, " as an independent cluster."], ["If the original was rejected, the copy took its place while it was down. ", {"strong": "Stop both processes and replace the member"}, ", because either data directory may lack some writes."]]},
     {"paragraph": ["The alert resolves five minutes after the last rejection."]},
   ]},
   oarlockcertificateexpires: {title: "OarlockCertificateExpires", blocks: [
     {"paragraph": ["Once a member's certificate has expired, neither clients nor other members can connect to that member."]},
     {"code": "kubectl get raft/NAME -o jsonpath='{.status.tls}'\nopenssl x509 -noout -enddate -in /etc/oarlock/member.pem"},
-    {"paragraph": [{"link": "Renew the certificate", "target": "guides/tls.md#renew-a-certificate"}, ". Members load it within seconds, or log the reason in ", {"code": "certificates_not_reloaded"}, "."]},
+    {"paragraph": [{"link": "Renew the certificate", "target": "run/security.md#renew-a-certificate"}, ". Members load it within seconds, or log the reason in ", {"code": "certificates_not_reloaded"}, "."]},
   ]},
   oarlockbackuptooold: {title: "OarlockBackupTooOld", blocks: [
     {"paragraph": ["A RaftBackupSchedule has not produced a backup on time. Read the condition ", {"code": "Succeeded"}, " of its newest RaftBackup:"]},
@@ -93,7 +93,7 @@ export const SECTIONS = {
     {"paragraph": ["Apply the remedy for the ", {"link": "condition's reason", "target": "reference/conditions.md#raftbackup"}, ". ", {"code": "kubectl raft backup NAME"}, " takes a backup now, but only the schedule's next successful backup resolves the alert."]},
   ]},
   oarlockarchivelag: {title: "OarlockArchiveLag", blocks: [
-    {"paragraph": ["The ", {"link": "archive", "target": "guides/continuous-backup.md"}, " lacks recent writes, which would be lost together with the members. A lag of ", {"code": "+Inf"}, " means that the archiver has no base, or cannot list its store."]},
+    {"paragraph": ["The ", {"link": "archive", "target": "run/backup.md#archive-every-write"}, " lacks recent writes, which would be lost together with the members. A lag of ", {"code": "+Inf"}, " means that the archiver has no base, or cannot list its store."]},
     {"code": "kubectl logs deploy/NAME-archiver | grep archive_problem\ncurl http://ARCHIVER:2382/status"},
     {"paragraph": ["Apply the remedy for the ", {"link": "reported problem", "target": "reference/conditions.md#archiving"}, ". ", {"strong": "Avoid restarting the archiver while its store is down"}, ", because a restart discards the entries that wait for their upload."]},
   ]},
@@ -115,15 +115,15 @@ export const SECTIONS = {
   oarlockmigrationfailed: {title: "OarlockMigrationFailed", blocks: [
     {"paragraph": ["The leader cannot activate a new version of the custom state machine. The data is unchanged, but commands that need the new version fail with status 503. The traceback is in the leader's log."]},
     {"code": "kubectl logs -l oarlock.dev/cluster=NAME --since=10m --tail=-1 | grep migration_failed\njournalctl -u oarlock --since=-10min | grep migration_failed"},
-    {"paragraph": ["Deploy the previous class, which is safe because the new version was never active. Or correct the migration, ", {"link": "check it against a backup", "target": "guides/state-machine-upgrades.md#check-a-release-against-a-backup"}, ", and deploy it."]},
+    {"paragraph": ["Deploy the previous class, which is safe because the new version was never active. Or correct the migration, ", {"link": "check it against a backup", "target": "machines/upgrade.md#check-a-release-against-a-backup"}, ", and deploy it."]},
   ]},
   oarlocktablesrestricted: {title: "OarlockTablesRestricted", blocks: [
     {"paragraph": ["The leader runs a class version that is not active yet, and cannot maintain an index of the active version. Commands that write to the indexed table may fail with status 503. The status names the tables and the cause."]},
     {"code": "kubectl raft status NAME\noarlock member status"},
-    {"paragraph": ["Finish the rollout and remove any ", {"link": "hold", "target": "guides/state-machine-upgrades.md#hold-the-activation"}, ", or return to the previous class. You can also transfer leadership to a member that still runs the active version."]},
+    {"paragraph": ["Finish the rollout and remove any ", {"link": "hold", "target": "machines/upgrade.md#hold-the-activation"}, ", or return to the previous class. You can also transfer leadership to a member that still runs the active version."]},
   ]},
   oarlockactivationheld: {title: "OarlockActivationHeld", blocks: [
-    {"paragraph": ["A member ", {"link": "holds back", "target": "guides/state-machine-upgrades.md#hold-the-activation"}, " a new version of the custom state machine, so calls that need that version fail with status 503."]},
+    {"paragraph": ["A member ", {"link": "holds back", "target": "machines/upgrade.md#hold-the-activation"}, " a new version of the custom state machine, so calls that need that version fail with status 503."]},
     {"code": "kubectl raft status NAME\noarlock member status"},
     {"paragraph": ["To activate the version, ", {"strong": "which cannot be undone"}, ", remove ", {"code": "spec.holdClassVersion"}, " or ", {"code": "--hold-class-version"}, ". To abandon it, deploy the previous class. To continue the trial, silence the alert."]},
   ]},
@@ -140,6 +140,6 @@ export const SECTIONS = {
   oarlockoperatorblind: {title: "OarlockOperatorBlind", blocks: [
     {"paragraph": ["The members serve clients, but no operator replaces failed members, expands volumes or renews certificates."]},
     {"code": "kubectl -n oarlock-system describe pods\nkubectl -n oarlock-system logs -l app.kubernetes.io/name=oarlock-operator --since=10m --tail=-1\nkubectl get raft -A"},
-    {"list": [["If the operator is missing or scaled to 0, ", {"link": "install it", "target": "guides/helm.md"}, " or scale it up."], ["If the operator manages only other namespaces, add the cluster's namespace to the chart value ", {"code": "watchNamespaces"}, "."], ["If its log shows that the API server rejects it, restore its RBAC roles with ", {"code": "helm upgrade"}, ", or with the ", {"code": "manifests/install.yaml"}, " of the installed release."], ["If the RaftCluster was deleted with ", {"code": "--cascade=orphan"}, ", apply it again. The operator adopts the running members."]]},
+    {"list": [["If the operator is missing or scaled to 0, ", {"link": "install it", "target": "run/kubernetes.md#install-the-operator"}, " or scale it up."], ["If the operator manages only other namespaces, add the cluster's namespace to the chart value ", {"code": "watchNamespaces"}, "."], ["If its log shows that the API server rejects it, restore its RBAC roles with ", {"code": "helm upgrade"}, ", or with the ", {"code": "manifests/install.yaml"}, " of the installed release."], ["If the RaftCluster was deleted with ", {"code": "--cascade=orphan"}, ", apply it again. The operator adopts the running members."]]},
   ]},
 };
