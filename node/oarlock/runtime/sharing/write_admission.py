@@ -28,9 +28,9 @@ from oarlock.runtime.sharing.usage import RequestUsage
 SECONDS_PER_STEP: Final = 20e-6
 SECONDS_PER_BYTE: Final = 3e-9
 RANGE_STEPS: Final = 32  # the estimate for deleting or comparing a range, whose size is unknown
-WINDOW_SECONDS: Final = 0.008
-"""The longest estimated wait of a write behind the admitted writes. It must hold several transactions of 128 puts, or
-replicating and applying them cannot overlap. A round trip is added, so that a slow disk or network stays busy."""
+WINDOW_SECONDS: Final = 0.003
+"""The longest estimated wait of a write behind the admitted writes. A larger window raises a quiet client's latency,
+but hardly a bulk writer's throughput. A round trip is added, so that a slow disk or network stays busy."""
 LONE_WINDOW_SECONDS: Final = 0.016  # Larger batches are cheaper, so this window applies while only one caller writes.
 SHARED_SECONDS: Final = 10.0  # how long the small window applies after a write of a different caller
 MAX_ROUND_TRIP_SECONDS: Final = 0.1

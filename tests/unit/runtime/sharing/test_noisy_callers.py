@@ -44,17 +44,6 @@ async def test_a_write_overtakes_the_backlog_of_another_connection(kv, caller):
     assert revisions == sorted(revisions)
 
 
-async def test_bulk_transactions_overlap_beside_another_caller_but_leave_it_a_short_wait(kv):
-    await kv.call("Put", account=kv.quiet, key=b"a")
-    kv.admission.free_seconds = 0  # The rest of the window for a lone caller has been used.
-    async with kv.node.driver.state.applier.paused():
-        calls = flood(kv, 10)
-        await asyncio.sleep(0)
-        admitted = 10 - len(kv.admission.waiting)
-    assert all([(await call.response()).succeeded for call in calls])
-    assert 2 <= admitted <= 3, "one is replicated while another is applied"
-
-
 async def test_writes_that_are_rejected_or_canceled_while_they_wait_are_never_applied(kv):
     before = kv.node.revision
     async with kv.node.driver.state.applier.paused():
