@@ -628,9 +628,9 @@ spec:
                 type: integer
               electionTimeoutMilliseconds:
                 description: Election timeout T in milliseconds. A follower starts
-                  an election if it receives nothing from the leader for a random
-                  time between T and 2T. If unset, the timeout is 1000. A change starts
-                  a rolling update.
+                  an election if it receives nothing from the leader for a time between
+                  T and 2T. If unset, the timeout is 1000. A change starts a rolling
+                  update.
                 format: int32
                 maximum: 10000
                 minimum: 300

@@ -102,8 +102,8 @@ holdClassVersion: null
 # or re-enabling the console starts a rolling update.
 console: null
 
-# Election timeout T in milliseconds. A follower starts an election if it receives nothing from the leader for a random
-# time between T and 2T. If unset, the timeout is 1000. A change starts a rolling update.
+# Election timeout T in milliseconds. A follower starts an election if it receives nothing from the leader for a time
+# between T and 2T. If unset, the timeout is 1000. A change starts a rolling update.
 electionTimeoutMilliseconds: null
 
 # Interval between the leader's heartbeats in milliseconds. It must be at most a third of the election timeout. If

@@ -279,8 +279,7 @@ spec:
                 minimum: 300
                 type: integer
                 description: Election timeout T in milliseconds. A follower starts an election if it receives nothing from
-                  the leader for a random time between T and 2T. If unset, the timeout is 1000. A change starts a rolling
-                  update.
+                  the leader for a time between T and 2T. If unset, the timeout is 1000. A change starts a rolling update.
                 format: int32
               heartbeatIntervalMilliseconds:
                 maximum: 1000

@@ -97,7 +97,7 @@ class NodeSettings:
         "--election-timeout-ms",
         Section.RAFT,
         "Election timeout T in milliseconds. A follower starts an election if it receives nothing from the leader for"
-        " a random time between T and 2T.",
+        " a time between T and 2T.",
         default=1.0,
         unit=Unit.MILLISECONDS,
         min=50,

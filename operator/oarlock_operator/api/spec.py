@@ -580,7 +580,7 @@ class Spec(Model):
             ge=300,
             le=10_000,
             description="Election timeout T in milliseconds. A follower starts an election if it receives nothing "
-            "from the leader for a random time between T and 2T. If unset, the timeout is 1000. A change starts a "
+            "from the leader for a time between T and 2T. If unset, the timeout is 1000. A change starts a "
             "rolling update.",
             json_schema_extra={"format": "int32"},
         ),
