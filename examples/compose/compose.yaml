@@ -5,7 +5,7 @@
 name: oarlock
 
 x-container: &container
-  image: localhost/oarlock/node:0.4.0
+  image: localhost/oarlock/node:0.5.0
   pull_policy: never
   secrets: [token]
 
