@@ -41,6 +41,11 @@ def configuration() -> str:
     return text.replace("[project]\n", f'[project]\nnav = ["{INDEX}"{entries}]\n')
 
 
+def _headings(file: Path) -> list[str]:
+    """Returns the anchors of a built page. A page that the site omits has none."""
+    return re.findall(r'<h[2-6] id="([^"]+)"', file.read_text()) if file.exists() else []
+
+
 def main() -> int:
     copy, site = BUILD / "manual", BUILD / "site"
     shutil.rmtree(copy, ignore_errors=True)
@@ -56,7 +61,7 @@ def main() -> int:
     for redirect in (*redirects.load(), *(redirects.Redirect(name, name, {}, has_stub=False) for name in omitted)):
         file = (site / redirect.page).with_suffix(".html")
         file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(redirects.html(redirect))
+        file.write_text(redirects.html(redirect, _headings((site / redirect.target_page).with_suffix(".html"))))
     return 0
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import posixpath
 import tomllib
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -20,6 +21,10 @@ class Redirect:
     target: str
     anchors: dict[str, str]  # the target of each old anchor
     has_stub: bool
+
+    @property
+    def target_page(self) -> str:
+        return self.target.partition("#")[0]
 
 
 def load() -> list[Redirect]:
@@ -48,8 +53,11 @@ def stub(redirect: Redirect) -> str:
     return "\n\n".join(parts) + "\n"
 
 
-def html(redirect: Redirect) -> str:
-    """Returns the site's page that sends a browser to the new place, or that names the file if the site omits it."""
+def html(redirect: Redirect, headings: Iterable[str] = ()) -> str:
+    """Returns the site's page that sends a browser to the new place, or that names the file if the site omits it.
+
+    `headings` are the anchors of the new page. A link to one of them keeps its anchor, unless the table has an entry.
+    """
 
     def url(target: str) -> str:
         return _relative(redirect, target).replace(".md", ".html")
@@ -58,7 +66,8 @@ def html(redirect: Redirect) -> str:
     if redirect.target.startswith(DEVELOPMENT):
         return f"{head}<p>This page is the file <code>docs/{redirect.target}</code> in the repository.</p>\n"
     default = url(redirect.target)
-    anchors = json.dumps({f"#{anchor}": url(target) for anchor, target in redirect.anchors.items()})
+    targets = {anchor: f"{redirect.target_page}#{anchor}" for anchor in headings} | redirect.anchors
+    anchors = json.dumps({f"#{anchor}": url(target) for anchor, target in targets.items()})
     return (
         f'{head}<script>location.replace({anchors}[location.hash] ?? "{default}");</script>\n'
         f'<noscript><meta http-equiv="refresh" content="0; url={default}"></noscript>\n'

@@ -100,6 +100,8 @@ def test_links_in_the_programs_of_earlier_releases_resolve() -> None:
 def test_redirect_of_the_site_is_relative_and_honors_anchors() -> None:
     moved = redirects.Redirect("guides/old.md", "run/new.md", {"before": "faq.md#after"}, has_stub=False)
     assert '{"#before": "../faq.html#after"}[location.hash] ?? "../run/new.html"' in redirects.html(moved)
+    kept = '{"#before": "../faq.html#after", "#same": "../run/new.html#same"}'
+    assert kept in redirects.html(moved, ["before", "same"])
     assert "href" not in redirects.html(redirects.Redirect("old.md", "development/new.md", {}, has_stub=False))
 
 
