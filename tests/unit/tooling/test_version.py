@@ -32,7 +32,7 @@ def test_image_tags_are_the_version_of_the_program():
         (str(path.relative_to(ROOT)), tag)
         for pattern in FILES_WITH_IMAGES
         for path in ROOT.glob(pattern)
-        for tag in re.findall(r"oarlock/(?:node|operator|\$target):(\d+\.\d+\.\d+)", path.read_text())
+        for tag in re.findall(r"(?:oarlock/(?:node|operator|\$target):|dist/oarlock-)(\d+\.\d+\.\d+)", path.read_text())
     }
     assert ("README.md", __version__) in tags
     assert [(name, tag) for name, tag in sorted(tags) if tag != __version__] == []
