@@ -142,7 +142,7 @@ def test_validator_functions_transform_arguments() -> None:
         (int, b'{"value": 1.0}', "Expected `int`, got `float` - at `value`"),
         (int, b'{"value": ', "truncated"),
         (int, b"[]", "JSON object"),
-        (str, b'{"value": "\xff"}', "malformed"),
+        (str, b'{"value": "\xff"}', "malformed|UTF-8"),  # The text depends on the version of msgspec.
         (float, b'{"value": "NaN"}', "got `str`"),
         (float, b'{"value": 1e999}', "out of range"),
         (Any, b'{"value": ' + b"[" * 100_000, "malformed"),
@@ -152,7 +152,7 @@ def test_validator_functions_transform_arguments() -> None:
     ids=range(11),
 )
 def test_invalid_json_is_rejected(declared: Any, body: bytes, message: str) -> None:
-    with pytest.raises(InvalidArguments, match=re.escape(message)):
+    with pytest.raises(InvalidArguments, match=message):
         echo(declared).from_json(body)
 
 

@@ -15,7 +15,19 @@ _DOCUMENTATION = ("title", "description", "examples")  # These keywords do not a
 
 def schema_of(declared: Any) -> str:
     """Returns a type's canonical schema, without documentation. Raises TypeError if msgspec does not support it."""
-    return canonical_text(msgspec.json.schema(declared))
+    return canonical_text(_strip_enumerated_keys(msgspec.json.schema(declared)))
+
+
+def _strip_enumerated_keys(schema: Any) -> Any:
+    """Removes the description of dict keys that are an Enum or a Literal, which msgspec adds since version 0.23."""
+    if not isinstance(schema, dict):
+        return [_strip_enumerated_keys(part) for part in schema] if isinstance(schema, list) else schema
+    is_enumerated = schema.get("type") == "object" and {"$ref", "enum"} & set(schema.get("propertyNames", ()))
+    return {
+        key: _strip_enumerated_keys(value)
+        for key, value in schema.items()
+        if not (is_enumerated and key == "propertyNames")
+    }
 
 
 def canonical_text(schema: dict[str, Any]) -> str:

@@ -48,6 +48,14 @@ def table(values: Any, keys: Any = str) -> str:
     return json.dumps({"keys": json.loads(schema_of(keys)), "values": json.loads(schema_of(values))})
 
 
+def test_schema_of_enumerated_keys_is_the_same_with_every_version_of_msgspec(monkeypatch: pytest.MonkeyPatch) -> None:
+    released = {"type": "object", "propertyNames": {"pattern": "a"}, "additionalProperties": {"type": "object"}}
+    for keys in ({"enum": ["a"]}, {"$ref": "#/$defs/Color"}):  # These are the forms of msgspec 0.23.
+        newer = released | {"additionalProperties": {"type": "object", "propertyNames": keys}}
+        monkeypatch.setattr(msgspec.json, "schema", lambda _, newer=newer: newer)
+        assert json.loads(schema_of(dict)) == released
+
+
 # Each entry holds the old type, the new type, an old value, and that value as the new type reads it.
 ALLOWED = [
     (A, WithY, A(1), WithY(1)),
