@@ -6,7 +6,7 @@ import contextlib
 import re
 import socket
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
@@ -83,9 +83,11 @@ def free_dev_port() -> int:
 
 
 @contextlib.contextmanager
-def dev_cluster(directory: Path, *options: str, port: int = 0) -> Iterator[DevCluster]:
+def dev_cluster(
+    directory: Path, *options: str, port: int = 0, program: Sequence[str] = OARLOCK
+) -> Iterator[DevCluster]:
     port = port or free_dev_port()
-    command = [*OARLOCK, "dev", "--dir", str(directory / "data"), "--port", str(port), *options]
+    command = [*program, "dev", "--dir", str(directory / "data"), "--port", str(port), *options]
     with (directory / "terminal").open("wb") as out:
         process = subprocess.Popen(command, cwd=directory, stdin=subprocess.DEVNULL, stdout=out, stderr=out)
     try:
