@@ -1,4 +1,4 @@
-"""Stands in for hosts with systemd, so that a test can run the commands of docs/run/hosts.md without root.
+"""Simulates hosts with systemd, so that a test can run the commands of docs/run/hosts.md without root.
 
 Host N has the loopback address 127.0.0.N, and a directory that is both its file system and its login directory. `ssh`
 and `scp` act on that directory. No user is created, and no file changes its owner. A service is a plain process with
