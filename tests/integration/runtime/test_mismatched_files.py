@@ -8,7 +8,9 @@ from pathlib import Path
 
 from tests.integration.runtime.support import bootstrapped, never, settings, until
 from tests.support.node_control import crash, stop_housekeeping
+from tests.support.waiting import async_wait_until
 
+from oarlock.cluster.versions import PAGED_RECORDS_SINCE
 from oarlock.kv import KvMachine, encode_put
 from oarlock.runtime.node import Node
 
@@ -29,9 +31,11 @@ async def reason_for_refusal(path: Path) -> str:
 async def test_only_voter_notices_that_its_log_has_lost_its_end(tmp_path: Path) -> None:
     node = await start(tmp_path / "m")
     await bootstrapped(node)
+    await async_wait_until(lambda: node.environment.cluster_version >= PAGED_RECORDS_SINCE, node.status)  # checksums
     stop_housekeeping(node)
     await node.driver.state.checkpoints.take()
-    shutil.copytree(node.directory.wal, tmp_path / "earlier")
+    # The log's own thread makes the copy, so that it cannot rename a prepared segment in the meantime.
+    await node.driver.data.log_tail.writer.call(lambda _: shutil.copytree(node.directory.wal, tmp_path / "earlier"))
     await node.propose(encode_put(b"key", b"acknowledged"))
     node.environment.flush()
     await crash(node)
