@@ -149,10 +149,10 @@ def _plan_retained(situation: Situation, settings: NodeSettings) -> Step:
         return Step.PRUNE_AND_TAKE  # The damaged snapshot occupies the space.
     older = 0 if newest is None or is_pinned else situation.log_before + sum(snapshot.size for snapshot in stored[:-1])
     is_log_long = has_entries and situation.log_since > _log_threshold(last, settings)
-    is_resting = _is_resting(last, situation, settings)
+    should_delay = _should_delay(last, situation, settings)
     action = next_step(
         SpaceFigures(situation.free, situation.copy, situation.log_after + last.size if has_entries else 0, older),
-        due=(has_entries and _cannot_wait(last, situation, settings)) or (is_log_long and not is_resting),
+        due=(has_entries and _cannot_wait(last, situation, settings)) or (is_log_long and not should_delay),
         accepts_puts=situation.accepts_puts,
         min_gain_bytes=settings.tuning.segment_bytes,
         low_space_bytes=settings.tuning.low_space_bytes,
@@ -161,7 +161,7 @@ def _plan_retained(situation: Situation, settings: NodeSettings) -> Step:
         return Step[action.name]
     if older and not _is_oversized(last, situation, settings) and _is_oversized(stored[0], situation, settings):
         return Step.PRUNE_OVERSIZED
-    if is_resting:
+    if should_delay:
         return Step.DELAY if is_log_long else Step.NOTHING
     if len(stored) < 2 or stored[0].is_compressed or situation.cluster_version < COMPRESSED_SNAPSHOTS_SINCE:
         return Step.NOTHING
@@ -181,7 +181,7 @@ def _log_threshold(last: Stored, settings: NodeSettings) -> int:
     return max(settings.snapshot_wal_bytes or settings.tuning.snapshot_log_bytes, last.size // 4)
 
 
-def _is_resting(last: Stored, situation: Situation, settings: NodeSettings) -> bool:
+def _should_delay(last: Stored, situation: Situation, settings: NodeSettings) -> bool:
     """Returns whether the work that can wait has used up its share of the time, and the member can afford a delay."""
     # A volume has the recommended size if it holds the state, four more copies, and a fixed amount.
     reserved_bytes = 4 * situation.copy + 3 * settings.tuning.low_space_bytes

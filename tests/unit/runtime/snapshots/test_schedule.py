@@ -64,38 +64,38 @@ RETAINED = {
 }
 
 
-def resting(*stored: Stored, **changes: Any) -> Situation:
-    """The last snapshot took 3 s, so the rest ends 60 s after its start. The log makes the next snapshot due."""
+def after_work(*stored: Stored, **changes: Any) -> Situation:
+    """The last snapshot took 3 s, so the delay ends 60 s after its start. The log makes the next snapshot due."""
     usual = {"supports_checkpoints": True, "work_seconds": 3, "seconds_since_work": 59, "log_since": 65 * MIB}
     return having(*stored, **usual | changes)
 
 
 RESTING = {
-    "long log": (resting(NEW), Step.DELAY),
-    "short log": (resting(NEW, log_since=64 * MIB), Step.NOTHING),
-    "no new entry": (resting(NEW, applied_index=20), Step.NOTHING),
-    "end of the rest": (resting(NEW, seconds_since_work=60), Step.TAKE),
-    "first snapshot of the process": (resting(work_seconds=0, seconds_since_work=0), Step.TAKE),
-    "longest log": (resting(NEW, log_since=256 * MIB), Step.DELAY),
-    "too much log": (resting(NEW, log_since=256 * MIB + 1), Step.TAKE),
-    "longest log of a large state": (resting(LARGE, log_since=5 * GIB), Step.DELAY),
-    "too much log for a large state": (resting(LARGE, log_since=5 * GIB + 1), Step.TAKE),
-    "least free space": (resting(NEW, free=592 * MIB), Step.DELAY),
-    "too little free space": (resting(NEW, free=592 * MIB - 1), Step.TAKE),
-    "puts are rejected": (resting(NEW, accepts_puts=False), Step.TAKE),
-    "suspended checkpoints": (resting(NEW, has_checkpoint=False), Step.DELAY),
-    "unsupported checkpoints": (resting(NEW, has_checkpoint=False, supports_checkpoints=False), Step.TAKE),
-    "version 4": (resting(NEW, cluster_version=4), Step.TAKE),
-    "peer": (resting(NEW, is_needed_by_peer=True), Step.TAKE),
-    "no fallback": (resting(NEW, lacks_fallback=True), Step.TAKE),
-    "only a compressed snapshot": (resting(COMPRESSED), Step.TAKE),
-    "enough entries": (resting(NEW, applied_index=100_020), Step.TAKE),
-    "legacy calls": (resting(NEW, legacy_calls_end=25), Step.TAKE),
-    "state has shrunk": (resting(LARGE, copy=GIB), Step.TAKE),
-    "oversized fallback": (resting(OLD._replace(size=GIB), NEW), Step.PRUNE_OVERSIZED),
-    "compression": (resting(OLD, NEW, log_since=0), Step.NOTHING),
-    "compression after the rest": (resting(OLD, NEW, log_since=0, seconds_since_work=60), Step.COMPRESS),
-    "snapshot before compression": (resting(OLD, NEW, seconds_since_work=60), Step.TAKE),
+    "long log": (after_work(NEW), Step.DELAY),
+    "short log": (after_work(NEW, log_since=64 * MIB), Step.NOTHING),
+    "no new entry": (after_work(NEW, applied_index=20), Step.NOTHING),
+    "end of the delay": (after_work(NEW, seconds_since_work=60), Step.TAKE),
+    "first snapshot of the process": (after_work(work_seconds=0, seconds_since_work=0), Step.TAKE),
+    "longest log": (after_work(NEW, log_since=256 * MIB), Step.DELAY),
+    "too much log": (after_work(NEW, log_since=256 * MIB + 1), Step.TAKE),
+    "longest log of a large state": (after_work(LARGE, log_since=5 * GIB), Step.DELAY),
+    "too much log for a large state": (after_work(LARGE, log_since=5 * GIB + 1), Step.TAKE),
+    "least free space": (after_work(NEW, free=592 * MIB), Step.DELAY),
+    "too little free space": (after_work(NEW, free=592 * MIB - 1), Step.TAKE),
+    "puts are rejected": (after_work(NEW, accepts_puts=False), Step.TAKE),
+    "suspended checkpoints": (after_work(NEW, has_checkpoint=False), Step.DELAY),
+    "unsupported checkpoints": (after_work(NEW, has_checkpoint=False, supports_checkpoints=False), Step.TAKE),
+    "version 4": (after_work(NEW, cluster_version=4), Step.TAKE),
+    "peer": (after_work(NEW, is_needed_by_peer=True), Step.TAKE),
+    "no fallback": (after_work(NEW, lacks_fallback=True), Step.TAKE),
+    "only a compressed snapshot": (after_work(COMPRESSED), Step.TAKE),
+    "enough entries": (after_work(NEW, applied_index=100_020), Step.TAKE),
+    "legacy calls": (after_work(NEW, legacy_calls_end=25), Step.TAKE),
+    "state has shrunk": (after_work(LARGE, copy=GIB), Step.TAKE),
+    "oversized fallback": (after_work(OLD._replace(size=GIB), NEW), Step.PRUNE_OVERSIZED),
+    "compression": (after_work(OLD, NEW, log_since=0), Step.NOTHING),
+    "compression after the delay": (after_work(OLD, NEW, log_since=0, seconds_since_work=60), Step.COMPRESS),
+    "snapshot before compression": (after_work(OLD, NEW, seconds_since_work=60), Step.TAKE),
 }
 TEMPORARY = {
     "never due": (having(log_since=9 * GIB, applied_index=10**9, lacks_fallback=True), Step.NOTHING),
@@ -127,7 +127,7 @@ def test_schedule_during_the_rest_after_a_snapshot(situation: Situation, step: S
 
 @pytest.mark.parametrize(("mib", "step"), [(32, Step.TAKE), (64, Step.TAKE), (65, Step.NOTHING)])
 def test_threshold_that_the_user_sets_is_never_delayed(mib: int, step: Step) -> None:
-    assert plan(resting(NEW), replace(SETTINGS, snapshot_wal_bytes=mib * MIB)) is step
+    assert plan(after_work(NEW), replace(SETTINGS, snapshot_wal_bytes=mib * MIB)) is step
 
 
 @pytest.mark.parametrize(("situation", "step"), TEMPORARY.values(), ids=TEMPORARY)
