@@ -91,7 +91,8 @@ def test_child_runs_until_its_parent_is_killed(program, preparation) -> None:
     module = program("time.sleep(0.1); print('running', flush=True); time.sleep(60)")
     body = f"{preparation}; child_process.start({module!r}, stdin=subprocess.DEVNULL).wait()"
     command = [sys.executable, "-c", f"import os, subprocess; from oarlock.base import child_process; {body}"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, env={**os.environ, "PYTHONPATH": sys.path[0]}) as parent:
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
+    with subprocess.Popen(command, stdout=subprocess.PIPE, env=environment) as parent:
         line = parent.stdout.readline()
         parent.send_signal(signal.SIGKILL)
         parent.communicate(timeout=30)  # The output ends only when the child has exited too.
