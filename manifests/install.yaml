@@ -2354,7 +2354,8 @@ spec:
                 - expiresTime
                 type: object
               version:
-                description: Lowest Oarlock version among the voters.
+                description: Lowest Oarlock version among the voters. It does not
+                  rise while a voter does not respond.
                 type: string
             type: object
         required:

@@ -1613,7 +1613,7 @@ spec:
                 description: Number of members whose Pod is Ready.
                 type: integer
               version:
-                description: Lowest Oarlock version among the voters.
+                description: Lowest Oarlock version among the voters. It does not rise while a voter does not respond.
                 type: string
               clusterVersion:
                 type: integer

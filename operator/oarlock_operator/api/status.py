@@ -300,7 +300,10 @@ class Status(Model):
     )
     replicas: Annotated[int, Field(description="Number of voters in the committed Raft configuration.")] = 0
     ready_replicas: Annotated[int, Field(description="Number of members whose Pod is Ready.")] = 0
-    version: str = Field(default="", description="Lowest Oarlock version among the voters.")
+    version: str = Field(
+        default="",
+        description="Lowest Oarlock version among the voters. It does not rise while a voter does not respond.",
+    )
     cluster_version: Annotated[
         int | None,
         Field(

@@ -10,7 +10,7 @@ separate requests, with different field managers.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import datetime
 
@@ -64,7 +64,6 @@ def build_status(
         if configuration is not None
         else tuple(_mark_unreachable(member, diagnosis) for member in before_members)
     )
-    versions = [member.version for member in members if member.suffrage == "Voter" and member.version]
     available = conditions.report_available(world, diagnosis, decision)
     progressing = stall_detection.mark_if_stalled(
         conditions.report_progressing(world, diagnosis, decision, error),
@@ -90,7 +89,7 @@ def build_status(
         # If no member responds, the membership is unknown. Keep the last value, because `kubectl scale` reads it.
         replicas=len(configuration.voters) if configuration is not None else cluster.status.replicas,
         ready_replicas=sum(pod.ready and not pod.terminating for pod in world.pods),
-        version=min(versions, key=_version_key, default=cluster.status.version),
+        version=_find_lowest_version(members, cluster.status.version),
         cluster_version=(leading or cluster.status).cluster_version or None,
         held_cluster_version=(leading or cluster.status).held_cluster_version or None,
         machine_version=machine.active_version if machine else None,
@@ -243,6 +242,12 @@ def _describe_catch_up(node_id: str, diagnosis: Diagnosis) -> CatchUp:
     if peer.progress == "snapshot":
         return CatchUp.SNAPSHOTTING
     return CatchUp.BEHIND if leading.commit_index - peer.match_index > BEHIND_ENTRIES else CatchUp.CAUGHT_UP
+
+
+def _find_lowest_version(members: Iterable[MemberStatus], before: str) -> str:
+    """A voter that does not respond may still run the version `before`, so the result cannot rise without it."""
+    versions = [member.version or before for member in members if member.suffrage == "Voter"]
+    return min(filter(None, versions), key=_version_key, default=before)
 
 
 def _version_key(version: str) -> tuple[int, ...]:

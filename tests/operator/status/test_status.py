@@ -189,6 +189,16 @@ def test_status_reports_the_lowest_version_among_the_voters() -> None:
     assert status_of(world(statuses=newer)).version == "0.9.1"
 
 
+@pytest.mark.parametrize(("before", "responding", "expected"), [("4", "5", "4"), ("5", "4", "4"), ("", "5", "5")])
+def test_version_does_not_rise_while_a_voter_is_down(before: str, responding: str, expected: str) -> None:
+    others = {ordinal: member_status(ordinal, configuration(range(3)), 0, version=responding) for ordinal in (0, 2)}
+    found = world(statuses={**others, 1: None})
+    found = replace(
+        found, cluster=replace(found.cluster, status=found.cluster.status.model_copy(update={"version": before}))
+    )
+    assert status_of(found).version == expected
+
+
 def test_status_reports_lost_lagging_and_learner_members() -> None:
     gone = {2: member_status(2, None, None, node_id=node_id(2, 2))}
     assert status_of(world(statuses=gone)).members[2].state == "Lost"
