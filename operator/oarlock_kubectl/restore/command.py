@@ -175,7 +175,9 @@ def restore(
     if dry_run:
         print_result(json.dumps(manifest, indent=2))
     else:
-        _follow_restore(kubectl, create_cluster(kubectl, manifest, old, backup=backup, yes=yes, end=end), end, output)
+        has_revision = any(Status.model_validate(one.get("status") or {}).known_revision for one in old)
+        created = create_cluster(kubectl, manifest, old, backup=backup, yes=yes, end=end)
+        _follow_restore(kubectl, created, end, output, knows_later_revisions=has_revision)
 
 
 def _find_archive(
@@ -190,7 +192,9 @@ def _find_archive(
     return archive_source.locate_archive(archive, clusters), clusters
 
 
-def _follow_restore(kubectl: Kubectl, cluster: ReadOnlyManifest, end: float, output: Output) -> None:
+def _follow_restore(
+    kubectl: Kubectl, cluster: ReadOnlyManifest, end: float, output: Output, *, knows_later_revisions: bool = False
+) -> None:
     """Waits until the cluster is available, cleans up its spec, and prints the result. Raises CommandError."""
     name, uid = cluster["metadata"]["name"], cluster["metadata"]["uid"]
     before = Status.model_validate(cluster.get("status") or {}).restore
@@ -214,10 +218,12 @@ def _follow_restore(kubectl: Kubectl, cluster: ReadOnlyManifest, end: float, out
     clean_up(kubectl, name, uid)
     result = restore_status.model_dump(include={"location", "keys", "revision"}) if restore_status is not None else {}
     if restore_status is not None and restore_status.reason == "Restored":
-        print_note(f"{name} is available, with {plural(restore_status.keys or 0, 'key')} restored from the backup")
-        if "target" in cluster["spec"]["bootstrap"]["restore"]:
+        is_archive = "target" in cluster["spec"]["bootstrap"]["restore"]
+        source = "archive" if is_archive else "backup"
+        print_note(f"{name} is available, with {plural(restore_status.keys or 0, 'key')} restored from the {source}")
+        if is_archive:
             print_note(printable(restore_status.message))
-        for note in revision_notes(restore_status.revision):
+        for note in revision_notes(restore_status.revision, knows_later_revisions=knows_later_revisions or is_archive):
             print_note(note)
     else:  # The number of keys is unknown.
         result |= {"keys": None, "revision": None}

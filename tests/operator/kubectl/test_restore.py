@@ -278,6 +278,7 @@ def test_restore_in_place_exceeds_the_known_revision(
     assert done.exit_code == 0, done.output
     wanted = there.clusters[name]["spec"]["bootstrap"]["restore"]
     assert {field: value for field, value in wanted.items() if field.endswith("Revision")} == expected
+    assert ("restore again with --min-revision" in " ".join(done.output.split())) == (name == "copy")
 
 
 def test_option_that_an_older_operator_ignored_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -336,7 +337,12 @@ def test_restore_from_an_archive_deletes_nothing_without_proof(monkeypatch: pyte
 def test_copy_does_not_inherit_the_archive(monkeypatch: pytest.MonkeyPatch) -> None:
     there = ArchivedNamespace(monkeypatch)
     there.claims = []
-    assert run(monkeypatch, there, "copy", "--archive", "three", "--revision", "0").exit_code == 0
+    result = run(monkeypatch, there, "copy", "--archive", "three", "--revision", "0")
+    assert (result.exit_code, "from the archive" in result.output, "--min-revision" in result.output) == (
+        0,
+        True,
+        False,
+    )
     assert list(there.clusters["copy"]["spec"]) == ["bootstrap"]
     assert there.targets == [{"revision": 0}]
 
