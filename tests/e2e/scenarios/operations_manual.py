@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from functools import partial
 
 import pytest
-from tests.e2e.cluster import NEXT, until
+from tests.e2e.cluster import IMAGES, NEXT, until
 from tests.e2e.raftcluster import RaftCluster
 from tests.e2e.shell import Shell
 from tests.support import manual
@@ -51,7 +51,7 @@ SECTIONS = sections_in_order()
 
 def filled(commands: str, what: Mapping[str, str]) -> str:
     """With what a person puts for the words in capitals."""
-    return re.sub("NODE-ID|NODE|VERSION", lambda name: what[name[0]], commands)
+    return re.sub("NODE-ID|NODE|VERSION|IMAGE", lambda name: what[name[0]], commands)
 
 
 def replaced(cluster: RaftCluster, node_id: str) -> bool:
@@ -77,13 +77,17 @@ def test_every_command_in_the_operations_manual_works(
     three.wait_members(3, 60)
     shell.check("kubectl exec three-0 -- oarlock put greeting hello")
     for commands in typed:
-        what = {"VERSION": __version__ if title == "Roll back" else NEXT}
+        what = {"VERSION": NEXT, "IMAGE": IMAGES["node"]}
         if "VERSION" in commands:
             request.getfixturevalue("newer")
         if "NODE" in commands:
             what["NODE-ID"] = three.member("three-2")["nodeID"]
             what["NODE"] = three.kube.get("pod", "three-1", "-n", three.namespace)["spec"]["nodeName"]
         shell.check("set -e\n" + filled(commands, what))
+        if "condition=Reconciling=False" in commands:
+            assert is_updated(three), "the commands returned before the rolling update had ended"
+        if "VERSION" in commands or "IMAGE" in commands:
+            assert three.get()["status"]["version"] == (NEXT if "VERSION" in commands else __version__)
         if "kubectl delete raft/" in commands:
             continue
         if "NODE-ID" in commands:
