@@ -68,17 +68,21 @@ class PartCounter:
 
 
 class ChainOracles(ExecutionOracles):
-    """Compares a member's rows with the model whenever the member has applied entries."""
+    """Compares a member's rows with the model whenever it has applied entries, unless a fault has damaged its state."""
 
-    def __init__(self, world: World, history: History) -> None:
+    def __init__(self, world: World, history: History, is_damaged: Callable[[str], bool]) -> None:
         super().__init__(world)
-        self.history = history
+        self.history, self._is_damaged = history, is_damaged
         self.ledger = PartCounter(world)  # type: ignore[assignment]
         self._checked: dict[str, str] = {}  # the state hash at each member's last check
 
     def _compare(self, name: str, node_id: NodeId, environment: Environment) -> None:
         super()._compare(name, node_id, environment)
-        if environment.class_version and self._checked.get(name) != environment.state_hash:
+        if (
+            environment.class_version
+            and self._checked.get(name) != environment.state_hash
+            and not self._is_damaged(name)
+        ):
             self._checked[name] = environment.state_hash
             self.history.check_rows(name, rows_in(environment))
 
@@ -263,7 +267,9 @@ class ChainScenario(Scenario):
         for process in self.processes:
             process.machine = lambda one: TypedMachine(newer if one.newer else older, work_clock=lambda: 0.0)
             process.command_delay = partial(self._command_delay, process)
-        return ChainOracles(self.world, self.history)
+        return ChainOracles(
+            self.world, self.history, lambda name: self.faults.damage.remains_in(self.network.processes[name])
+        )
 
     def _clients(self, count: int, keys: int) -> Any:
         return ChainClients(self, count)
