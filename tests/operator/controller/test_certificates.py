@@ -253,13 +253,14 @@ async def test_foreign_objects_with_the_names_of_tls_objects_are_left_unchanged(
     """Someone's `demo-certificate` may be cert-manager's, and `demo-ca` may be another application's."""
     sim = Sim(3)
     reconciler = await sim.run(30)
-    meta = {"name": naming(NAME), "namespace": "default", "ownerReferences": [{"uid": "another"}]}
+    owner = {"apiVersion": "cert-manager.io/v1", "kind": "Certificate", "name": "other", "uid": "another"}
+    meta = {"name": naming(NAME), "namespace": "default", "ownerReferences": [owner]}
     data = {"ca.crt": base64.b64encode(b"x").decode()}
     sim.put({"apiVersion": "v1", "kind": kind, "metadata": meta, "data": dict(data)})
     sim.edit(tls={})
     await sim.run(60, reconciler)
     assert sim.objects[(kind, naming(NAME))]["data"] == data
-    assert f"NameTaken: {kind}/{naming(NAME)} already exists" in condition_text(sim, "Available")
+    assert f"NameTaken: {kind}/{naming(NAME)} belongs to Certificate other" in condition_text(sim, "Available")
     assert stages(sim) == ({""} if kind == "Secret" else {"Required"})
 
 
