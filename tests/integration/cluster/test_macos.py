@@ -25,7 +25,7 @@ STORAGE_TESTS = (
     "storage",
     "machine/test_environment.py",
     "runtime/startup/test_crash_recovery.py",
-    "cli/test_snapshots.py",
+    "cli/backup/test_snapshots.py",
 )
 
 
