@@ -145,7 +145,7 @@ def _request(client: CommandClient, path: str, *, write: bool) -> _Page:
     except WrongEndpoint as error:
         if error.unknown or "oarlock-member" not in client.read("/v1/status").headers:
             raise
-        message = "the member does not serve failed timers: they exist only for a custom state machine (--machine)"
+        message = "the member does not serve failed timers: it runs no custom state machine, or an older release"
         raise CommandError(message, reason="no_such_route") from None
     if response.status_code != 200:
         raise call_error(response, write=write)
