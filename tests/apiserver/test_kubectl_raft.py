@@ -43,7 +43,8 @@ def test_the_api_server_knows_every_field_that_the_manual_changes(shell: Shell, 
     typed = [change for blocks in SECTIONS.values() for block in blocks for change in CHANGES.findall(block)]
     assert len(typed) > 5, "the reader is blind"
     for change in typed:
-        command = filled(change, {"NODE-ID": "three-2-0123456789abcdef", "VERSION": "0.3.1"}).partition("  #")[0]
+        values = {"NODE-ID": "three-2-0123456789abcdef", "VERSION": "0.3.1", "IMAGE": "localhost/oarlock/node:0.3.0"}
+        command = filled(change, values).partition("  #")[0]
         done = shell.run(f"now=x image=x; {command} -n {namespace} --dry-run=server")
         assert (done.returncode, done.stderr) == (0, ""), change
 
