@@ -22,6 +22,7 @@ from tests.support.recorded_member import Content, Recording, content_of, record
 from oarlock.cli.backup.salvage import Salvaged, salvage_backup
 from oarlock.cli.output import CommandError
 from oarlock.kv import KvMachine
+from oarlock.kv.commands import Put
 from oarlock.kv.encoding import escape, invert_revision
 from oarlock.machine import Environment
 from oarlock.machine.errors import CannotRestore
@@ -314,6 +315,20 @@ def test_entries_that_use_a_lost_key_make_their_keys_uncertain(crashed: Damaged)
     for item in list(crashed.recording.content_at(crashed.recording.checkpoint_index).keys.values())[::3]:
         crashed.replace(item.key + item.value[:8])
     assert kinds_of(crashed.salvage()[0]) == {Loss.KEY, Loss.UNCERTAIN, Loss.REVISION}
+
+
+@pytest.mark.slow
+def test_condition_that_holds_only_because_its_key_is_lost_makes_the_key_uncertain(tmp_path: Path) -> None:
+    fixed = {129: Put(b"guarded", b"original"), 159: Put(b"guarded", b"rejected", if_none_match=True)}
+    recording = asyncio.run(record(tmp_path / "member", 0, fixed=fixed))  # The checkpoint follows write 129.
+    assert recording.content_at(recording.last_index).keys[b"guarded"].value == b"original"
+    crashed = Damaged(recording, recording.crashed, tmp_path / "damaged")
+    crashed.lose_copies()
+    crashed.keep_only(lambda _: True)
+    crashed.replace(b"guardedoriginal")
+    salvaged, content = crashed.salvage()
+    assert content.keys[b"guarded"].value == b"rejected"
+    assert b"guarded" in salvaged.losses.names(Loss.UNCERTAIN)
 
 
 @pytest.mark.slow

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import shutil
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
@@ -105,11 +106,17 @@ def _command(rng: random.Random, before: Content, term: int, number: int, *, has
 
 
 async def record(
-    root: Path, seed: int, *, held: bool = False, has_tokens: bool = False, writes: int = 160
+    root: Path,
+    seed: int,
+    *,
+    held: bool = False,
+    has_tokens: bool = False,
+    writes: int = 160,
+    fixed: Mapping[int, kv.Operation] | None = None,
 ) -> Recording:
     """Takes a snapshot after half of the writes, and a checkpoint 30 writes before the end.
 
-    With `held`, the records have no checksums.
+    With `held`, the records have no checksums. `fixed` replaces the random writes that have these numbers.
     """
     rng, url, recording = random.Random(seed), "http://127.0.0.1:1", Recording(root / "crashed", root / "stopped")
     tuning = Tuning(checkpoint_seconds=1e9, busy_bytes=1 << 40, segment_bytes=48 << 10)
@@ -123,6 +130,8 @@ async def record(
         recording.ledger[0] = content = content_of(state)
         for number in range(writes):
             command = _command(rng, content, state.applied.term, number, has_tokens=has_tokens)
+            if fixed and number in fixed:
+                command = Command(kv.encode(fixed[number]))
             await node.propose_command(command, grows=False)
             recording.ledger[state.applied.index] = content = content_of(state)
             if number % 10 == 9:
