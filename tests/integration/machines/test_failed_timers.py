@@ -99,7 +99,7 @@ async def test_beside_the_previous_release_a_failed_timer_is_logged_and_removed(
         assert "cluster version 5" in (await cluster.post("b", "schedule", invoices=["x"], attempts=2)).text
         assert "cluster version 5" in (await running.http.post(f"{current.client_url}/v1/timers/failed/retry?all")).text
         assert (await cluster.post("a", "throttle", seconds=1)).json()["code"] == "not_yet"
-        assert "an older release" in await timers(old, "failed", code=1)
+        assert "0.3.0" in await timers(old, "failed", code=1)
 
 
 def test_embedded_members_resolve_failed_timers(tmp_path, monkeypatch):

@@ -143,9 +143,11 @@ def _request(client: CommandClient, path: str, *, write: bool) -> _Page:
     try:
         response = client.write("POST", path, headers={"idempotency-key": uuid7()}) if write else client.read(path)
     except WrongEndpoint as error:
-        if error.unknown or "oarlock-member" not in client.read("/v1/status").headers:
+        if error.unknown or "oarlock-member" not in (status := client.read("/v1/status")).headers:
             raise
-        message = "the member does not serve failed timers: it runs no custom state machine, or an older release"
+        message = "the member does not serve failed timers: they exist only for a custom state machine (--machine)"
+        if status.status_code == 200 and (version := status.json()["version"]).startswith(("0.1.", "0.2.", "0.3.")):
+            message = f"the member runs Oarlock {version}, which does not keep failed timers; upgrade it first"
         raise CommandError(message, reason="no_such_route") from None
     if response.status_code != 200:
         raise call_error(response, write=write)
