@@ -175,9 +175,7 @@ def restore(
     if dry_run:
         print_result(json.dumps(manifest, indent=2))
     else:
-        has_revision = any(Status.model_validate(one.get("status") or {}).known_revision for one in old)
-        created = create_cluster(kubectl, manifest, old, backup=backup, yes=yes, end=end)
-        _follow_restore(kubectl, created, end, output, knows_later_revisions=has_revision)
+        _follow_restore(kubectl, create_cluster(kubectl, manifest, old, backup=backup, yes=yes, end=end), end, output)
 
 
 def _find_archive(
@@ -192,9 +190,7 @@ def _find_archive(
     return archive_source.locate_archive(archive, clusters), clusters
 
 
-def _follow_restore(
-    kubectl: Kubectl, cluster: ReadOnlyManifest, end: float, output: Output, *, knows_later_revisions: bool = False
-) -> None:
+def _follow_restore(kubectl: Kubectl, cluster: ReadOnlyManifest, end: float, output: Output) -> None:
     """Waits until the cluster is available, cleans up its spec, and prints the result. Raises CommandError."""
     name, uid = cluster["metadata"]["name"], cluster["metadata"]["uid"]
     before = Status.model_validate(cluster.get("status") or {}).restore
@@ -223,7 +219,7 @@ def _follow_restore(
         print_note(f"{name} is available, with {plural(restore_status.keys or 0, 'key')} restored from the {source}")
         if is_archive:
             print_note(printable(restore_status.message))
-        for note in revision_notes(restore_status.revision, knows_later_revisions=knows_later_revisions or is_archive):
+        for note in revision_notes(restore_status.revision, knows_later_revisions=is_archive):
             print_note(note)
     else:  # The number of keys is unknown.
         result |= {"keys": None, "revision": None}

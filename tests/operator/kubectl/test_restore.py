@@ -278,7 +278,8 @@ def test_restore_in_place_exceeds_the_known_revision(
     assert done.exit_code == 0, done.output
     wanted = there.clusters[name]["spec"]["bootstrap"]["restore"]
     assert {field: value for field, value in wanted.items() if field.endswith("Revision")} == expected
-    assert ("restore again with --min-revision" in " ".join(done.output.split())) == (name == "copy")
+    # A RaftCluster that was re-created does not know the revisions of its predecessor, so the warning always applies.
+    assert "restore again with --min-revision" in " ".join(done.output.split())
 
 
 def test_option_that_an_older_operator_ignored_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
