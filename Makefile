@@ -74,7 +74,7 @@ GOLDEN ?=
 sim: .venv/ready ## Simulate clusters under faults for SEEDS=N seeds, starting at FROM=K; GOLDEN=DIR saves the traces of failures
 	@$(BIN)/python -m tests.simulation --seeds $(SEEDS) --from $(FROM) $(if $(GOLDEN),--golden $(GOLDEN))
 
-mutants: .venv/ready ## Check that the tests catch each mutant (a deliberate bug) of the member and the operator (about two hours)
+mutants: .venv/ready ## Check that the tests catch each mutant (a deliberate bug) of the member and the operator (about half an hour)
 	@$(BIN)/python -m tests.mutants
 
 demo: .venv/member ## Run a local three-member cluster and print the URL of its web console; press Ctrl-C to stop it
