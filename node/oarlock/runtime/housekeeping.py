@@ -148,20 +148,28 @@ async def _measure_disk(node: Node) -> None:
 
 
 async def _measure_free_bytes(node: Node) -> None:
-    """Measures the free disk space, minus the space saved by snapshot compression, and looks for the state file.
+    """Measures the free disk space, minus the space saved by snapshot compression, and looks for deleted files.
 
     The saved space is reserved for the next snapshot, under safety rule 19 (snapshot retention). The result is negative
-    if other files have used part of the reserved space. Both checks share one call of a thread, which is most of their
+    if other files have used part of the reserved space. All checks share one call of a thread, which is most of their
     cost on an idle member.
     """
     if (driver := node.driver) is None:
         node.disk.free_bytes = await asyncio.to_thread(node.directory.free_bytes)
         return
-    state, environment = driver.state, driver.environment
-    free, is_lost = await asyncio.to_thread(lambda: (node.directory.free_bytes(), state.checkpoints.is_file_lost()))
+    directory, state, environment = node.directory, driver.state, driver.environment
+
+    def measure() -> tuple[int, bool, bool, bool]:
+        has_log = directory.files.exists(directory.wal)
+        return directory.free_bytes(), state.checkpoints.is_file_lost(), has_log, directory.has_lost_identity()
+
+    free, is_lost, has_log, has_lost_identity = await asyncio.to_thread(measure)
     node.disk.free_bytes = free - driver.data.snapshots.compressor.saved_bytes
     if not driver.halted:
         state.note_lost(environment, is_lost=is_lost)
+        driver.data.log_tail.is_lost = not has_log
+        if has_lost_identity:
+            await node.identity_writer.rewrite_if_lost()
 
 
 def _wanted_bytes(node: Node) -> int:

@@ -45,6 +45,26 @@ class IdentityWriter:
                 await asyncio.to_thread(self._directory.save, changed)
             return True
 
+    async def rewrite_if_lost(self) -> None:
+        """Writes the identity file again if somebody has deleted it while the directory has data. Raises OSError.
+
+        A member saves its open state file even into a wiped directory. With its identity, it then starts as `Corrupt`
+        and can be replaced. Without it, the process would exit at every start.
+        """
+        async with self.lock:
+            await asyncio.to_thread(_rewrite_if_lost, self._directory)
+
+    async def close_directory(self) -> None:
+        """Checks the identity file a last time, and releases the lock on the directory."""
+
+        def close() -> None:
+            with contextlib.suppress(OSError):  # The next start reports a missing identity file.
+                _rewrite_if_lost(self._directory)
+            self._directory.close()
+
+        async with self.lock:
+            await asyncio.to_thread(close)
+
     def save_divergence(self, disabled: Disabled | None) -> None:
         """Records in the background that the state has diverged, so that the member still knows this after a restart.
 
@@ -86,6 +106,12 @@ class IdentityWriter:
                 remedy="do not restart this member until it has recorded on disk that its state diverged. Otherwise it"
                 " will rejoin the cluster with that state",
             )
+
+
+def _rewrite_if_lost(directory: DataDirectory) -> None:
+    if directory.has_lost_identity():
+        log.error("identity_file_lost", effect="the member writes the file again")
+        directory.save(directory.identity)
 
 
 def _is_idle(task: asyncio.Task[None] | None) -> bool:

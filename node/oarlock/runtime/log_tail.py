@@ -63,6 +63,7 @@ class LogTail:
             wal, context.loop, on_durable, on_write_failure, self._on_space_changed, host.work_clock
         )
         self.disk_full = False  # whether the log cannot grow
+        self.is_lost = False  # whether somebody has deleted the log's directory
         self._holds: list[int] = []
         self._reads: list[asyncio.Task[None]] = []
         self._spare_bytes = context.settings.log_tail_bytes

@@ -488,7 +488,7 @@ class Node:
             await self.stop_driver()
             await self.transport.close()
             self.cold_reads.loader.close()
-            await asyncio.to_thread(self.directory.close)
+            await self.identity_writer.close_directory()
         log.info("member_stopped", node_id=self.node_id)
 
     async def stop_driver(self) -> None:

@@ -224,6 +224,8 @@ def _storage_failure(participation: Participation, driver: Driver | None) -> str
         return participation.disabled.why
     if driver is not None and driver.state.is_lost:
         return "the state file was deleted or replaced, and the member has not written a new one yet; do not kill it"
+    if driver is not None and driver.data.log_tail.is_lost:
+        return "the log was deleted; replace this member if another member is intact, or take a backup before it stops"
     return DISK_IS_FULL if driver is not None and driver.data.log_tail.disk_full else None
 
 

@@ -139,6 +139,10 @@ class DataDirectory:
         replace_file(self.files, self.path / "identity", encode_identity(identity))
         self.identity = identity
 
+    def has_lost_identity(self) -> bool:
+        """Returns whether somebody has deleted the identity file, so that the next start would reject the data."""
+        return not self.files.exists(self.path / "identity") and bool(_data_in(self.path, self.files))
+
     @property
     def repair(self) -> RepairRecord:
         node_id = self.identity.node_id
@@ -309,10 +313,14 @@ def _make_directories(path: Path, files: FileSystem) -> None:
             files.sync_directory(parent)
 
 
+def _data_in(path: Path, files: FileSystem) -> list[str]:
+    return [part for part in _DATA if files.exists(path / part)]
+
+
 def _load_or_create(path: Path, name: str, files: FileSystem, new_incarnation: Callable[[], str]) -> Identity:
     file = path / "identity"
     if not files.exists(file):
-        if orphans := [part for part in _DATA if files.exists(path / part)]:
+        if orphans := _data_in(path, files):
             raise Corrupt(
                 f"{path} contains {', '.join(orphans)} but no identity file, so the owner of the data is unknown"
             )

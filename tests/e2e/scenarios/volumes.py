@@ -90,7 +90,7 @@ def blocked(cluster: RaftCluster) -> bool:
 async def test_member_is_replaced_when_its_disk_is_wiped_while_it_runs(
     found: Found, logs: LogKeeper, killing: bool
 ) -> None:
-    """Its process goes on with what it holds open; once it restarts it is empty, and says so."""
+    """The member saves its open state file and its identity. It has no log, so it restarts as Corrupt."""
     cluster = found(f"emptied{'-k' * killing}")
     pod = next(name for name in sorted(cluster.ready_pods()) if name != cluster.leader())
     old, volume = cluster.member(pod)["nodeID"], cluster.claims()[f"data-{pod}"]["spec"]["volumeName"]

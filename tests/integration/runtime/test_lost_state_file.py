@@ -71,6 +71,39 @@ async def test_running_member_reports_the_loss_and_writes_a_new_file(tmp_path: P
     await assert_restarts_with_all_keys(tmp_path)
 
 
+def wipe(state_file: Path) -> None:
+    for entry in state_file.parents[1].iterdir():
+        shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
+
+
+@pytest.mark.parametrize("is_killed", [True, False], ids=["killed", "stopped"])
+async def test_wiped_member_restarts_as_corrupt_so_that_it_can_be_replaced(tmp_path: Path, is_killed: bool) -> None:
+    node = await start_and_lose(tmp_path, wipe)
+    if is_killed:
+        await run_housekeeping(node)
+        await async_wait_until(lambda: node.metrics.defragmentations, node.status)
+        await run_housekeeping(node)
+        assert "the log was deleted" in node.status().storage.failure
+        await crash(node)
+    else:
+        await node.stop()
+    restarted = await start(tmp_path)
+    try:
+        await until(restarted, "Corrupt")
+        assert restarted.node_id == node.node_id
+        assert "its log is missing" in restarted.status().reason
+    finally:
+        await restarted.stop()
+
+
+async def test_deleted_identity_file_is_written_again(tmp_path: Path) -> None:
+    node = await start_and_lose(tmp_path, lambda state_file: (state_file.parents[1] / "identity").unlink())
+    await run_housekeeping(node)
+    assert node.status().storage.healthy
+    await crash(node)
+    await assert_restarts_with_all_keys(tmp_path)
+
+
 async def test_page_check_does_not_mistake_a_replacement_for_damage(tmp_path: Path) -> None:
     """The check reads the file by its name. A damaged state would not be saved."""
     node = await start_and_lose(tmp_path, replace_file)
