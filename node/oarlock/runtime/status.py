@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal
 
-from oarlock.cluster.remedies import DISK_IS_FULL
+from oarlock.cluster.remedies import CORRUPT_MEMBER, DISK_IS_FULL
 from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import NodeId, PlacedConfiguration, SnapshotMeta
@@ -225,7 +225,7 @@ def _storage_failure(participation: Participation, driver: Driver | None) -> str
     if driver is not None and driver.state.is_lost:
         return "the state file was deleted or replaced, and the member has not written a new one yet; do not kill it"
     if driver is not None and driver.data.log_tail.is_lost:
-        return "the log was deleted; replace this member if another member is intact, or take a backup before it stops"
+        return f"the log was deleted, so this member will restart as Corrupt; do not kill it, but {CORRUPT_MEMBER}"
     return DISK_IS_FULL if driver is not None and driver.data.log_tail.disk_full else None
 
 
