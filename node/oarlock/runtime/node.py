@@ -155,7 +155,8 @@ class Node:
         self.auth = AuthGate(identity.access_at, lambda: self.driver)
         self.identity_writer = IdentityWriter(directory, settings.effective_scope)
         self.participation = Participation(identity.node_id, copied_from=foreign_origin(identity, settings))
-        self.disk = DiskUsage(directory.free_bytes())
+        # The operator asks a new member at once whether its volume has ever held data, which cannot wait for a scan.
+        self.disk = DiskUsage(directory.free_bytes(), quarantines_known=not directory.has_quarantines())
         self.reported = ReportedProblems()
         self.load_history = LoadHistory()
         self.housekeeping_result: asyncio.Future[Result] | None = None  # of the state machine's last own command

@@ -258,6 +258,10 @@ class DataDirectory:
         """Deletes the data that was prepared for a quorum recovery that did not complete. Raises OSError."""
         _discard_successor(self.path, self.files)
 
+    def has_quarantines(self) -> bool:
+        """Unlike `quarantines`, this reads and measures none of them. Raises OSError."""
+        return bool(quarantine.names(self.path, self.files))
+
     def quarantines(self, known: Sequence[Quarantine] = ()) -> tuple[Quarantine, ...]:
         """Returns all quarantines, oldest first. Raises OSError.
 

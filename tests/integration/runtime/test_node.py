@@ -205,6 +205,19 @@ async def test_reset_is_rejected_for_a_current_member_and_is_idempotent(tmp_path
         assert node.node_id == responses[0][0]
 
 
+async def test_first_status_says_that_a_directory_has_no_quarantines_only_if_that_is_true(tmp_path: Path) -> None:
+    """The operator decides from the first status whether it may later delete the volume of a temporary member."""
+    async with running(tmp_path) as node:
+        storage = node.status().storage
+        assert (storage.quarantines_known, storage.quarantines) == (True, ())
+        await bootstrapped(node)
+        node._mark_removed("somebody")
+        await node.reset("q1", node.node_id)
+    async with running(tmp_path) as node:
+        storage = node.status().storage
+        assert storage.quarantines or not storage.quarantines_known
+
+
 async def test_reset_on_a_full_disk_changes_nothing_and_can_be_repeated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
