@@ -63,7 +63,7 @@ def test_second_disruption_budget_blocks_an_update_until_it_is_removed(found: Fo
     cluster.kube.apply({**everything, "spec": spec})
     try:
         cluster.change(resources={"requests": {"memory": "96Mi"}})
-        wait_for_condition(cluster, "Progressing", "EvictionRefused", "budgets, everything", "kubectl delete pdb")
+        wait_for_condition(cluster, "Progressing", "EvictionRefused", "budgets, everything", "kubectl edit pdb")
         assert uids(cluster) == pods
     finally:
         cluster.kube.kubectl("delete", "pdb", "everything")
