@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tools import go_build
 
-PATIENCE_SECONDS = 400  # This exceeds every timeout of the program itself.
+PATIENCE_SECONDS = 1400  # This exceeds every timeout of the program itself.
 
 
 def build() -> Path:

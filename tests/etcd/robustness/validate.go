@@ -11,7 +11,9 @@ import (
 	"go.uber.org/zap"
 )
 
-const linearizationTimeout = 5 * time.Minute
+// The search takes exponential time in the number of requests that overlap during an election, which grows on a busy
+// host. A valid record usually needs seconds, but sometimes minutes. A timeout fails the test.
+const linearizationTimeout = 20 * time.Minute
 
 // validateRecord prints the result of each validation as JSON. A validation that was skipped has an empty result.
 func validateRecord(recordPath, persistedPath string) error {
