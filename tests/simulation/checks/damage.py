@@ -80,7 +80,8 @@ class Damage:
 
     def remains_in(self, process: Process) -> bool:
         assert process.node is not None
-        driver = process.node.active_driver()
+        driver = process.node.driver  # A removed member is not active, but may still apply entries.
+        assert driver is not None
         return bool(
             driver.state.integrity.damaged or (self.records and self.records & set(records_of(driver.environment)))
         )
