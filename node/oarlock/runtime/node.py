@@ -155,7 +155,7 @@ class Node:
         self.auth = AuthGate(identity.access_at, lambda: self.driver)
         self.identity_writer = IdentityWriter(directory, settings.effective_scope)
         self.participation = Participation(identity.node_id, copied_from=foreign_origin(identity, settings))
-        # The operator asks a new member at once whether its volume has ever held data, which cannot wait for a scan.
+        # The operator reads this before the first housekeeping round, to decide whether the volume has ever held data.
         self.disk = DiskUsage(directory.free_bytes(), quarantines_known=not directory.has_quarantines())
         self.reported = ReportedProblems()
         self.load_history = LoadHistory()

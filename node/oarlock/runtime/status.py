@@ -55,7 +55,7 @@ class StorageStatus:
     low_on_space: bool
     failure: str | None
     quarantines: tuple[Quarantine, ...]
-    quarantines_known: bool  # False until this process has scanned for quarantines
+    quarantines_known: bool  # False until `quarantines` is known to be complete
     integrity: str = "intact"  # See `Integrity.condition`.
     repair_alarm: str | None = None  # how a repair has changed results, until an administrator clears the alarm
 
