@@ -17,6 +17,7 @@ import re
 import shutil
 import subprocess
 import sys
+import tempfile
 import time
 import tomllib
 import xml.etree.ElementTree as ElementTree
@@ -230,10 +231,16 @@ def pytest(part: str, name: str, *arguments: str, **environment: str) -> Result:
     for old in (report, loads, audit_log):
         old.unlink(missing_ok=True)
     stored = {"OARLOCK_LOADS": str(loads), "OARLOCK_AUDIT": str(audit_log)}
-    command = [sys.executable, "-m", "pytest", "-q", "-s", "--level=long", f"--junitxml={report}", *arguments]
+    files = tempfile.mkdtemp(prefix="oarlock-long-")  # pytest's default directory survives only two more runs.
+    options = ("-q", "-s", "--level=long", f"--junitxml={report}", f"--basetemp={files}")
+    command = [sys.executable, "-m", "pytest", *options, *arguments]
     started_at = time.monotonic()
     code = subprocess.run(command, env={**os.environ, **environment, **stored}, cwd=tiers.ROOT).returncode
     seconds = time.monotonic() - started_at
+    if code:
+        print(f"The files of the failed tests are in {files}.", flush=True)
+    else:
+        shutil.rmtree(files, ignore_errors=True)
     if code and (dumped := tiers.LOGS / part).exists():  # The next scenario writes to the same directory.
         shutil.copytree(dumped, log_of(part, name, "failed"), dirs_exist_ok=True)
     passed = outcomes(report)

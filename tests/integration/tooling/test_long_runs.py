@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import pathlib
+import tempfile
 import threading
 from functools import partial
 
@@ -118,6 +119,21 @@ def test_unknown_scenarios_and_uncommitted_sources_are_rejected(project: Project
     (evidence.ROOT / "node/source").write_text("uncommitted")
     with pytest.raises(SystemExit, match="node/source"):
         project.run()
+
+
+def test_files_of_a_failed_scenario_outlive_later_scenarios(tmp_path, monkeypatch, capsys) -> None:
+    monkeypatch.setattr(tiers, "LOGS", tmp_path)
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    (tmp_path / "pytest.ini").write_text("[pytest]\ntmp_path_retention_count = 1\n")
+    (tmp_path / "conftest.py").write_text("def pytest_addoption(parser): parser.addoption('--level')")
+    for name in ("failed", "passed"):
+        scenario = tmp_path / f"test_{name}.py"
+        scenario.write_text(f"def test(tmp_path): (tmp_path / '{name}.samples').touch(); assert '{name}' == 'passed'")
+        result = long.pytest("part", name, str(scenario), TMPDIR=str(tmp_path), PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
+        assert result["passed"] == (name == "passed")
+    (kept,) = {path.resolve() for path in tmp_path.rglob("*.samples")}
+    assert kept.name == "failed.samples"
+    assert str(kept.parents[1]) in capsys.readouterr().out
 
 
 def test_background_scenario_runs_beside_the_others_and_finishes_after_the_time_limit() -> None:
