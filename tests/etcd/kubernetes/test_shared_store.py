@@ -23,7 +23,7 @@ pytestmark = pytest.mark.long
 
 
 WRITERS, LISTERS = 64, 32
-WRITES_EACH, LISTS_EACH = 15, 6
+WAVES, WRITES_EACH, LISTS_EACH = 3, 5, 2
 VALUE_BYTES = 50_000
 
 
@@ -78,7 +78,8 @@ async def flood(client: httpx.AsyncClient) -> None:
 
     names = [f"flood-{number}" for number in range(WRITERS)]
     await asyncio.gather(*(send("POST", CONFIG_MAPS, config_map(name, "x" * VALUE_BYTES)) for name in names))
-    await asyncio.gather(*map(write, names), *(list_all() for _ in range(LISTERS)))
+    for _ in range(WAVES):  # Lists finish before writes, but `oarlock top` must see both within the last minute.
+        await asyncio.gather(*map(write, names), *(list_all() for _ in range(LISTERS)))
 
 
 async def use_quietly(client: httpx.AsyncClient, flooding: asyncio.Task[None]) -> int:
