@@ -21,8 +21,7 @@ import tempfile
 import time
 import tomllib
 import xml.etree.ElementTree as ElementTree
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -97,7 +96,6 @@ KUBERNETES = {  # Each of these files tests a Kubernetes whose store is Oarlock.
     "one hour": "tests/etcd/kubernetes/soak.py",
 }
 KUBERNETES_PACKAGES = tiers.ROOT / "tests/etcd/kubernetes/integration.toml"
-IN_BACKGROUND = ("one hour",)  # These scenarios mostly wait, so they run while the others do.
 ETCD_WORKERS = str(2 * int(tiers.CORES))  # With more, the tests that have tight time limits lack processor time.
 
 
@@ -177,7 +175,10 @@ def run_part(part: str, arguments: argparse.Namespace, has_time: Callable[[], bo
 
     if due(names) and has_time():
         prepare(part)
-    for name, result in run(due(names), has_time):
+    for name, scenario in due(names).items():
+        if not has_time():
+            break
+        result = scenario()
         evidence.refuse_changes(commit)  # The result is worthless if the sources changed during the scenario.
         result.pop("tests", None)
         commits = {**result.get("commits", {}), commit: datetime.datetime.now(datetime.UTC).isoformat()}
@@ -199,17 +200,6 @@ def prepare(part: str) -> None:
             tiers.prepare_tier(tier)
             if part == "e2e":
                 tiers.next_images()
-
-
-def run(chosen: Scenarios, has_time: Callable[[], bool]) -> Iterator[tuple[str, Result]]:
-    """Yields the name and the result of each scenario that starts in time. A started scenario always finishes."""
-    with ThreadPoolExecutor() as background:
-        started = {name: background.submit(chosen[name]) for name in chosen if name in IN_BACKGROUND and has_time()}
-        for name, scenario in chosen.items():
-            if name not in started and has_time():
-                yield name, scenario()
-        for name, future in started.items():
-            yield name, future.result()
 
 
 def record(part: str, known: Scenarios, results: Mapping[str, Result]) -> evidence.Run:
@@ -351,7 +341,7 @@ def etcd(name: str, *arguments: str) -> Result:
 def kubernetes_scenarios() -> dict[str, tuple[str, ...]]:
     """Returns pytest's arguments. Each package of Kubernetes' integration tests is a scenario of its own.
 
-    At most one test runs per core, because TestPatchConflicts keeps a core busy, and its requests time out after 34 s.
+    At most one test runs per core, because a test fails if its kube-apiserver needs more than 10 s to start.
     """
     integration = ("-n", tiers.CORES, "--dist", "worksteal", "tests/etcd/kubernetes/integration.py")
     packages = tomllib.loads(KUBERNETES_PACKAGES.read_text())

@@ -351,7 +351,7 @@ ALERTS = Tier(  # Only the long tests run it.
 )
 KUBERNETES_STORE = Tier(  # Only the long tests run it.
     name="kubernetes",
-    minutes=75,
+    minutes=105,
     paths=("tests/etcd/kubernetes",),
     packages=E2E,
     requirements=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),

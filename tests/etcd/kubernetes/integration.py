@@ -21,7 +21,12 @@ from tests.support.process_cluster import ProcessCluster
 
 TIMEOUT_SECONDS = 900
 TOOLS = ("bash", "cat")  # The credential plugin in the tests of `client` needs these programs.
-TESTS = [(package, test) for package, listed in PACKAGES.items() for test in listed["tests"]]
+MARKS = {"TestPatchConflicts": pytest.mark.alone}  # It is CPU-bound, and its requests time out after 34 s.
+TESTS = [
+    pytest.param(package, test, id=f"package-{package}-{test}", marks=MARKS.get(test, ()))
+    for package, listed in PACKAGES.items()
+    for test in listed["tests"]
+]
 
 pytestmark = pytest.mark.timeout(TIMEOUT_SECONDS + 60)
 
@@ -47,7 +52,7 @@ def test_the_list_names_every_test_of_the_package(package: str) -> None:
     assert sorted(listed) == sorted(declared_tests(package))
 
 
-@pytest.mark.parametrize(("package", "test"), TESTS, ids=[f"package-{package}-{test}" for package, test in TESTS])
+@pytest.mark.parametrize(("package", "test"), TESTS)
 def test_kubernetes_integration_test_passes(store: ProcessCluster, package: str, test: str, tmp_path: Path) -> None:
     url = store.members[MEMBERS[0]].client_url
     before = _revision(url)

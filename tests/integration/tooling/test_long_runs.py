@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import pathlib
 import tempfile
-import threading
 from functools import partial
 
 import pytest
@@ -134,17 +133,6 @@ def test_files_of_a_failed_scenario_outlive_later_scenarios(tmp_path, monkeypatc
     (kept,) = {path.resolve() for path in tmp_path.rglob("*.samples")}
     assert kept.name == "failed.samples"
     assert str(kept.parents[1]) in capsys.readouterr().out
-
-
-def test_background_scenario_runs_beside_the_others_and_finishes_after_the_time_limit() -> None:
-    first, second = threading.Event(), threading.Event()
-
-    def meet(own: threading.Event, other: threading.Event) -> long_results.Result:
-        own.set()
-        return {"passed": other.wait(60)}
-
-    chosen = {"a": partial(meet, first, second), "b": dict, "one hour": partial(meet, second, first)}
-    assert dict(long.run(chosen, lambda: not first.is_set())) == {"a": {"passed": True}, "one hour": {"passed": True}}
 
 
 @pytest.mark.parametrize(
