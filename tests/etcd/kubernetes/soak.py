@@ -3,7 +3,7 @@
 The members keep all history, so only kube-apiserver's compaction, every five minutes by default, frees space. The load
 writes about 570 MiB, which makes each member take a snapshot and truncate its log about every seven minutes.
 
-The host must be idle. A member delays its next snapshot after a slow one, so its log grows when the host gets busier.
+The host must be idle. A member delays its next snapshot after a slow one, so its log can grow on a busy host.
 """
 
 from __future__ import annotations
