@@ -118,6 +118,16 @@ def change_a_past_read(record: Json) -> None:
     next(one for one in reads if one["Response"]["Range"]["KVs"])["Response"]["Range"]["KVs"][0]["Version"] += 1
 
 
+def make_a_visible_write_uncommitted(record: Json) -> None:
+    """The validation drops this request, and must then notice that no request explains its revision."""
+    for one in successful(record, "txn"):
+        txn = one["Request"]["Txn"]
+        if not txn["Conditions"] and txn["OperationsOnSuccess"][0]["Type"] == "put-operation":
+            txn["OperationsOnSuccess"][0]["Put"]["Value"] = {"Value": "in no log"}
+            one["Response"] = {"Error": "context deadline exceeded"}
+            return
+
+
 def drop_a_watch_response(record: Json) -> None:
     responses = max(watches(record), key=lambda responses: sum("Events" in one for one in responses))
     responses.remove([one for one in responses if "Events" in one][1])
@@ -129,12 +139,13 @@ async def test_each_validation_rejects_a_tampered_record(tmp_path: Path) -> None
             await injector.wait_for_progress()
     assert await validate(tmp_path / "record.json") == VALID
     original = json.loads((tmp_path / "record.json").read_text())
-    tampers: dict[str, Callable[[Json], None]] = {
-        "linearization": change_a_current_read,
-        "serializable": change_a_past_read,
-        "watch": drop_a_watch_response,
+    tampers: dict[Callable[[Json], None], str] = {
+        change_a_current_read: "linearization",
+        make_a_visible_write_uncommitted: "linearization",
+        change_a_past_read: "serializable",
+        drop_a_watch_response: "watch",
     }
-    for validation, tamper in tampers.items():
+    for tamper, validation in tampers.items():
         record = copy.deepcopy(original)
         tamper(record)
         (tmp_path / "tampered.json").write_text(json.dumps(record))

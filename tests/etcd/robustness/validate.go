@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/tests/v3/robustness/model"
@@ -24,6 +25,7 @@ func validateRecord(recordPath, persistedPath string) error {
 		return err
 	}
 	hashLongValues(persisted)
+	dropUncommitted(recorded.Clients, persisted)
 
 	results := os.Stdout
 	os.Stdout = os.Stderr // The watch validation prints its differences.
@@ -49,4 +51,37 @@ func hashLongValues(requests []model.EtcdRequest) {
 			}
 		}
 	}
+}
+
+// dropUncommitted removes each failed transaction that has a put which is not in the committed log.
+//
+// etcd's validation assumes that such a transaction was committed if any request deleted one of the keys that it
+// deletes. The search then tries it at every later position, and can run out of memory. The removal hides no fault,
+// because the record is rejected if a client saw an effect of the transaction.
+func dropUncommitted(clients []clientRecord, persisted []model.EtcdRequest) {
+	committed := map[model.PutOptions]bool{}
+	for _, request := range persisted {
+		for _, put := range puts(request) {
+			committed[put] = true
+		}
+	}
+	isMissing := func(put model.PutOptions) bool { return !committed[put] }
+	for i := range clients {
+		clients[i].Operations = slices.DeleteFunc(clients[i].Operations, func(op operation) bool {
+			return op.Response.Error != "" && slices.ContainsFunc(puts(op.Request), isMissing)
+		})
+	}
+}
+
+// puts returns the puts in both branches of a transaction, and nothing for another request.
+func puts(request model.EtcdRequest) (result []model.PutOptions) {
+	if request.Txn == nil {
+		return nil
+	}
+	for _, step := range request.Txn.AllOperations() {
+		if step.Type == model.PutOperation {
+			result = append(result, step.Put)
+		}
+	}
+	return result
 }
