@@ -107,8 +107,10 @@ def wait_for_remaining_voters(admin: AdminClient, leaving_id: str) -> list[str]:
         if len(problems) <= spare:
             return unchecked if len(problems) + len(unchecked) > spare else []
         if not admin.pause():
+            code = "would_lose_quorum"  # Scripts must see the same code as when the leader rejects the removal.
             raise CallError(
-                f"{leaving_id} was not removed, because too few other voters can serve: {'; '.join(problems)}."
+                f"{leaving_id} was not removed, because too few other voters can serve: {'; '.join(problems)} ({code})."
                 f" {REMEDY}",
-                reason="not_caught_up",
+                reason=code,
+                problem={"code": code, "status": 409, "retryable": False},
             )

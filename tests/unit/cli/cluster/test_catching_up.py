@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import httpx
@@ -10,6 +11,7 @@ from tests.unit.cli.support import ONE, THREE, TWO, _status, now
 
 from oarlock.admin.catching_up import check_still_caught_up, wait_for_catch_up, wait_for_remaining_voters
 from oarlock.admin.client import AdminClient
+from oarlock.cli.output import error_json
 from oarlock.errors import CallError
 
 DAMAGED = {
@@ -85,6 +87,16 @@ def test_working_voter_is_not_removed_just_after_another_voter_has_failed() -> N
     cluster.contact_age_seconds = 600.0
     with pytest.raises(CallError, match=f"{THREE.id} was not removed.*{TWO.id} responds neither"):
         wait_for_remaining_voters(cluster, THREE.id)
+
+
+@pytest.mark.parametrize("changes", [None, DAMAGED])
+def test_refused_removal_has_the_code_of_the_leaders_own_check(changes: dict[str, Any] | None) -> None:
+    cluster = BusyCluster(m2=changes)
+    cluster.contact_age_seconds = 600.0
+    with pytest.raises(CallError, match=r"\(would_lose_quorum\)") as refused:
+        wait_for_remaining_voters(cluster, THREE.id)
+    expected = {"code": "would_lose_quorum", "status": 409, "retryable": False, "outcome": "not_applied"}
+    assert json.loads(error_json(refused.value)).items() >= expected.items()
 
 
 @pytest.mark.parametrize(
