@@ -27,6 +27,7 @@ CHECKS: dict[str, list[object]] = {
     "types for users": [BIN / "mypy", "--no-error-summary", "examples", "tests/typing"],
     "import contracts": [BIN / "lint-imports"],
     "rendered manifests": [sys.executable, "tools/render.py", "--check"],
+    "released interfaces": [sys.executable, "-m", "tools.interfaces"],
     "locked packages": [sys.executable, "tools/locked.py"],
     "manual": [sys.executable, "-m", "tools.docs_site"],
     "guarantees": [sys.executable, "tools/guarantees.py"],

@@ -80,8 +80,10 @@ SECTIONS: tuple[tuple[str, str, tuple[Any, ...]], ...] = (
     ("Member events", "Import these classes from `oarlock.embedded.events`.", events.Event.__args__),
     ("Testing", "Import `LocalMember` from `oarlock.testing`.", (testing.LocalMember, testing.LocalWaiting)),
 )
+# Users call the constructors of these classes, and those of records and exceptions.
+CONSTRUCTED = (client.Client, client.AsyncClient, embedded.Member, testing.LocalMember, typed.Value, typed.Index)
 _SIGNATURE_WIDTH = 100
-_INTERNAL = {"run"}  # The clients' locks and leases call this method.
+INTERNAL = {"run", "draft"}  # Only the clients' own locks, leases and transactions use these members.
 
 
 def render() -> str:
@@ -117,7 +119,7 @@ def _members(cls: type, section: tuple[Any, ...]) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for base in bases:
         for name, value in vars(base).items():
-            public = not name.startswith("_") and name not in _INTERNAL
+            public = not name.startswith("_") and name not in INTERNAL
             if public and (inspect.isfunction(value) or isinstance(value, property)):
                 found.setdefault(name, value)
     return found
@@ -130,7 +132,7 @@ def _declaration(cls: type) -> str:
         return "\n".join((f"class {cls.__name__}:", *fields))
     if issubclass(cls, Exception):
         return f"class {cls.__name__}({cls.__bases__[0].__name__})"
-    if cls in (client.Client, client.AsyncClient, embedded.Member, testing.LocalMember, typed.Value, typed.Index):
+    if cls in CONSTRUCTED:
         return _signature(cls.__name__, cls.__init__).replace("def ", "class ", 1).removesuffix(" -> None")
     return f"class {cls.__name__}"
 

@@ -44,7 +44,7 @@ def table(values: str) -> str:
 def rows(values: str) -> Iterator[tuple[str, Any, str]]:
     """Yields (path, default, description) in file order. A map whose entries have their own rows has no default."""
     comments, whole = _comments(values), ""
-    for path, value in _paths(yaml.safe_load(values), ""):
+    for path, value in value_paths(yaml.safe_load(values), ""):
         if whole and path.startswith(whole):
             continue
         below = any(other.startswith(f"{path}.") for other in comments)
@@ -59,11 +59,11 @@ def _short(value: Any) -> str:
     return value if isinstance(value, str) else json.dumps(value)
 
 
-def _paths(node: dict[str, Any], prefix: str) -> Iterator[tuple[str, Any]]:
+def value_paths(node: dict[str, Any], prefix: str) -> Iterator[tuple[str, Any]]:
     for key, value in node.items():
         yield f"{prefix}{key}", value
         if isinstance(value, dict):
-            yield from _paths(value, f"{prefix}{key}.")
+            yield from value_paths(value, f"{prefix}{key}.")
 
 
 def _comments(values: str) -> dict[str, str]:

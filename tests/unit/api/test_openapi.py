@@ -15,21 +15,6 @@ from oarlock.api.client_routes import client_app
 from oarlock.api.kv.app import ROUTES
 from oarlock.typed import TypedMachine
 
-# Generated clients name their methods and classes after these names.
-RELEASED_OPERATIONS = """
-    put_key get_key head_key delete_key list_keys head_list put_binary_key delete_prefix get_permissions get_browse
-    get_history post_leases get_leases get_leases_lease delete_leases_lease post_leases_lease_keepalive post_txn
-    post_batch post_compact get_watch get_locks post_locks_name get_locks_name delete_locks_name
-    post_locks_name_keepalive post_elections_name get_elections_name put_elections_name delete_elections_name
-    get_elections_name_observe issue_v1_tokens_post listed_v1_tokens_get revoke_v1_tokens__name__delete
-    status_v1_status_get status_v1_status_head cluster_v1_cluster_get cluster_v1_cluster_head overview_v1_overview_get
-    snapshot_v1_snapshot_get snapshot_head_v1_snapshot_head
-"""
-RELEASED_SCHEMAS = """
-    PutResponse KeyResponse ListResponse CountResponse Problem Outcome Body If Then BatchBody CompactBody GrantBody
-    LockBody TokenBody CampaignBody ProclaimBody
-"""
-
 
 class Undocumented(Machine):
     @command
@@ -59,8 +44,6 @@ async def test_openapi_describes_every_route_of_the_client_port(tmp_path: Path) 
             assert _query_names(schema["paths"][route.path][route.method.lower()]) >= route.query_names
         identifiers = [one["operationId"] for path in schema["paths"].values() for one in path.values()]
         assert len(set(identifiers)) == len(identifiers)
-        assert set(identifiers) >= set(RELEASED_OPERATIONS.split())
-        assert set(schema["components"]["schemas"]) >= set(RELEASED_SCHEMAS.split())
         for reference in _references(schema):
             assert reference.removeprefix("#/components/schemas/") in schema["components"]["schemas"]
         page = await member.client.get("/docs")
