@@ -9,7 +9,7 @@ import yaml
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
 from tests.charts.rendering import CLUSTER, PRODUCTION, Helm
-from tests.support.releases import V0_3_0, extract
+from tests.support.releases import V0_3_0, extract, since
 from tests.support.waiting import wait_until
 
 from oarlock_operator import names
@@ -41,10 +41,11 @@ def test_backup_volume_survives_rollback_and_uninstall(server: ApiServer, helm: 
     helm("uninstall", name)
 
 
+@pytest.mark.parametrize("release", since(V0_3_0))
 def test_reused_values_of_a_release_keep_the_spec_and_accept_new_values(
-    server: ApiServer, helm: Helm, tmp_path: Path
+    server: ApiServer, helm: Helm, tmp_path: Path, release: str
 ) -> None:
-    extract(V0_3_0, tmp_path, "charts")
+    extract(release, tmp_path, "charts")
     path = f"/apis/{names.API_VERSION}/namespaces/{helm.namespace}"
     upgrade = ("upgrade", "db", CLUSTER, "--reuse-values")
     helm("install", "db", tmp_path / "charts/oarlock-cluster", "--set=tls.mode=Required,auth.enabled=true")

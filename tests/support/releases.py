@@ -14,9 +14,14 @@ import sys
 import pytest
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-V0_2_0, V0_3_0, V0_4_0 = "c3a9aec", "1fb3915a", "4b0eadbd"
-RELEASED = ("bc21fff", "4ac693a", "9ec53cf", V0_2_0, V0_3_0, V0_4_0)
+V0_2_0, V0_3_0, V0_4_0, V0_5_0 = "c3a9aec", "1fb3915a", "4b0eadbd", "c2b4f881"
+RELEASED = ("bc21fff", "4ac693a", "9ec53cf", V0_2_0, V0_3_0, V0_4_0, V0_5_0)
 NEWEST = RELEASED[-1]
+
+
+def since(commit: str) -> tuple[str, ...]:
+    """Returns that release and all later releases."""
+    return RELEASED[RELEASED.index(commit) :]
 
 
 def extract(commit: str, directory: pathlib.Path, *paths: str) -> None:

@@ -13,14 +13,15 @@ from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
 from tests.e2e.scenarios.rolling_update import ROLL_SECONDS, images, rolled
-from tests.support.releases import RELEASED, V0_3_0, extract
+from tests.support.releases import RELEASED, V0_3_0, V0_5_0, extract, since
 from tools.images import build
 
 
 def load(kube: Kubernetes, commit: str, directory: Path, *targets: str) -> str:
     """Loads that release's images under the names that it used, and returns their tag. Extracts it to `directory`."""
     extract(commit, directory)
-    kube.load(*(build.archive(target, f"docker.io/oarlock/{target}:{commit}", directory) for target in targets))
+    registry = "localhost" if commit in since(V0_5_0) else "docker.io"
+    kube.load(*(build.archive(target, f"{registry}/oarlock/{target}:{commit}", directory) for target in targets))
     return commit
 
 

@@ -18,17 +18,18 @@ from tests.e2e.raftcluster import Found
 from tests.e2e.scenarios.downgrades import load, load_under_former_names
 from tests.e2e.scenarios.helm import Helm
 from tests.e2e.scenarios.rolling_update import images, rolled
-from tests.support.releases import NEWEST, V0_2_0, V0_3_0
+from tests.support.releases import NEWEST, V0_2_0, V0_3_0, V0_4_0, V0_5_0, since
 
 from oarlock.kv.machine import KvMachine
 
 NOW = IMAGES["node"].rpartition(":")[2]
 RELEASE = "oarlock-operator"  # Helm's, and the Deployment's name either way
+STARTS = {"from-0.2.0": V0_2_0, "from-0.3.0": V0_3_0, "from-0.4.0": V0_4_0, "from-newest": NEWEST}
 
 
-@pytest.fixture(scope="module", params=[V0_2_0, V0_3_0, NEWEST], ids=["from-0.2.0", "from-0.3.0", "from-newest"])
+@pytest.fixture(scope="module", params=list(STARTS))
 def release(request: pytest.FixtureRequest) -> str:
-    return str(request.param)
+    return STARTS[request.param]
 
 
 @pytest.fixture(scope="module")
@@ -51,7 +52,9 @@ class Way:
 @pytest.fixture
 def way(request: pytest.FixtureRequest, installed: Kubernetes, former: Path, release: str) -> Iterator[Way]:
     if request.param == "kubectl":
-        yield Way(lambda: apply(installed, former, release), lambda: apply(installed, ROOT, NOW))
+        yield Way(
+            lambda: apply(installed, former, release, tag=release), lambda: apply(installed, ROOT, release, tag=NOW)
+        )
         return
     helm, where = Helm(installed), ("-n", operators.NAMESPACE, "--wait", "--timeout=90s")
     # As people have it who never used kubectl for this: else it would own the fields that an upgrade changes.
@@ -65,9 +68,13 @@ def way(request: pytest.FixtureRequest, installed: Kubernetes, former: Path, rel
     operators.install(installed)
 
 
-def apply(kube: Kubernetes, sources: Path, tag: str) -> None:
-    """Applies the manifest with the repositories of the releases up to 0.4.0, as the upgrade steps describe."""
-    text = (sources / "manifests/install.yaml").read_text().replace("localhost/oarlock/", "oarlock/")
+def image_prefix(release: str) -> str:
+    return "localhost/oarlock/" if release in since(V0_5_0) else "oarlock/"
+
+
+def apply(kube: Kubernetes, sources: Path, release: str, *, tag: str) -> None:
+    """Applies the manifest with the default repositories of the release, as the upgrade steps describe."""
+    text = (sources / "manifests/install.yaml").read_text().replace("localhost/oarlock/", image_prefix(release))
     kube.kubectl("apply", "-f", "-", stdin=re.sub(r"(oarlock/(?:node|operator)):[\w.]+", rf"\1:{tag}", text))
     kube.kubectl("rollout", "status", f"deployment/{RELEASE}", "-n", operators.NAMESPACE, "--timeout=60s")
 
@@ -89,7 +96,7 @@ async def test_a_release_is_upgraded(
     """A cluster that names no image gets the new operator's. Members of both versions serve beside each other."""
     way.install()
     cluster = found(name, minReadySeconds=15, dnsCacheSeconds=None)
-    assert images(cluster) == {f"oarlock/node:{release}"}
+    assert images(cluster) == {f"{image_prefix(release)}node:{release}"}
     before = {member["nodeID"] for member in cluster.get()["status"]["members"]}
 
     def versions() -> tuple[str | None, int | None]:
@@ -98,7 +105,7 @@ async def test_a_release_is_upgraded(
 
     def goal() -> None:
         """Keeps the load running until the new formats are active, so that the check for lost writes covers them."""
-        rolled(cluster, f"oarlock/node:{NOW}")
+        rolled(cluster, f"{image_prefix(release)}node:{NOW}")
         until("the new cluster version is active", lambda: versions() == (NOW, KvMachine.version), 90)
 
     async with trial(cluster, logs, cluster.name) as tried:

@@ -14,7 +14,7 @@ import pytest
 from tests.support.etcd_client import EtcdClient
 from tests.support.load.generator import Load
 from tests.support.process_cluster import OARLOCK, ProcessCluster, cluster
-from tests.support.releases import NEWEST, RELEASED, V0_2_0, V0_3_0, V0_4_0, python
+from tests.support.releases import NEWEST, RELEASED, V0_2_0, V0_3_0, V0_4_0, V0_5_0, python
 from tests.support.waiting import async_wait_until
 
 from oarlock.kv import KvMachine
@@ -22,7 +22,7 @@ from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.wal import Wal
 
 LEASES_SINCE, ETCD_SINCE = 2, 4
-HIGHEST_CLUSTER_VERSION = {RELEASED[0]: 1, V0_2_0: 2, V0_3_0: 4, V0_4_0: 5}
+HIGHEST_CLUSTER_VERSION = {RELEASED[0]: 1, V0_2_0: 2, V0_3_0: 4, V0_4_0: 5, V0_5_0: 5}
 
 
 @pytest.fixture(scope="module", params=RELEASED)
@@ -90,7 +90,7 @@ async def check_etcd_serves_old_data(running: ProcessCluster, written: dict[str,
     assert (await running.http.get(f"{running.members['a'].client_url}/v1/kv/old-a-a")).status_code == 404
 
 
-@pytest.mark.ci_cases(NEWEST)
+@pytest.mark.ci_cases(V0_4_0, NEWEST)
 @pytest.mark.slow
 async def test_rolling_upgrade_and_downgrade_under_load_lose_no_writes(
     tmp_path: pathlib.Path, released: list[str]
@@ -240,7 +240,7 @@ async def test_a_held_upgrade_can_be_undone_and_then_made_final(tmp_path: pathli
         await write_and_read_all("final")
 
 
-@pytest.mark.ci_cases(NEWEST)
+@pytest.mark.ci_cases(V0_4_0, NEWEST)
 @pytest.mark.slow
 @pytest.mark.parametrize("release", HIGHEST_CLUSTER_VERSION)
 async def test_a_backup_of_each_release_is_restored(tmp_path: pathlib.Path, release: str) -> None:

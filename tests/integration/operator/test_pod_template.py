@@ -81,7 +81,7 @@ class Pod:
 eventually = partial(wait_until, seconds=60, interval=0.1)
 
 
-VERSIONS = [releases.RELEASED[0], releases.V0_2_0, releases.V0_3_0, releases.NEWEST, CURRENT]
+VERSIONS = [releases.RELEASED[0], *releases.since(releases.V0_2_0), CURRENT]
 
 
 @pytest.mark.ci_cases(CURRENT)

@@ -1,4 +1,4 @@
-"""Existing specs keep the Pod templates that release 0.3.0 rendered. A change would restart every member."""
+"""Existing specs keep the Pod templates that releases since 0.3.0 rendered. A change restarts every member."""
 
 from __future__ import annotations
 
@@ -22,10 +22,11 @@ import json, sys
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.api.status import Status
 from oarlock_operator.resources.recorded_defaults import Defaults
-from oarlock_operator.resources.statefulset import template
+from oarlock_operator.resources import statefulset
 from oarlock_operator.state.observed import Cluster
 from oarlock_operator.state.tls_stage import TlsStage
 
+template = getattr(statefulset, "build_template", None) or statefulset.template
 for spec, stage, defaults in json.load(sys.stdin):
     cluster = Cluster("demo", "default", "uid", 1, "1", Spec.model_validate(spec), Status())
     rendered = template(cluster, "image", TlsStage(stage), Defaults.model_validate(defaults))
@@ -51,15 +52,28 @@ SPECS = [
     {"image": "mine:1", "resources": {"limits": {"memory": "1Gi"}}, "tls": {"clientCA": {"configMapName": "ca"}}},
     {**VARIABLES, "pod": POD, "tls": {"opsPort": True, "clientCA": {"secretName": "ca"}}},
 ]
+SPECS_SINCE = {
+    releases.V0_3_0: SPECS,
+    releases.V0_4_0: [
+        {"electionTimeoutMilliseconds": 2500, "heartbeatIntervalMilliseconds": 250, "requestTimeoutMilliseconds": 9000},
+        {"keepHistorySeconds": 600, "holdClusterVersion": True, "maxConnections": 70, "logLevel": "error"},
+        {"auth": {}, "tls": {"userCertificates": True}, "pod": {"extraContainers": [{"name": "a", "image": "a:1"}]}},
+    ],
+    releases.V0_5_0: [{"autoDefragment": False}],
+}
 DEFAULTS = [{}, {"requests": [["cpu", "100m"]], "assigned_ids": True}]
 
 
 @pytest.mark.slow
-def test_existing_specs_keep_their_pod_templates(tmp_path: Path) -> None:
-    cases = list(itertools.product(SPECS, [stage.value for stage in TlsStage], DEFAULTS))
-    command = [*releases.python(releases.V0_3_0, tmp_path), "-c", RENDER_WITH_RELEASE]
+@pytest.mark.parametrize("release", releases.since(releases.V0_3_0))
+def test_existing_specs_keep_their_pod_templates(tmp_path: Path, release: str) -> None:
+    specs = [spec for first, added in SPECS_SINCE.items() if release in releases.since(first) for spec in added]
+    cases = list(itertools.product(specs, [stage.value for stage in TlsStage], DEFAULTS))
+    command = [*releases.python(release, tmp_path), "-c", RENDER_WITH_RELEASE]
     output = subprocess.check_output(command, input=json.dumps(cases), text=True)
     for (spec, stage, defaults), line in zip(cases, output.splitlines(), strict=True):
         cluster = Cluster("demo", "default", "uid", 1, "1", Spec.model_validate(spec), Status())
         rendered = build_template(cluster, "image", TlsStage(stage), Defaults.model_validate(defaults))
-        assert [rendered.hash, without_crash_output(rendered).body] == json.loads(line), (spec, stage, defaults)
+        if release not in releases.since(releases.V0_5_0):
+            rendered = without_crash_output(rendered)
+        assert [rendered.hash, rendered.body] == json.loads(line), (spec, stage, defaults)

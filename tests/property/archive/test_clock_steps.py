@@ -110,14 +110,16 @@ def test_a_restore_to_a_time_is_right_or_refused_and_retention_keeps_its_period(
 
 
 @pytest.mark.slow
-def test_a_restore_from_an_archive_of_release_0_4_0_is_right_or_refused(tmp_path):
+@pytest.mark.parametrize("release", releases.since(releases.V0_4_0))
+def test_a_restore_from_an_archive_of_a_release_is_right_or_refused(tmp_path, release):
     histories = {str(seed): random_history(seed) for seed in SEEDS[:5]} | BRIEF_STEPS
-    command = [*releases.python(releases.V0_4_0, tmp_path / "release"), "-m", "tests.property.archive.clock_history"]
+    command = [*releases.python(release, tmp_path / "release"), "-m", "tests.property.archive.clock_history"]
     subprocess.run([*command, tmp_path], input=msgspec.json.encode(histories), cwd=releases.ROOT, check=True)
     for name, history in histories.items():
         (check_brief_step if name in BRIEF_STEPS else check_times)(history, tmp_path / name)
-    with reading(tmp_path / "member+archiver +3600") as reader:
-        assert reader.catalog.timelines[0].has_wrong_times(WALL_MS + YEAR * 1000)
+    if release == releases.V0_4_0:  # Only this release wrote wrong times, which the reader must detect.
+        with reading(tmp_path / "member+archiver +3600") as reader:
+            assert reader.catalog.timelines[0].has_wrong_times(WALL_MS + YEAR * 1000)
 
 
 @pytest.mark.parametrize("name", BRIEF_STEPS)

@@ -1,13 +1,15 @@
 """Every released metric keeps its name, type, labels and buckets, because dashboards and alerts depend on them.
 
-released_metrics.txt is the output of `describe` for the member and the operator of release 0.3.0. Only add to it.
+To add the metrics of a new release to released_metrics.txt, run `python -m tests.unit.api.test_released_metrics`.
 """
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
 import datetime
 import sys
+import tempfile
 import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -28,7 +30,8 @@ from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.typed import TypedMachine
 from oarlock_operator.metrics import Metrics
 
-VARYING_LABELS = ("node_id", "version")
+RELEASED = Path(__file__).with_name("released_metrics.txt")
+VARYING_LABELS = ("node_id", "version", "started", "raft_cluster_id")
 
 
 class Empty(Machine):
@@ -60,6 +63,10 @@ def operator_families() -> list[Metric]:
     return list(metrics.registry.collect())
 
 
+async def all_families(directory: Path) -> list[Metric]:
+    return [*await member_families(directory), *operator_families(), *StatusApp(ArchiverState()).collect()]
+
+
 def describe(families: Iterable[Metric]) -> Iterator[str]:
     """Yields a line for each metric: its name, its type, and each label with its values. `le` has the buckets."""
     for family in families:
@@ -82,18 +89,31 @@ def facts(lines: Iterable[str]) -> Iterator[tuple[str, ...]]:
 
 
 async def test_every_released_name_type_label_and_bucket_is_exported(tmp_path: Path) -> None:
-    released = Path(__file__).with_name("released_metrics.txt").read_text().splitlines()
+    released = RELEASED.read_text().splitlines()
     if sys.platform != "linux":  # The process metrics are read from /proc.
         released = [line for line in released if not line.startswith("process_")]
-    families = [*await member_families(tmp_path), *operator_families()]
+    families = await all_families(tmp_path)
     assert len({family.name for family in families}) == len(families)
     assert sorted(set(facts(released)) - set(facts(describe(families)))) == []
 
 
 async def test_the_manual_describes_exactly_the_exported_metrics(tmp_path: Path) -> None:
-    families = [*await member_families(tmp_path), *operator_families(), *StatusApp(ArchiverState()).collect()]
+    families = await all_families(tmp_path)
     described = [*ETCD_METRICS, *(metric for _, metric in declared_metrics())]
     if sys.platform != "linux":
         described = [metric for metric in described if not metric.name.startswith("process_")]
     exported = sorted(line.split("; ")[:2] for line in describe(families))
     assert exported == sorted([metric.name, metric.type] for metric in described)
+
+
+def record() -> None:
+    """Adds the current metrics. A released line is replaced only if all its facts still hold."""
+    with tempfile.TemporaryDirectory() as directory:
+        lines = list(describe(asyncio.run(all_families(Path(directory)))))
+    current = set(facts(lines))
+    lines += [line for line in RELEASED.read_text().splitlines() if not current.issuperset(facts([line]))]
+    RELEASED.write_text("".join(f"{line}\n" for line in sorted(lines)))
+
+
+if __name__ == "__main__":
+    record()
