@@ -36,6 +36,17 @@ pytest.register_assert_rewrite(
 gc.set_threshold(20_000)  # Importing and collecting tests creates many long-lived objects.
 
 
+@pytest.fixture(autouse=True, scope="session")
+def first_contact_seconds() -> Iterator[float]:
+    """Lets the embedded members in this process bootstrap without the usual delay, and yields that delay."""
+    from oarlock.runtime import bootstrap_guard
+
+    seconds = bootstrap_guard.FIRST_CONTACT_SECONDS
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(bootstrap_guard, "FIRST_CONTACT_SECONDS", 0)
+        yield seconds
+
+
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=is_alone, reverse=True)  # The other workers begin with short tests, so these wait little.
 

@@ -8,6 +8,7 @@ is real: it has its own id, arguments, environment and output, and any signal re
 
 Rules of this module:
 * Starts take turns among three servers. So members that start together differ in the order of their sets.
+* A forked member does not delay its bootstrap to wait for contact from an existing cluster.
 * A server ends when its test process does.
 * Tests of the start itself, and all that need another Python or a wrapper, run a new interpreter instead.
 """
@@ -109,7 +110,9 @@ def _start_server() -> socket.socket:
 def _serve() -> None:
     """Returns in each process that is to run the command."""
     from oarlock.cli.app import build_app
+    from oarlock.runtime import bootstrap_guard
 
+    bootstrap_guard.FIRST_CONTACT_SECONDS = 0
     build_app()
     for module in LOADED_LATER:
         importlib.import_module(module)

@@ -279,6 +279,8 @@ def after_change(change: str) -> Iterator[None]:
 
 
 def _no_leader_error(url: str, status: StatusResponse) -> CallError:
+    if status.state is State.IDLE and status.known_cluster is not None:
+        return CallError(f"{url} is Idle: {status.reason}", reason="not_bootstrapped")
     if status.state is State.IDLE:
         text = (
             f"{url} is Idle and does not belong to a cluster yet: create one with `oarlock cluster bootstrap`, or point"

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from oarlock.cluster.remedies import START_EMPTY
+from oarlock.errors import CallError
 from oarlock.wire.admin_models import StatusResponse
 
 
@@ -14,3 +16,11 @@ def member_to_bootstrap(urls: Sequence[str], statuses: Mapping[str, StatusRespon
     one cluster. A member that has not responded may hold the data of an existing cluster.
     """
     return urls[0] if all(url in statuses and statuses[url].cluster_id is None for url in urls) else None
+
+
+def check_no_known_cluster(statuses: Mapping[str, StatusResponse]) -> None:
+    """Raises CallError if a listed member knows of a cluster. The first member can check only its own evidence."""
+    for url, status in statuses.items():
+        if status.known_cluster is not None:
+            text = f"no empty cluster was created, because {url} reports: {status.reason}. {START_EMPTY}"
+            raise CallError(text, reason="cluster_exists")

@@ -15,6 +15,8 @@ from oarlock.cli.redaction import HIDDEN
 from oarlock.tls import CA_VARIABLE, CERT_VARIABLE, TlsError
 
 if TYPE_CHECKING:  # Each command imports only the client that it needs, which shortens its startup time.
+    import httpx
+
     from oarlock.admin.client import AdminClient
     from oarlock.client.command_client import CommandClient
 
@@ -22,23 +24,45 @@ _HOST_AND_PORT = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[\w.-]+):[0-9]+")
 
 
 def connect(endpoints: Sequence[str], token: str | None) -> CommandClient:
-    """Returns a client for the endpoints. Its errors never contain the token."""
+    """Returns a client for the endpoints, which prefers those with a cluster. Its errors never contain the token."""
     from oarlock.client.command_client import CommandClient
 
     urls = split_endpoints(endpoints)
     try:
-        return CommandClient(*urls, token=token or "")
+        client = CommandClient(*urls, token=token or "")
+        if client.has_several_endpoints:
+            with client.connection() as http:
+                preferred = _prefer_cluster(http, urls, "/v1/status")
+            if preferred != urls:
+                client.close()
+                return CommandClient(*preferred, token=token or "")
+        return client
     except TlsError as error:
         raise CommandError(str(error), reason="file_error") from None
     except ValueError as error:
         raise CommandError(f"{error} (from --token or OARLOCK_CLIENT_TOKEN)", USAGE) from None
 
 
-def connect_admin(peers: Sequence[str], token_file: Path, timeout_seconds: float) -> AdminClient:
+def connect_admin(
+    peers: Sequence[str], token_file: Path, timeout_seconds: float, *, one_cluster: bool = True
+) -> AdminClient:
+    """Returns an admin client. A command that examines each member's cluster itself passes `one_cluster=False`."""
     from oarlock.admin.client import AdminClient, http_client
 
-    urls = split_endpoints(peers)
-    return AdminClient(urls, http_client(read_token(token_file)), timeout_seconds, token_file, on_waiting=print_note)
+    urls, http = split_endpoints(peers), http_client(read_token(token_file))
+    if one_cluster:
+        urls = _prefer_cluster(http, urls, "/admin/status")
+    return AdminClient(urls, http, timeout_seconds, token_file, on_waiting=print_note)
+
+
+def _prefer_cluster(http: httpx.Client, urls: Sequence[str], status_path: str) -> list[str]:
+    """Returns the URLs with the Idle members last, and warns if the others belong to different clusters."""
+    from oarlock.cli.endpoint_survey import KEEP_ONE_CLUSTER, SEVERAL_CLUSTERS, describe_split, idle_last, survey
+
+    clusters = survey(http, urls, status_path)
+    if split := describe_split(clusters):
+        print_note(f"warning: {SEVERAL_CLUSTERS}: {split}. {KEEP_ONE_CLUSTER}")
+    return idle_last(urls, clusters)
 
 
 def with_scheme(address: str, *, tls: bool | None = None) -> str:

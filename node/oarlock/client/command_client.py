@@ -42,6 +42,10 @@ class CommandClient(Client):
         self._ordered: list[str] | None = None
 
     @property
+    def urls(self) -> list[str]:
+        return list(self._urls)
+
+    @property
     def has_several_endpoints(self) -> bool:
         return len(self._urls) > 1
 

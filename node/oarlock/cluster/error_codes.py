@@ -122,7 +122,7 @@ CLIENT_ERRORS: Final = (
     ErrorCode(503, "no_leader", "The member does not know of a leader."),
     ErrorCode(503, "not_ready", "The member is starting or stopping."),
     ErrorCode(503, "replaying", "The member is still replaying its log."),
-    ErrorCode(503, "idle", "The member does not belong to a cluster yet."),
+    ErrorCode(503, "idle", "The member does not belong to a cluster yet, or has lost its data."),
     ErrorCode(503, "awaiting_members", "A new cluster rejects writes until `min_voters` members have joined."),
     ErrorCode(503, "superseded", "The write was not applied, because another leader replaced its log entry."),
     ErrorCode(503, "stopping", "The member is stopping, or is sending its clients to other members."),
@@ -179,6 +179,7 @@ ADMIN_ERRORS: Final = (
     ErrorCode(403, "wrong_certificate", "A peer's certificate does not match its URL."),
     ErrorCode(409, "already_bootstrapped", "A different request has already bootstrapped this member."),
     ErrorCode(409, "not_idle", "The member already belongs to a cluster."),
+    ErrorCode(409, "cluster_exists", "The member knows of an existing cluster, so it does not create an empty one."),
     ErrorCode(409, "no_such_backup", "The backup has not been uploaded to this member."),
     ErrorCode(409, "tombstoned", "The node ID belongs to a removed member, and can never be used again."),
     ErrorCode(

@@ -52,6 +52,14 @@ MEMBER_UNREACHABLE: Final = Problem(
     reasons=("MembersUnhealthy",),
     findings=("MemberAway",),
 )
+MEMBER_DATA_LOST: Final = Problem(
+    "member_data_lost",
+    "warning",
+    "OarlockMemberDown",
+    "A member has restarted with an empty data directory, so it cannot take its earlier place in the cluster.",
+    "Keep the other members' volumes. The operator replaces the member if they have a quorum.",
+    "Keep the other members' data directories, and do not bootstrap a new cluster.",
+)
 MEMBER_DISABLED: Final = Problem(
     "member_disabled",
     "warning",
@@ -325,6 +333,14 @@ CLUSTER_DEGRADED: Final = Problem(
     "OarlockClusterDegraded",
     "A RaftCluster has less fault tolerance than requested, or a part of its spec is not fulfilled.",
     "Follow the message of the condition Degraded.",
+)
+UNKNOWN_VARIABLE: Final = Problem(
+    "unknown_variable",
+    "notice",
+    "OarlockClusterDegraded",
+    "A member ignores an environment variable whose name starts with OARLOCK_.",
+    "Correct or remove the variable. If the operator sets it, the member's image is too old for that setting.",
+    "Correct or remove the variable, and restart the member.",
 )
 RESOURCE_STALLED: Final = Problem(
     "resource_stalled",

@@ -1,7 +1,8 @@
-"""Defines the advice for damaged data, so that the member, the commands and the operator all give the same advice."""
+"""Defines the advice for damaged or lost data, which the member, the commands and the operator share."""
 
 from __future__ import annotations
 
+import shlex
 from typing import Final
 
 NO_INTACT_MEMBER: Final = (
@@ -9,3 +10,15 @@ NO_INTACT_MEMBER: Final = (
 )
 CORRUPT_MEMBER: Final = f"replace this member if another member is intact; otherwise {NO_INTACT_MEMBER}"
 DISK_IS_FULL: Final = "the disk is full"  # `storage.failure` of a member that cannot write its log
+WITHOUT_QUORUM: Final = (
+    "If the cluster has permanently lost its quorum, run `oarlock cluster recover` or restore a backup"
+)
+START_EMPTY: Final = (
+    "To abandon that cluster and its data, stop its remaining members, and run `oarlock cluster bootstrap` with"
+    " --force-empty"
+)
+
+
+def replace_command(lost_node_id: str, new_url: str, cluster_url: str) -> str:
+    """Returns the command that replaces a lost member. `cluster_url` is the peer URL of any other member."""
+    return shlex.join(["oarlock", "member", "replace", lost_node_id, new_url, "--peer", cluster_url])

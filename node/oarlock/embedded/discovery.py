@@ -6,6 +6,9 @@ not each bootstrap a cluster, so a member bootstraps in only two cases:
 * The `join` list is empty.
 * The member is first in the list, and every other member has reported that it does not belong to a cluster.
 
+In both cases, none of these members may know of an earlier cluster (safety rule 16, cluster ID binding). The new
+cluster rejects writes until it has as many voters as the list has members.
+
 A member with `bootstrap=False` never bootstraps. It stays Idle until an administrator bootstraps a cluster, either on
 this member or on another one.
 """
@@ -20,13 +23,15 @@ from threading import Event
 import httpx
 
 from oarlock.admin.client import AdminClient, http_client
-from oarlock.admin.first_member import member_to_bootstrap
+from oarlock.admin.first_member import check_no_known_cluster, member_to_bootstrap
 from oarlock.admin.membership_edits import add_learners, member_of, update_urls
 from oarlock.base.event_logging import log
+from oarlock.cluster.scope import address_of, scopes_differ
 from oarlock.errors import CallError, WrongEndpoint
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
-from oarlock.wire.admin_models import State, StatusResponse
+from oarlock.storage.identity import KnownCluster
+from oarlock.wire.admin_models import MAX_VOTERS, State, StatusResponse
 
 PAUSE_SECONDS = 0.5  # the first pause between attempts to find a cluster
 MAX_PAUSE_SECONDS = 3.0  # The pause grows to this value, because the other members may be absent for days.
@@ -70,6 +75,7 @@ class Discovery:
     def __init__(self, urls: Sequence[str], stop_event: Event, *, bootstrap: bool) -> None:
         self._urls, self._stop_event, self._bootstrap = urls, stop_event, bootstrap
         self.obstacle = ""
+        self._is_served = False
 
     @property
     def waiting_for(self) -> str:
@@ -85,6 +91,7 @@ class Discovery:
 
         Returns False if the event `stop_event` is set first. Raises CallError if the CA file cannot be used.
         """
+        node.bootstrap_guard.port_opened()  # The port may be open already.
         # Loading the CA certificates is slow.
         client = await asyncio.to_thread(http_client, node.settings.token, JOIN_SECONDS)
         pause, logged = PAUSE_SECONDS, ""
@@ -93,14 +100,14 @@ class Discovery:
                 try:
                     joined = await self._step(node, client)
                 except (CallError, RequestError) as error:
-                    self.obstacle = str(error) if _needs_administrator(error) else ""
-                    if str(error) != logged:
-                        logged = str(error)
+                    self.obstacle = _obstacle(node, error)
+                    if (why := self.obstacle or str(error)) != logged:
+                        logged = why
                         log.warning("join_delayed", why=logged)
                 except Stopped:
                     break
                 else:
-                    self.obstacle = ""
+                    self.obstacle = _obstacle(node, None)
                     if joined:
                         return True
                 await asyncio.sleep(pause)
@@ -119,6 +126,9 @@ class Discovery:
             raise WrongEndpoint(
                 f"a different member, {own_status.node_id}, responds at {url}; give each member its own `url`"
             )
+        if not self._is_served:  # The application may have opened the port long after it started the member.
+            self._is_served = True
+            node.bootstrap_guard.port_opened()
         if own_status.state is State.REPLAYING:
             return False
         if own_status.state is not State.IDLE:
@@ -131,16 +141,38 @@ class Discovery:
         statuses = {
             peer: reply for peer, reply in zip(others, replies, strict=True) if isinstance(reply, StatusResponse)
         }
+        for status in statuses.values():
+            if (evidence := _evidence_in(status, own_status)) is not None:
+                node.note_cluster(evidence)
         if any(peer.cluster_id is not None for peer in statuses.values()):
             await asyncio.to_thread(admin.change, add_learners([member_of(own_status, promote=True)]))
             return True
         first = member_to_bootstrap(self._urls or [url], statuses | {url: own_status}) == url
         if self._bootstrap and first:
-            await node.bootstrap(secrets.token_hex(8), node.machine.name.lower(), 1)
+            check_no_known_cluster(statuses)
+            listed = {node.node_id, *(status.node_id for status in statuses.values())}
+            await node.bootstrap(secrets.token_hex(8), node.machine.name.lower(), min(len(listed), MAX_VOTERS))
             return True
         if errors := [peer for peer in replies if isinstance(peer, CallError)]:
             raise max(errors, key=_needs_administrator)
         return False
+
+
+def _evidence_in(peer: StatusResponse, own: StatusResponse) -> KnownCluster | None:
+    """Returns the peer's cluster, with the node ID that this member's URL had there."""
+    if peer.cluster_id is None or scopes_differ(own.scope or "", own.peer_url, peer.scope or "", peer.peer_url):
+        return None
+    here = [node_id for node_id, url in peer.peer_urls() if address_of(url) == address_of(own.peer_url)]
+    return KnownCluster(peer.cluster_id, peer.peer_url, next((old for old in here if old != own.node_id), None))
+
+
+def _obstacle(node: Node, error: CallError | RequestError | None) -> str:
+    """Describes what only an administrator can fix after an attempt that ended with `error`, or returns ""."""
+    if error is not None and (error.reason if isinstance(error, CallError) else error.code) == "cluster_exists":
+        return str(error)
+    if node.bootstrap_guard.has_lost_data and not isinstance(error, WrongEndpoint):
+        return node.bootstrap_guard.explanation
+    return str(error) if error is not None and _needs_administrator(error) else ""
 
 
 def _needs_administrator(error: Exception) -> bool:

@@ -79,7 +79,8 @@ class Member(Generic[M]):
       if all URLs are loopback addresses.
     * `join`: the URLs of all members, in the same order on each member. A member with an empty data directory joins the
       cluster that it finds at these URLs. If all other members report that they have no cluster, the first member in
-      the list bootstraps one. With an empty list, the member bootstraps its own cluster.
+      the list bootstraps one, which accepts commands once all have joined. With an empty list, the member bootstraps
+      its own cluster. No member bootstraps if it, or a listed member, knows of an earlier cluster.
     * `bootstrap`: if False, the member never bootstraps a cluster, and waits for `oarlock cluster bootstrap`
       instead. To restore a backup, start all members with this setting and with empty data directories.
     * `timeout`: the time limit in seconds for each `do`, `query` and `read`, including its retries. The running time of

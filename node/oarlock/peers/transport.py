@@ -108,6 +108,7 @@ class Transport:
     * `on_duplicate(handshake)`: this member has rejected the sender of `handshake`. Either the sender duplicates the
       node ID of another running process, or its scope (installation name) differs from this member's. See safety rule
       39 (duplicate processes).
+    * `on_rejected(handshake)` receives the handshake of every request that had a valid token, but was rejected.
     * `snapshot_file(digest)` returns the path of a complete snapshot to serve, or None.
     * `on_snapshot_progress(id, digest)`: a part of that snapshot was sent to the peer.
     * `on_tick()` is called one heartbeat interval after its previous call, or later if the event loop is busy.
@@ -130,6 +131,7 @@ class Transport:
         on_removed: Callable[[NodeId], None] = _noop,
         on_stale: Callable[[NodeId], None] = _noop,
         on_duplicate: Callable[[Handshake], None] = _noop,
+        on_rejected: Callable[[Handshake], None] = _noop,
         snapshot_file: Callable[[str], Path | None] = lambda _: None,
         on_snapshot_progress: Callable[[NodeId, str], None] = _noop,
         on_tick: Callable[[], None] = _noop,
@@ -149,6 +151,7 @@ class Transport:
         self.snapshot_path = snapshot_file
         self.snapshot_progress = on_snapshot_progress
         self._on_handshake = on_handshake
+        self._on_rejected = on_rejected
         self._on_gone = on_gone
         self._on_tick = on_tick
         self.reported_removed = on_removed
@@ -421,7 +424,7 @@ class Transport:
         return HandshakeResult.OK
 
     def note_rejected(self, handshake: Handshake, result: HandshakeResult) -> None:
-        """Records a rejected sender as a duplicate if its handshake shows that it runs on a copy of a member's data.
+        """Reports a rejected sender, and records it as a duplicate if it runs on a copy of a member's data.
 
         That is the case if the sender has this member's cluster ID, and also has either a different scope or this
         member's own node ID.
@@ -430,6 +433,7 @@ class Transport:
         of_this_cluster = bool(own.cluster_id) and handshake.cluster_id == own.cluster_id
         if of_this_cluster and (result is HandshakeResult.WRONG_SCOPE or is_duplicate(own, handshake)):
             self.duplicates.report(handshake)
+        self._on_rejected(handshake)
 
     def open_outbox(self, handshake: Handshake, kind: StreamKind) -> Outbox:
         """Creates the send queue for a stream that a peer has opened.

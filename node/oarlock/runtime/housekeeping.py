@@ -102,6 +102,7 @@ async def run_housekeeping(node: Node) -> None:
         await attempt("maintain the state machine", _maintain_machine(node, driver))
         await attempt("schedule a defragmentation", _schedule_defragmentation(node, driver))
         await attempt("save the authentication state", _save_auth_switch(node))
+        node.identity_writer.save_known_cluster(node.bootstrap_guard.known_cluster)
         if not node.participation.removed:
             node.identity_writer.save_states_alike(driver.replica.reports.states_alike)
     node.reported.failures = failures

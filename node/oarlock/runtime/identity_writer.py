@@ -10,7 +10,7 @@ import msgspec
 from oarlock.base.event_logging import log
 from oarlock.runtime.errors import Disabled, RequestError, disk_error
 from oarlock.storage.directory import DataDirectory
-from oarlock.storage.identity import Identity
+from oarlock.storage.identity import Identity, KnownCluster
 
 
 class IdentityWriter:
@@ -21,11 +21,13 @@ class IdentityWriter:
         self.lock = asyncio.Lock()
         self._saving_divergence: asyncio.Task[None] | None = None
         self._saving_alike: asyncio.Task[None] | None = None
+        self._saving_known_cluster: asyncio.Task[None] | None = None
 
     async def update(self, expected: Identity | None = None, /, **changes: object) -> bool:
         """Applies `changes` durably. Raises RequestError if the disk fails.
 
-        Returns False, and changes nothing, if `expected` is given and differs from the current identity.
+        Returns False, and changes nothing, if `expected` is given and differs from the current identity. The field
+        `known_cluster` is not compared, because it can change at any time, and must not fail a restore.
         """
         try:
             return await self.write(expected, **changes)
@@ -36,11 +38,14 @@ class IdentityWriter:
         """Like `update`, but raises OSError."""
         async with self.lock:
             identity = self._directory.identity
-            if expected is not None and identity != expected:
+            if (
+                expected is not None
+                and msgspec.structs.replace(identity, known_cluster=expected.known_cluster) != expected
+            ):
                 return False
             changed = msgspec.structs.replace(identity, **changes)
             if identity.cluster_id is None and changed.cluster_id is not None:  # a join, bootstrap or restore
-                changed = msgspec.structs.replace(changed, scope=self._scope or None)
+                changed = msgspec.structs.replace(changed, known_cluster=None, scope=self._scope or None)
             if changed != identity:
                 await asyncio.to_thread(self._directory.save, changed)
             return True
@@ -84,11 +89,21 @@ class IdentityWriter:
         if self._directory.identity.states_alike is not alike and _is_idle(self._saving_alike):
             self._saving_alike = asyncio.create_task(self._save_states_alike(alike))
 
+    def save_known_cluster(self, known: KnownCluster | None) -> None:
+        """Stores an Idle member's evidence in the background. Housekeeping calls this until the write has succeeded."""
+        identity = self._directory.identity
+        if known is not None and known != identity.known_cluster and _is_idle(self._saving_known_cluster):
+            self._saving_known_cluster = asyncio.create_task(self._save_known_cluster(identity, known))
+
     async def finish(self) -> None:
         """Waits for the background writes. A reset must call this, or a late write could restore the old node ID."""
-        for task in (self._saving_divergence, self._saving_alike):
+        for task in (self._saving_divergence, self._saving_alike, self._saving_known_cluster):
             if task is not None:
                 await task
+
+    async def _save_known_cluster(self, identity: Identity, known: KnownCluster) -> None:
+        with contextlib.suppress(RequestError):
+            await self.update(identity, known_cluster=known)
 
     async def _save_states_alike(self, alike: bool | None) -> None:
         with contextlib.suppress(RequestError):

@@ -41,6 +41,7 @@ from oarlock.runtime.admin.freeze import FreezeResult, freeze, start_frozen, unf
 from oarlock.runtime.admin.reset import reset, restart_participating, stop_participating
 from oarlock.runtime.admin.restore import RestoreSource, receive_backup, restore_cluster
 from oarlock.runtime.auth_gate import AuthGate
+from oarlock.runtime.bootstrap_guard import BootstrapGuard, evidence_in
 from oarlock.runtime.client_gate import ClientDrain, ClientGate
 from oarlock.runtime.clients.cold_reads import ColdReads, PageLoader
 from oarlock.runtime.clients.pins import Pins
@@ -75,7 +76,7 @@ from oarlock.runtime.status import NodeStatus, is_ready, status_of
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, OutOfSpace
-from oarlock.storage.identity import RestoreRecord
+from oarlock.storage.identity import KnownCluster, RestoreRecord
 from oarlock.tls import Credentials
 
 T = TypeVar("T")
@@ -154,6 +155,7 @@ class Node:
         identity = directory.identity
         self.auth = AuthGate(identity.access_at, lambda: self.driver)
         self.identity_writer = IdentityWriter(directory, settings.effective_scope)
+        self.bootstrap_guard = BootstrapGuard(directory, settings, host.monotonic)
         self.participation = Participation(identity.node_id, copied_from=foreign_origin(identity, settings))
         # The operator reads this before the first housekeeping round, to decide whether the volume has ever held data.
         self.disk = DiskUsage(directory.free_bytes(), quarantines_known=not directory.has_quarantines())
@@ -180,6 +182,7 @@ class Node:
             on_removed=self._mark_removed,
             on_stale=self._mark_stale,
             on_duplicate=self._log_duplicate,
+            on_rejected=self._rejected_handshake,
             snapshot_file=self._snapshot_file,
             on_snapshot_progress=self._snapshot_served,
             on_tick=self._measure_lag,
@@ -246,9 +249,8 @@ class Node:
             why = "this member is starting or stopping; use another member, or try again shortly"
             raise RequestError("not_ready", why, retry_after_seconds=1.0)
         if self.directory.identity.cluster_id is None:
-            raise RequestError(
-                "idle", "this member does not belong to a cluster yet; bootstrap it, or add it to a cluster"
-            )
+            why = "this member does not belong to a cluster yet; bootstrap it, or add it to a cluster"
+            raise RequestError("idle", self.bootstrap_guard.explanation or why)
         if driver.state.integrity.is_unusable:
             raise DamagedState(driver.state.integrity.explanation)
         return driver
@@ -612,8 +614,8 @@ class Node:
 
     # -- admin operations -------------------------------------------------------------------------------------------
 
-    async def bootstrap(self, request_id: str, cluster_id: str, min_voters: int) -> str:
-        return await cluster_operations.bootstrap(self, request_id, cluster_id, min_voters)
+    async def bootstrap(self, request_id: str, cluster_id: str, min_voters: int, *, force_empty: bool = False) -> str:
+        return await cluster_operations.bootstrap(self, request_id, cluster_id, min_voters, force_empty=force_empty)
 
     async def receive_backup(self, digest: str, size_bytes: int, parts: AsyncIterator[bytes]) -> None:
         await receive_backup(self, digest, size_bytes, parts)
@@ -807,6 +809,16 @@ class Node:
             self.driver.note_version(handshake)
         self.auth.record_switch(handshake.access_at)
         self.participation.stale = None
+
+    def _rejected_handshake(self, handshake: Handshake) -> None:
+        if self.cluster_id is None and (evidence := evidence_in(handshake, self._identity())) is not None:
+            self.note_cluster(evidence)
+
+    def note_cluster(self, evidence: KnownCluster) -> None:
+        """Records that a cluster exists, so that this Idle member does not bootstrap an empty one."""
+        self.bootstrap_guard.note(evidence)
+        if self.driver is not None and not self.driver.halted and not self.stopping:  # The directory is open.
+            self.identity_writer.save_known_cluster(self.bootstrap_guard.known_cluster)
 
     def _mark_removed(self, reporter: NodeId) -> None:
         if not self.participation.removed:

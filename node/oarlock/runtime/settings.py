@@ -75,6 +75,7 @@ class NodeSettings:
     keep_revisions: int | None = DEFAULT_KEEP_REVISIONS
     admission_seconds: float = DEFAULT_ADMISSION_SECONDS  # a write's longest wait for admission; below its timeout
     request_memory_bytes: int = DEFAULT_REQUEST_MEMORY_BYTES  # the memory budget; see safety rule 53 (fair sharing)
+    unknown_variables: tuple[tuple[str, str], ...] = ()  # ignored environment variables, and the nearest valid names
     tuning: Tuning = field(default_factory=Tuning)
 
     command_timeout_seconds: float = option(

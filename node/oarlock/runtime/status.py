@@ -5,7 +5,7 @@ The results are immutable values. The API layer copies their attributes to the w
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal
 
 from oarlock.cluster.remedies import CORRUPT_MEMBER, DISK_IS_FULL
@@ -15,6 +15,7 @@ from oarlock.raft.types import NodeId, PlacedConfiguration, SnapshotMeta
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState
 from oarlock.runtime.startup.log_summary import LogSummary
+from oarlock.storage.identity import KnownCluster
 from oarlock.storage.quarantine import Quarantine
 
 if TYPE_CHECKING:
@@ -107,6 +108,8 @@ class NodeStatus:
     held_class_version: int = 0
     restricted_tables: tuple[str, ...] = ()
     failing_periodic_commands: tuple[str, ...] = ()
+    known_cluster: KnownCluster | None = None
+    unknown_variables: dict[str, str] = field(default_factory=dict)
 
 
 def status_of(node: Node) -> NodeStatus:
@@ -179,6 +182,8 @@ def status_of(node: Node) -> NodeStatus:
         recovered_from=identity.succession.old_cluster_id if identity.succession is not None else None,
         scope=node.settings.effective_scope or None,
         copied_from=node.participation.copied_from,
+        known_cluster=node.bootstrap_guard.known_cluster,
+        unknown_variables=dict(node.settings.unknown_variables),
         duplicates=node.transport.duplicates.recent if node.participation.copied_from is None else (),
         held_cluster_version=node.machine.version if driver is not None and driver.replica.version_holders else 0,
         member_class_version=node.machine.class_version,
@@ -258,7 +263,7 @@ def state_of(node: Node) -> tuple[State, str]:
     if driver is None:
         return "Replaying", node.machine.hold or node.start_delay or "reading the snapshot and the log"
     if node.cluster_id is None:
-        return "Idle", "waiting to be bootstrapped or added to a cluster"
+        return "Idle", node.bootstrap_guard.explanation or "waiting to be bootstrapped or added to a cluster"
     if driver.state.integrity.is_out_of_service:  # The state Corrupt would make the operator replace this member.
         return "Lagging", driver.state.integrity.explanation
     if driver.halted and node.directory.repair.jump_from is not None:

@@ -80,6 +80,14 @@ class FreezeRecord(Struct, frozen=True):
     survivor: NodeId = ""  # The member whose data was chosen for the new cluster. That cluster may already exist.
 
 
+class KnownCluster(Struct, frozen=True):
+    """An Idle member's evidence that a cluster exists (safety rule 16, cluster ID binding)."""
+
+    cluster_id: str
+    peer_url: str  # The URL of a member of that cluster.
+    lost_node_id: NodeId | None = None  # This member's earlier node ID, if that cluster has listed it.
+
+
 class Identity(Struct, frozen=True, kw_only=True):
     """The content of the identity file.
 
@@ -108,6 +116,7 @@ class Identity(Struct, frozen=True, kw_only=True):
     # The scope in which the member joined its cluster (safety rule 38, copy isolation). Earlier releases ignore this
     # field and may drop it.
     scope: str | None = None
+    known_cluster: KnownCluster | None = None  # Only an Idle member has it. Earlier releases ignore it and may drop it.
 
     @property
     def incarnation(self) -> str:

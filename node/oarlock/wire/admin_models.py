@@ -61,6 +61,8 @@ class _Response(BaseModel):
     model_config = ConfigDict(extra="ignore", frozen=True)
 
 
+MAX_VOTERS = 9
+
 NODE_ID = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?-[0-9a-f]{16}$"
 """The pattern of a node ID, which consists of the member's name, a dash, and a random suffix (the incarnation)."""
 
@@ -116,16 +118,23 @@ class RestoreModel(_JumpRequest):
         return self
 
 
-class BootstrapRequest(_Request):
+class _NewClusterRequest(_Request):
+    request_id: Annotated[str, Field(min_length=1, max_length=128)]
+    cluster_id: Annotated[str, Field(pattern=r"^[A-Za-z0-9][-A-Za-z0-9_.:/]*$", max_length=128)]
+    min_voters: Annotated[int, Field(ge=1, le=MAX_VOTERS)] = 1
+    restore: RestoreModel | None = None
+
+
+class BootstrapRequest(_NewClusterRequest):
     """A request to create a new cluster.
 
     If `restore` is set, the cluster starts with the data of a backup. Members that run version 0.1 reject that field.
+
+    A member whose status has `known_cluster` creates an empty cluster only if `force_empty` is true. Releases up to
+    0.5.0 reject that field.
     """
 
-    request_id: Annotated[str, Field(min_length=1, max_length=128)]
-    cluster_id: Annotated[str, Field(pattern=r"^[A-Za-z0-9][-A-Za-z0-9_.:/]*$", max_length=128)]
-    min_voters: Annotated[int, Field(ge=1, le=9)] = 1
-    restore: RestoreModel | None = None
+    force_empty: bool | None = None
 
 
 class RestoredModel(_Response):
@@ -148,7 +157,7 @@ class BootstrapResponse(_Response):
 class ConfigurationRequest(_Request):
     """The complete desired membership. `if_config` must be the `id` of the latest configuration in `/admin/status`."""
 
-    voters: Annotated[list[MemberModel], Field(min_length=1, max_length=9)]
+    voters: Annotated[list[MemberModel], Field(min_length=1, max_length=MAX_VOTERS)]
     learners: Annotated[list[MemberModel], Field(max_length=9)] = []
     if_config: Annotated[str, Field(max_length=64)]
 
@@ -206,7 +215,7 @@ class ResetRequest(_Request):
     recovered_as: Annotated[str, Field(max_length=256)] | None = None
 
 
-class RecoverRequest(BootstrapRequest, _JumpRequest):
+class RecoverRequest(_NewClusterRequest, _JumpRequest):
     """A request to create a new cluster from a frozen member's data. `request_id` must match the freeze request."""
 
 
@@ -379,6 +388,14 @@ class SamplesResponse(_Response):
     samples: list[SampleModel]  # Oldest first.
 
 
+class KnownClusterModel(_Response):
+    """An Idle member's evidence that a cluster exists."""
+
+    cluster_id: str
+    peer_url: str  # The URL of a member of that cluster.
+    lost_node_id: str | None = None  # The Idle member's earlier node ID, if it has lost its data.
+
+
 class StatusResponse(_Response):
     state: State
     reason: str = ""  # An explanation if the state is not Participating.
@@ -438,6 +455,12 @@ class StatusResponse(_Response):
     revision_options: bool = False  # Whether the member accepts `bump_revision` and `min_revision`.
     checks_promotion: bool = False  # Whether the member reports and checks the applied state before a promotion.
     drain: Drain | None = None  # None if the member runs an older version, which cannot be drained.
+    known_cluster: KnownClusterModel | None = None  # If this is set, `reason` has the remedy.
+    unknown_variables: dict[str, str] = {}  # The ignored `OARLOCK_*` variables, each with the nearest valid name.
+
+    @property
+    def has_lost_data(self) -> bool:
+        return self.known_cluster is not None and self.known_cluster.lost_node_id is not None
 
     def peer_urls(self) -> list[tuple[str, str]]:
         """Returns the node ID and peer URL of each configured member that a tool may contact.

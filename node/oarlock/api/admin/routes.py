@@ -107,11 +107,12 @@ def audit_as(action: str) -> Callable[[Request], Awaitable[None]]:
 async def bootstrap(request: Request, body: BootstrapRequest) -> Response:
     """Makes this Idle member the first voter of a new cluster. With `restore`, the cluster starts from a backup
     that was uploaded to this member. A retry of the same request returns the same response. Once the member is
-    bootstrapped, any other bootstrap request returns 409."""
+    bootstrapped, any other bootstrap request returns 409. A member that knows of an existing cluster also returns 409,
+    unless the request has `restore` or `force_empty`."""
     node = node_of(request)
     arguments, restored = (body.request_id, body.cluster_id, body.min_voters), None
     if body.restore is None:
-        cluster_id = await node.bootstrap(*arguments)
+        cluster_id = await node.bootstrap(*arguments, force_empty=bool(body.force_empty))
     else:
         restore = body.restore
         source = RestoreSource(restore.digest, restore.prefix, restore.keep_tokens, restore.keep_revision, restore.jump)

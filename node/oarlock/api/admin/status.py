@@ -27,6 +27,7 @@ from oarlock.wire.admin_models import (
     EventModel,
     EventsResponse,
     FrozenResponse,
+    KnownClusterModel,
     MemberModel,
     PeerModel,
     QuarantineModel,
@@ -72,6 +73,7 @@ def member_status(node: Node) -> StatusResponse:
         drain=Drain(node.drain.stage),
         revision_options=True,
         checks_promotion=True,
+        known_cluster=_convert(KnownClusterModel, status.known_cluster) if status.known_cluster else None,
     )
 
 

@@ -25,6 +25,7 @@ class MemberReport:
     status: StatusResponse | None
     age_seconds: float | None
     failure: str | None = None
+    empty_at: str | None = None  # the peer URL of an Idle member that has this member's name and address
 
     @property
     def name(self) -> str:

@@ -11,7 +11,7 @@ from typing import Final
 
 from pydantic import ValidationError
 
-from oarlock.api.overview.observation import MemberReport
+from oarlock.api.overview.observation import MemberReport, name_of
 from oarlock.cluster.scope import scopes_differ
 from oarlock.peers.client import DialAddress, PeerUnreachable
 from oarlock.raft.types import Member
@@ -24,6 +24,10 @@ SAMPLES_SECONDS: Final = 20.0  # the interval between two requests for a peer's 
 MAX_RESPONSE_BYTES: Final = 1 << 20
 
 _TIMED_OUT: Final = f"no response within {TIMEOUT_SECONDS} s"
+
+
+class _DataLost(PeerUnreachable):
+    """An Idle member with the same name, but with a new node ID, responds at the member's address."""
 
 
 class PeerPoller:
@@ -44,6 +48,7 @@ class PeerPoller:
         self._task: asyncio.Task[None] | None = None
         self._status: tuple[float, StatusResponse] | None = None  # the last status, and when it arrived
         self._failure: str | None = None
+        self._has_lost_data = False
         self._finished_at: float | None = None
         self._last_event = ""
         self._samples_due_at = node.host.monotonic()
@@ -61,11 +66,12 @@ class PeerPoller:
 
     def report(self) -> MemberReport:
         failure = self._failure if self.has_recent_result else _TIMED_OUT
+        empty_at = self.member.peer_url if self._has_lost_data and self.has_recent_result else None
         if self._status is None:
-            return MemberReport(self.member.id, self.member.client_url, None, None, failure)
+            return MemberReport(self.member.id, self.member.client_url, None, None, failure, empty_at)
         received_at, status = self._status
         return MemberReport(
-            self.member.id, self.member.client_url, status, self._node.host.monotonic() - received_at, failure
+            self.member.id, self.member.client_url, status, self._node.host.monotonic() - received_at, failure, empty_at
         )
 
     async def _poll(self) -> None:
@@ -73,8 +79,10 @@ class PeerPoller:
             address, status = await fetch_status(self._node, self.member)
         except PeerUnreachable as error:
             self._finished_at, self._failure = self._node.host.monotonic(), str(error)
+            self._has_lost_data = isinstance(error, _DataLost)
         else:
             self._finished_at, self._failure = self._node.host.monotonic(), None
+            self._has_lost_data = False
             self._status = self._finished_at, status
             await self._fetch_events(address, status)
             await self._fetch_samples(address)
@@ -112,27 +120,29 @@ def peers_of(node: Node) -> list[Member]:
 
 async def fetch_status(node: Node, member: Member) -> tuple[DialAddress, StatusResponse]:
     """Returns the first address that leads to the member, and the member's status. Raises PeerUnreachable."""
-    failure = "its peer URL is invalid"
+    failure = PeerUnreachable("its peer URL is invalid")
     for address in node.transport.addresses_for(member):
         try:
             status = StatusResponse.model_validate_json(await _get(node, address, "/admin/status"))
             _check_identity(node, member, status)
         except PeerUnreachable as error:
-            failure = str(error)
+            failure = error
         except ValidationError:
-            failure = "this version of Oarlock cannot parse the member's status response"
+            failure = PeerUnreachable("this version of Oarlock cannot parse the member's status response")
         else:
             return address, status
-    raise PeerUnreachable(failure)
+    raise failure
 
 
 def _check_identity(node: Node, member: Member, status: StatusResponse) -> None:
     """Raises PeerUnreachable if the status has an unexpected node ID, cluster ID or scope (see `cluster_scope`)."""
     settings = node.settings
+    is_foreign = scopes_differ(settings.effective_scope, settings.peer_url, status.scope or "", status.peer_url)
     if status.node_id != member.id:
         responder = "a member with an empty data directory" if status.state is State.IDLE else status.node_id
-        raise PeerUnreachable(f"its address now leads to {responder}")
-    if scopes_differ(settings.effective_scope, settings.peer_url, status.scope or "", status.peer_url):
+        is_lost = status.state is State.IDLE and status.name == name_of(member.id) and not is_foreign
+        raise (_DataLost if is_lost else PeerUnreachable)(f"its address now leads to {responder}")
+    if is_foreign:
         raise PeerUnreachable("its address now leads to a member of a different installation (the scope differs)")
     if status.cluster_id not in (None, node.cluster_id):
         raise PeerUnreachable(f"it belongs to the cluster {status.cluster_id}")

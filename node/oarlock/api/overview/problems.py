@@ -13,6 +13,7 @@ from oarlock.api.overview.observation import MemberReport, Observation, apply_la
 from oarlock.api.overview.wording import format_duration
 from oarlock.cluster import problems
 from oarlock.cluster.problems import Severity
+from oarlock.cluster.remedies import WITHOUT_QUORUM, replace_command
 from oarlock.wire.admin_models import State, StatusResponse
 from oarlock.wire.health_rules import Symptom, examine_duplicates, examine_machine, examine_storage, sentence
 from oarlock.wire.overview_models import OverviewEvent, OverviewProblem, OverviewSample
@@ -48,6 +49,7 @@ def find_problems(
             symptoms.append(_missing_status(observation, report))
         else:
             symptoms += [*_state_problems(observation, status), *_resource_problems(observation.time_ms, status)]
+            symptoms += _unknown_variables(status)
     symptoms += examine_duplicates(observation.statuses.values())
     symptoms.sort(key=lambda found: (_SEVERITIES.index(found.severity), problems.CATALOG.index(found.problem)))
     return [_describe(symptom, is_in_pod=bool(observation.own.pod_uid)) for symptom in symptoms]
@@ -115,6 +117,11 @@ def _notices(now_ms: int, events: Sequence[OverviewEvent], samples: Sequence[Ove
 
 def _missing_status(observation: Observation, report: MemberReport) -> Symptom:
     cause = f"{observation.own.name} cannot get the status of {report.name}: {report.failure}."
+    if report.empty_at is not None:
+        if not observation.own.pod_uid:
+            cause += f" Replace it with `{replace_command(report.id, report.empty_at, observation.own.peer_url)}`."
+            cause += f" {WITHOUT_QUORUM}." if observation.leader is None else ""
+        return Symptom(problems.MEMBER_DATA_LOST, report.id, f"{report.name} has lost its data", cause)
     if observation.is_connected(report.id):
         detail = f"{cause} However, {report.name} still participates in replication."
         return Symptom(problems.STATUS_UNAVAILABLE, report.id, f"{report.name} does not report its status", detail)
@@ -136,6 +143,8 @@ def _state_problems(observation: Observation, status: StatusResponse) -> Iterato
         yield Symptom(problems.STATES_DIFFER, member, f"{name} has a different state than the leader", detail)
     if status.state is State.COPIED:
         yield Symptom(problems.DUPLICATE_MEMBER, member, f"{name} runs on a copied data directory", reason)
+    elif status.has_lost_data:
+        yield Symptom(problems.MEMBER_DATA_LOST, member, f"{name} has lost its data", reason)
     elif status.state in _DISABLED:
         yield Symptom(problems.MEMBER_DISABLED, member, f"{name} {_DISABLED[status.state]}", reason)
     elif status.storage.integrity != "intact":
@@ -154,6 +163,12 @@ def _state_problems(observation: Observation, status: StatusResponse) -> Iterato
     elif behind > LAG_ENTRIES:
         detail = f"The member has not acknowledged {behind:,} committed entries."
         yield Symptom(problems.COMMIT_LAG, member, f"{name} is behind the leader", detail)
+
+
+def _unknown_variables(status: StatusResponse) -> Iterator[Symptom]:
+    for variable, nearest in status.unknown_variables.items():
+        summary = f"{status.name} ignores the unknown variable {variable}"
+        yield Symptom(problems.UNKNOWN_VARIABLE, status.node_id, summary, f"The nearest valid name is {nearest}.")
 
 
 def _resource_problems(now_ms: int, status: StatusResponse) -> Iterator[Symptom]:

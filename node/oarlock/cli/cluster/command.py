@@ -31,9 +31,7 @@ from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_note
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
-from oarlock.wire.admin_models import BootstrapResponse
-
-MAX_VOTERS = 9
+from oarlock.wire.admin_models import MAX_VOTERS, BootstrapResponse
 
 app = typer.Typer(help="Create a cluster, or recover from a loss of quorum.", no_args_is_help=True)
 
@@ -74,6 +72,14 @@ def bootstrap(
     request_id: Annotated[
         str | None, typer.Option(help="To safely retry an attempt whose outcome is unknown, give its request ID.")
     ] = None,
+    force_empty: Annotated[
+        bool,
+        typer.Option(
+            "--force-empty",
+            help="Create an empty cluster although a member knows of an existing cluster. Stop the remaining members"
+            " of that cluster first, or clients may use both clusters.",
+        ),
+    ] = False,
     backup: Annotated[
         str | None,
         typer.Option(
@@ -120,7 +126,8 @@ def bootstrap(
     List all members with --peer. Each must be running and have an empty data directory. The command bootstraps the
     member with the lowest node ID, and adds the others. The cluster accepts writes when they have joined. After an
     interruption, run the same command again to resume. Never run it automatically when the members start, because it
-    would replace a cluster that has lost its disks with an empty one.
+    would replace a cluster that has lost all its disks with an empty one. If only some members have lost their data,
+    use `oarlock member replace`.
 
     With --archive, the command restores a time, a revision or the latest point. It needs twice the size of the data in
     TMPDIR.
@@ -149,17 +156,28 @@ def bootstrap(
     if archive is None and (latest or (time, revision, timeline) != (None, None, None)):
         raise CommandError("--latest, --time, --revision and --timeline need an archive: name it with --archive", USAGE)
     _check_options(options, urls, backup, archive)
+    restores = backup is not None or archive is not None
+    if force_empty and restores:
+        raise CommandError("a restore does not create an empty cluster: omit --force-empty", USAGE)
     if len(urls) > 1 and not is_on_command_line(context, "peer"):
         raise CommandError(
             "OARLOCK_PEERS names several peers, but the members of a new cluster must be given explicitly: list them"
             " with --peer",
             USAGE,
         )
-    default_seconds = 86_400.0 if backup is not None or archive is not None else 120.0 if len(urls) > 1 else 30.0
-    admin = connect_admin(urls, token_file, timeout or default_seconds)
+    default_seconds = 86_400.0 if restores else 120.0 if len(urls) > 1 else 30.0
+    admin = connect_admin(urls, token_file, timeout or default_seconds, one_cluster=False)
     min_voters = max(min_voters, len(urls))
     body = {"request_id": request_id, "cluster_id": cluster_id, "min_voters": min_voters}
     resume = RESUME
+
+    def create(url: str, request: dict[str, Any]) -> Created:
+        # A release that reports no evidence would reject the field.
+        if force_empty and "known_cluster" in admin.status(url).model_fields_set:
+            request = request | {"force_empty": True}
+        return _create(admin, url, backup, request, options)
+
+    form = partial(form_cluster, admin, urls, replaces_cluster=restores or force_empty)
     if archive is None and len(urls) == 1 and request_id is None:
         body["request_id"] = str(uuid.uuid4())
         resume += f", and add --request-id {body['request_id']}"
@@ -167,13 +185,11 @@ def bootstrap(
         if archive is not None:
             target = parse_target(latest=latest, time=time, revision=revision)
             point = ArchivePoint(archive, time or str(target), target, timeline, identity)
-            response, advice = form_cluster(admin, urls, body, partial(restore_point, admin, point, options))
+            response, advice = form(body, partial(restore_point, admin, point, options))
         elif len(urls) > 1:
-            response, advice = form_cluster(
-                admin, urls, body, lambda first, request: _create(admin, first.url, backup, request, options)
-            )
+            response, advice = form(body, lambda first, request: create(first.url, request))
         else:
-            response, advice = _create(admin, urls[0], backup, body, options)
+            response, advice = create(urls[0], body)
     except KeyboardInterrupt:
         print_note(f"interrupted: {resume}")
         raise

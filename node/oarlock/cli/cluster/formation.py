@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from oarlock.admin.client import AdminClient, after_change
-from oarlock.admin.first_member import member_to_bootstrap
+from oarlock.admin.first_member import check_no_known_cluster, member_to_bootstrap
 from oarlock.admin.membership_edits import member_of
 from oarlock.cli.cluster.bootstrap_from_backup import EMBEDDED_ADVICE, NOT_EMPTY_CODES, is_embedded
 from oarlock.cli.cluster.member import add_member
@@ -41,10 +41,13 @@ def form_cluster(
     urls: Sequence[str],
     body: dict[str, Any],
     create: Callable[[FirstMember, dict[str, Any]], Created],
+    *,
+    replaces_cluster: bool,
 ) -> Created:
     """Returns the result of `create` once all members are voters. Raises CallError.
 
     `body` is the bootstrap request, whose `request_id` may be None. `create` sends that request to the first member.
+    `replaces_cluster` permits members that know of an existing cluster.
     """
     members = _read_statuses(admin, urls)
     _check_compatible(members)
@@ -55,6 +58,8 @@ def form_cluster(
     first, admin.urls = FirstMember(url, members[url]), [url]
     is_new = member_to_bootstrap(ordered, members) is not None
     _check_empty(members, None if is_new else first.status.cluster_id)
+    if is_new and not replaces_cluster:
+        check_no_known_cluster(members)
     try:
         response, advice = create(first, body | {"request_id": body["request_id"] or _request_id(first, members, body)})
     except CallError as error:
@@ -132,7 +137,7 @@ def _check_quorum(members: dict[str, StatusResponse]) -> None:
                 f"{url} belongs to the cluster {status.cluster_id}, which has lost its quorum: empty members have taken"
                 f" the place of {', '.join(lost)}. Nothing was changed. To keep the data, run `oarlock cluster recover"
                 f" --peer {','.join(members)}`, with --gone for each node ID whose data is permanently lost. To discard"
-                " the data, empty the remaining data directories, and run this command again",
+                " the data, empty the remaining data directories, and run this command again with --force-empty",
                 reason="other_cluster",
             )
 

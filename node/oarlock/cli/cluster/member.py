@@ -110,7 +110,7 @@ def status(
 
       oarlock member status --token-file token
     """
-    replies = _collect_statuses(connect_admin(peer, token_file, timeout))
+    replies = _collect_statuses(connect_admin(peer, token_file, timeout, one_cluster=False))
     if all(isinstance(reply, CallError) for reply in replies.values()):
         raise next(reply for reply in replies.values() if isinstance(reply, CallError))
     if output is Output.JSON:

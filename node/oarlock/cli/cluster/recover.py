@@ -111,7 +111,7 @@ def recover_cluster(
     jump = RevisionJump(bump_revision or 0, min_revision or 0)
     if cancelling and jump != DEFAULT_JUMP:
         raise CommandError("--bump-revision and --min-revision cannot be combined with --cancel", USAGE)
-    admin = connect_admin(peer, token_file, timeout)
+    admin = connect_admin(peer, token_file, timeout, one_cluster=False)
     replies = run_steps(admin, collect_statuses(admin.urls))
     lost, successor = _cluster_ids(replies)
     if cancelling:

@@ -7,6 +7,7 @@ import time
 from functools import partial
 
 from oarlock.admin.client import AdminClient, http_client
+from oarlock.admin.first_member import check_no_known_cluster
 from oarlock.admin.membership_edits import add_learners, member_of, update_urls
 from oarlock.cli.dev.members import POLL_SECONDS, START_SECONDS, MemberProcess, Members
 from oarlock.cli.output import CommandError, print_note
@@ -55,7 +56,9 @@ def _join(admin: AdminClient, first_url: str, statuses: list[StatusResponse]) ->
     """Adds the Idle members to the cluster. If all members are Idle, the first one bootstraps the cluster."""
     newcomers = [s for s in statuses if s.state is State.IDLE]
     if len(newcomers) == len(statuses):
+        check_no_known_cluster({status.peer_url: status for status in statuses})
         body = {"request_id": secrets.token_hex(8), "cluster_id": "dev", "min_voters": len(statuses)}
+        body["force_empty"] = True  # Only these members have the token, so there is no contact to wait for.
         admin.post(first_url, "/admin/bootstrap", body, BootstrapResponse, what="the bootstrap")
         newcomers = newcomers[1:]
     elif newcomers:  # A newcomer may listen on the port that another member had in the previous run.

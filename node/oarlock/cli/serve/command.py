@@ -84,6 +84,8 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
     from oarlock.version import __version__
 
     options, settings, certificates = configuration.options, configuration.settings, configuration.certificates
+    for variable, nearest in settings.unknown_variables:
+        log.warning("variable_unknown", variable=variable, nearest=nearest, effect="the member ignores this variable")
     gc.freeze()  # Otherwise, the collection after the recovery would scan all modules.
     stopping = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -108,6 +110,7 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
         raise CommandError(f"the data directory {settings.data_dir} cannot be used: {e}") from None
     if machine.executes_since:
         freezes.open()
+    node.bootstrap_guard.port_opened()
     servers = await Servers.start(node, listeners, limits, policies)
     log.info(
         "member_started",

@@ -5,6 +5,7 @@ An option whose value is used as it is, apart from its unit, is declared on its 
 
 from __future__ import annotations
 
+import os
 import re
 import socket
 from collections.abc import Mapping
@@ -23,9 +24,10 @@ from oarlock.cli.process.token_reload import read_tokens
 from oarlock.cli.serve.cert_reload import CertificateReloader
 from oarlock.cli.serve.memory_limit import memory_limit_bytes
 from oarlock.cli.serve.option_parameters import from_options
+from oarlock.cli.serve.unknown_variables import unknown_variables
 from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES, DEFAULT_TXN_OPERATIONS
 from oarlock.cluster.scope import check_scope
-from oarlock.runtime.options import Section, option
+from oarlock.runtime.options import Section, declared_options, option
 from oarlock.runtime.settings import DEFAULT_ADMISSION_SECONDS, DEFAULT_KEEP_REVISIONS, NodeSettings
 from oarlock.runtime.sharing.memory import MIN_BUDGET_BYTES, budget_for
 from oarlock.tls import Mode, TlsError, TlsFiles
@@ -232,6 +234,7 @@ class TlsOptions:
 
 
 OPTION_GROUPS = (MemberOptions, TlsOptions, NodeSettings, Limits)
+VARIABLES = tuple(declared.variable for group in OPTION_GROUPS for _, declared in declared_options(group))
 
 
 @dataclass(frozen=True, slots=True)
@@ -299,6 +302,7 @@ def read_configuration(values: Mapping[str, Any]) -> ServeConfiguration:
         pod_uid=argument_text(options.pod_uid, "--pod-uid"),
         scope=_checked_scope(options.scope),
         further_peers=_parse_peers(options.peers or [], modes[1]),
+        unknown_variables=unknown_variables(os.environ.keys(), VARIABLES),
     )
     _check_request_limits(limits, settings.request_memory_bytes, options.machine)
     return ServeConfiguration(options, settings, limits, listen, modes, certificates)

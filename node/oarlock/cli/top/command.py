@@ -12,7 +12,7 @@ import msgspec
 import typer
 
 from oarlock.base.stdio import printable
-from oarlock.cli.connections import connect, split_endpoints
+from oarlock.cli.connections import connect
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_result, stdout_is_terminal
 from oarlock.cli.redaction import redacted
@@ -67,7 +67,7 @@ def top(
     if seconds is not None and not callers:
         raise CommandError("--seconds applies only to the load by caller; add --callers", USAGE)
     with connect(endpoint, token) as client:
-        source = ClusterSource(client, split_endpoints(endpoint))
+        source = ClusterSource(client, client.urls)
         if callers:
             _show_load(source, seconds or DEFAULT_SECONDS, output, once=once)
         else:

@@ -8,12 +8,14 @@ from typing import Final, TypeVar
 import httpx
 import msgspec
 
+from oarlock.cli.endpoint_survey import KEEP_ONE_CLUSTER, SEVERAL_CLUSTERS, describe_split, survey
 from oarlock.client import diagnostics
 from oarlock.client.command_client import CommandClient
+from oarlock.cluster.problems import MEMBER_DATA_LOST
 from oarlock.errors import CallError
 from oarlock.wire.admin_models import State
 from oarlock.wire.load_models import LoadResponse
-from oarlock.wire.overview_models import OverviewResponse
+from oarlock.wire.overview_models import OverviewProblem, OverviewResponse
 
 T = TypeVar("T")
 
@@ -32,13 +34,19 @@ class ClusterSource:
     def overview(self, after: int | None = None) -> OverviewResponse:
         """Fetches the cluster overview. To wait for a newer one, pass the previous `time_ms` as `after`.
 
-        The overview of a removed member is returned only if no other endpoint provides an overview.
+        The overview of an Idle or removed member is returned only if no member of a cluster provides an overview.
         """
         query = {} if after is None else {"after": after}
+        overviews = []
         for overview in self._responses("overview", query, OverviewResponse.model_validate_json):
-            if not any(member.id == overview.seen_by and member.state == State.REMOVED for member in overview.members):
+            overviews.append(overview)
+            if _is_from_member(overview):
                 break
-        return overview
+        else:
+            overview = next(filter(_reports_lost_data, overviews), overview)
+        with self._client.connection() as http:
+            split = describe_split(survey(http, self._urls, "/v1/status"))
+        return _with_split(overview, split) if split else overview
 
     def load(self, seconds: int) -> LoadResponse:
         return next(self._responses("load", {"seconds": seconds}, msgspec.json.Decoder(LoadResponse).decode))
@@ -77,3 +85,27 @@ class ClusterSource:
             return parse(response.content)
         except (ValueError, msgspec.DecodeError):
             raise diagnostics.foreign_server(url, response, write=False) from None
+
+
+def _is_from_member(overview: OverviewResponse) -> bool:
+    is_removed = any(member.id == overview.seen_by and member.state == State.REMOVED for member in overview.members)
+    return overview.cluster_id is not None and not is_removed
+
+
+def _reports_lost_data(overview: OverviewResponse) -> bool:
+    return any(problem.code == MEMBER_DATA_LOST.name for problem in overview.problems)
+
+
+def _with_split(overview: OverviewResponse, split: str) -> OverviewResponse:
+    """Adds the problem that the endpoints belong to several clusters, each of which may consider itself healthy."""
+    problem = OverviewProblem(
+        code="several_clusters",
+        severity="critical",
+        member=None,
+        summary=SEVERAL_CLUSTERS.capitalize(),
+        detail=f"The clusters are {split}.",
+        runbook="docs/runbook.md#lost-disks-and-volumes",
+        remedy=KEEP_ONE_CLUSTER,
+    )
+    verdict = overview.verdict.model_copy(update={"level": "critical", "text": f"Inconsistent: {SEVERAL_CLUSTERS}"})
+    return overview.model_copy(update={"verdict": verdict, "problems": [problem, *overview.problems]})

@@ -27,16 +27,19 @@ if TYPE_CHECKING:
     from oarlock.runtime.node import Node
 
 
-async def bootstrap(node: Node, request_id: str, cluster_id: str, min_voters: int) -> str:
+async def bootstrap(node: Node, request_id: str, cluster_id: str, min_voters: int, *, force_empty: bool) -> str:
     """Makes this Idle member the only voter of a new cluster, and returns the full cluster ID.
 
     Repeating a request returns the same result. The full ID is `cluster_id` plus a random suffix that is generated
     here. If two members are bootstrapped by accident, their clusters therefore have different IDs and can never merge.
-    See safety rule 16 (cluster ID binding).
+    Without `force_empty`, a member that knows of an existing cluster rejects the request. See safety rule 16 (cluster
+    ID binding).
 
     The member first stores the bootstrap request durably, and then writes the first log entry. If the member crashes
     between these two steps, its next start finishes the bootstrap.
     """
+    if not force_empty and node.cluster_id is None:
+        await node.bootstrap_guard.wait_for_contact()
     if node.participation.disabled is not None:
         raise node.participation.disabled.rejection
     identity = node.directory.identity
@@ -58,11 +61,13 @@ async def bootstrap(node: Node, request_id: str, cluster_id: str, min_voters: in
         await node.driver.initialize_log()
     except OutOfSpace:
         raise RequestError("out_of_space", "the log cannot be created because the disk is full") from None
+    if not force_empty:
+        node.bootstrap_guard.check()
     full_cluster_id = f"{cluster_id}+{node.host.token()}"
     record = BootstrapRecord(request_id, cluster_id, min_voters)
     if not await node.identity_writer.update(identity, cluster_id=full_cluster_id, bootstrap=record):
         # The identity changed concurrently, because a cluster added this member or the same request was repeated.
-        return await bootstrap(node, request_id, cluster_id, min_voters)
+        return await bootstrap(node, request_id, cluster_id, min_voters, force_empty=force_empty)
     await finish_bootstrap(node)
     return full_cluster_id
 

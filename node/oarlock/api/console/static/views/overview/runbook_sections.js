@@ -17,7 +17,7 @@ export const SECTIONS = {
   oarlockmemberdown: {title: "OarlockMemberDown", blocks: [
     {"paragraph": ["A member does not respond, or cannot participate. The cluster serves clients while a majority of the voters works. The node ID in the alert starts with the name of the member or its Pod."]},
     {"code": "kubectl describe pod NAME-1\nkubectl logs NAME-1 --previous\noarlock member status\njournalctl -u oarlock -n 50"},
-    {"list": [["If the process has exited, the end of its log gives the reason. If it ran out of memory, raise its memory limit, which is ", {"code": "spec.resources.limits.memory"}, " on Kubernetes."], ["If the member is ", {"code": "Corrupt"}, ", replace it only if another member is intact. Otherwise, keep its data, and ", {"link": "salvage it or restore a backup", "target": "run/recover.md#if-a-member-is-corrupt"}, "."], ["If the member is ", {"code": "Outdated"}, ", its data is intact, but needs a newer release or a different class of its state machine. Run the one that its reason names."], ["If the member is ", {"code": "Isolated"}, ", allow port 2380 between the members. If its process hangs, restart it."], ["If the member is ", {"code": "Stale"}, ", or its host is permanently down, ", {"link": "replace it", "target": "runbook.md#lost-disks-and-volumes"}, "."]]},
+    {"list": [["If the process has exited, the end of its log gives the reason. If it ran out of memory, raise its memory limit, which is ", {"code": "spec.resources.limits.memory"}, " on Kubernetes."], ["If the member is ", {"code": "Corrupt"}, ", replace it only if another member is intact. Otherwise, keep its data, and ", {"link": "salvage it or restore a backup", "target": "run/recover.md#if-a-member-is-corrupt"}, "."], ["If the member is ", {"code": "Outdated"}, ", its data is intact, but needs a newer release or a different class of its state machine. Run the one that its reason names."], ["If the member is ", {"code": "Isolated"}, ", allow port 2380 between the members. If its process hangs, restart it."], ["If the member is ", {"code": "Idle"}, ", it has lost its data. Do not bootstrap it, but ", {"link": "replace it", "target": "runbook.md#lost-disks-and-volumes"}, "."], ["If the member is ", {"code": "Stale"}, ", or its host is permanently down, ", {"link": "replace it", "target": "runbook.md#lost-disks-and-volumes"}, "."]]},
   ]},
   oarlockquorumatrisk: {title: "OarlockQuorumAtRisk", blocks: [
     {"paragraph": ["One more failure would stop the cluster. ", {"strong": "Do not restart members, drain Nodes or start updates"}, " until the missing voters are back."]},
@@ -131,6 +131,7 @@ export const SECTIONS = {
     {"paragraph": ["The cluster tolerates fewer failures than it should, or a part of its spec is not met."]},
     {"code": "kubectl raft doctor NAME"},
     {"paragraph": ["Apply the remedy for the ", {"link": "reason of Degraded", "target": "reference/conditions.md#degraded"}, "."]},
+    {"paragraph": ["If ", {"code": "oarlock top"}, " or the console reports an unknown variable, the member runs without that setting. Correct the name, and restart the member."]},
   ]},
   oarlockresourcestalled: {title: "OarlockResourceStalled", blocks: [
     {"paragraph": ["A RaftUser lacks the credentials that it requests, or a RaftBackupSchedule takes no backups."]},

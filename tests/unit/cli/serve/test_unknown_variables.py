@@ -1,0 +1,67 @@
+"""A member reports misspelled environment variables, and no variable that has a use."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from oarlock.cli.serve.options import VARIABLES
+from oarlock.cli.serve.unknown_variables import MAX_REPORTED, unknown_variables
+
+ROOT = Path(__file__).parents[4]
+NAME = r"OARLOCK_[A-Z0-9_]*[A-Z0-9]\b"
+
+
+def reported(*names: str) -> dict[str, str]:
+    return dict(unknown_variables(names, VARIABLES))
+
+
+def test_setting_with_a_typo_leads_to_that_setting() -> None:
+    for name in VARIABLES:
+        for wrong in (name.lower(), f"{name}S", name[:-1]):
+            assert reported(name, wrong, "PATH") == {wrong: name}
+
+
+@pytest.mark.parametrize(
+    ("wrong", "right"),
+    [
+        *((f"TLS_{part}_FILE", f"TLS_{part}") for part in ("CA", "CERT", "KEY", "CLIENT_CA", "TOKEN_CA")),
+        ("CLUSTER_TOKEN", "CLUSTER_TOKEN_FILE"),
+        ("ENDPOINT", "ENDPOINTS"),
+    ],
+)
+def test_likely_mistake_leads_to_the_intended_name(wrong: str, right: str) -> None:
+    assert reported(f"OARLOCK_{wrong}") == {f"OARLOCK_{wrong}": f"OARLOCK_{right}"}
+
+
+@pytest.mark.parametrize("service", ["OARLOCK", "OARLOCK_X", "OARLOCK_PEER"])
+def test_variables_of_a_kubernetes_service_are_not_reported(service: str) -> None:
+    links = [f"PORT_2379_{protocol}{part}" for protocol in ("TCP", "UDP") for part in ("", "_PROTO", "_PORT", "_ADDR")]
+    names = [f"{service}_{end}" for end in ("SERVICE_HOST", "SERVICE_PORT", "SERVICE_PORT_MY_API", "PORT", *links)]
+    assert reported(*names, f"{service}_TYPO", "OARLOCK_OPS_PORT").keys() == {f"{service}_TYPO", "OARLOCK_OPS_PORT"}
+
+
+def test_report_is_bounded_and_has_only_names() -> None:
+    assert reported("OARLOCK_NAME: secret", "OARLOCK_\x1b[2J\udcff").keys() == {"OARLOCK_NAME...", "OARLOCK_..."}
+    many = reported(*(f"OARLOCK_{number}{'X' * 500}" for number in range(2 * MAX_REPORTED)))
+    assert [len(name) for name in many] == [100] * MAX_REPORTED
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("pattern", "places"),
+    [
+        (rf"""["']({NAME})""", ["node/**/*.py", "operator/**/*.py"]),
+        (rf"\b({NAME})", ["charts/**/*.yaml", "examples/**/*.yaml", "node/packaging/*", "Dockerfile", "Makefile"]),
+        (rf"\b({NAME})", [".ci/*", "tools/ci/*.py", "tools/images/*.py", "docs/reference/c*.md"]),
+        (rf'environ(?:\.get\(|\[)"({NAME})', ["tests/**/*.py", "tools/**/*.py", "benchmarks/**/*.py"]),
+    ],
+    ids=["programs", "deployments", "tools and reference", "tests"],
+)
+def test_no_variable_that_the_project_uses_is_reported(pattern: str, places: list[str]) -> None:
+    files = [file for place in places for file in ROOT.glob(place) if file.is_file()]
+    names = {name for file in files for name in re.findall(pattern, file.read_text())}
+    assert len(names) > 5
+    assert reported(*names, "OARLOCK_NODE_ARCHIVE", "OARLOCK_OPERATOR_ARCHIVE") == {}
