@@ -178,10 +178,15 @@ async def perform_action(action: Action, world: ObservedState, kube: Kube, membe
             await remove_pod(removed, world, kube)
             return action.why
         case Bootstrap(pod=pod, intent=operation_field):
+            # The seed may remember a cluster whose last PVC the user has deleted since. The planner has verified that
+            # no volume holds that cluster. Only a member that reports such a cluster is known to accept the override.
+            seed = world.member_at(pod.ordinal)
+            remembers_cluster = seed is not None and seed.status is not None and seed.status.known_cluster is not None
             request = BootstrapRequest(
                 request_id=operation_field.request_id,
                 cluster_id=operation_field.requested_cluster_id,
                 min_voters=operation_field.min_voters,
+                force_empty=remembers_cluster or None,
             )
             response = await members.bootstrap(world.endpoint(pod), request)
             return f"{pod.name} has bootstrapped cluster {response.cluster_id}"
