@@ -143,6 +143,7 @@ def test_run_after_the_loss_of_a_quorum_names_the_recovery(tmp_path: Path) -> No
         shell("put", "key", "value")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("source", SOURCES)
 def test_run_resumes_after_losing_the_response_to_each_of_its_changes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: str
