@@ -1210,7 +1210,8 @@ spec:
                   update.
                 properties:
                   affinity:
-                    description: Affinity rules of the members' Pods.
+                    description: Affinity rules of the members' Pods. A preferred
+                      rule replaces the default preference for different zones.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                   annotations:
@@ -1454,8 +1455,8 @@ spec:
                     type: array
                   topologySpreadConstraints:
                     description: Constraints that spread the members across topology
-                      domains, such as zones. If set, they replace the default constraint,
-                      which prefers one member per Node. If a constraint has no labelSelector,
+                      domains, such as zones. If set, they replace the default preferences
+                      for different Nodes and zones. If a constraint has no labelSelector,
                       it selects the members of this cluster.
                     items:
                       type: object

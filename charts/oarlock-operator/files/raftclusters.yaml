@@ -351,7 +351,8 @@ spec:
                   affinity:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
-                    description: Affinity rules of the members' Pods.
+                    description: Affinity rules of the members' Pods. A preferred rule replaces the default preference for
+                      different zones.
                   topologySpreadConstraints:
                     items:
                       type: object
@@ -359,7 +360,7 @@ spec:
                     maxItems: 16
                     type: array
                     description: Constraints that spread the members across topology domains, such as zones. If set, they
-                      replace the default constraint, which prefers one member per Node. If a constraint has no labelSelector,
+                      replace the default preferences for different Nodes and zones. If a constraint has no labelSelector,
                       it selects the members of this cluster.
                   priorityClassName:
                     maxLength: 253

@@ -214,13 +214,19 @@ class PodSettings(Model):
     tolerations: Annotated[
         tuple[OpaqueObject, ...] | None, Field(max_length=64, description="Tolerations of the members' Pods.")
     ] = None
-    affinity: Annotated[OpaqueObject | None, Field(description="Affinity rules of the members' Pods.")] = None
+    affinity: Annotated[
+        OpaqueObject | None,
+        Field(
+            description="Affinity rules of the members' Pods. A preferred rule replaces the default preference for "
+            "different zones.",
+        ),
+    ] = None
     topology_spread_constraints: Annotated[
         tuple[OpaqueObject, ...] | None,
         Field(
             max_length=16,
             description="Constraints that spread the members across topology domains, such as zones. If set, they "
-            "replace the default constraint, which prefers one member per Node. If a constraint has no labelSelector, "
+            "replace the default preferences for different Nodes and zones. If a constraint has no labelSelector, "
             "it selects the members of this cluster.",
         ),
     ] = None

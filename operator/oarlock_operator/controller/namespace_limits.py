@@ -5,6 +5,7 @@ The operator uses dry runs, which need no permission to read LimitRanges, quotas
 * If a LimitRange supplies a resource request, the operator does not set that request. The operator's own default
   request might be above the LimitRange's default limit or below the LimitRange's minimum.
 * By default, Pods specify their user and group IDs. The IDs are omitted if the namespace rejects them, as on OpenShift.
+* The preference for different zones is omitted if the namespace rejects Pods only because of its anti-affinity.
 """
 
 from __future__ import annotations
@@ -29,14 +30,14 @@ NOT_READY = re.compile(
 
 
 async def choose_defaults(kube: Kube, world: ObservedState) -> str:
-    """Chooses a new cluster's default resource requests, and whether its Pods specify user and group IDs.
+    """Chooses a new cluster's default resource requests and placement, and whether its Pods specify user IDs.
 
     Returns these defaults as JSON, or an empty string for an existing cluster. Raises KubeError.
     """
     if not recorded_defaults.is_new(world) or world.cluster.deleting or world.cluster.paused:
         return ""
     base = Defaults(assigned_ids=await assigns_ids(kube, _build_pod(world, NO_DEFAULTS)))
-    return (await _with_requests(kube, world, base)).model_dump_json()
+    return (await _with_zones(kube, world, await _with_requests(kube, world, base))).model_dump_json()
 
 
 async def assigns_ids(kube: Kube, pod: Manifest) -> bool:
@@ -67,6 +68,14 @@ async def _with_requests(kube: Kube, world: ObservedState, base: Defaults) -> De
         if not isinstance(await _dry_run(kube, _build_pod(world, candidate)), str):
             return candidate
     return candidates[0] if isinstance(bare, str) else base
+
+
+async def _with_zones(kube: Kube, world: ObservedState, base: Defaults) -> Defaults:
+    async def is_accepted(candidate: Defaults) -> bool:
+        return not isinstance(await _dry_run(kube, _build_pod(world, candidate)), str)
+
+    spread = base.model_copy(update={"spread_over_zones": True})
+    return spread if await is_accepted(spread) or not await is_accepted(base) else base
 
 
 def _read_requests(pod: Manifest) -> Manifest:

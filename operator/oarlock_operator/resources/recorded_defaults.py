@@ -26,12 +26,14 @@ class Defaults(BaseModel):
 
     `requests` are the resource requests to use while `spec.resources` is unset. If `assigned_ids` is True and
     `spec.pod.securityContext` is unset, the Pods specify no user or group IDs, so that the platform can assign them.
+    If `spread_over_zones` is True, the Pods prefer different zones (`placement.py`).
     """
 
     model_config = ConfigDict(frozen=True)
 
     requests: tuple[Request, ...] = ()
     assigned_ids: bool = False
+    spread_over_zones: bool = False
 
     def annotations(self) -> dict[str, str]:
         """Returns the PVC annotation that records these Pod defaults, or an empty dict if there are no defaults."""

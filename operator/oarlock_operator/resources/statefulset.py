@@ -32,6 +32,7 @@ from ..state.timing import DEFAULT_DRAIN_SECONDS, timing_of_pod
 from ..state.tls_stage import TlsStage
 from .certificates import USER_CA_KEY
 from .common import build_child
+from .placement import spread_over_zones
 from .pod_settings import apply_pod_settings, without_ids
 from .recorded_defaults import NO_DEFAULTS, Defaults
 
@@ -81,7 +82,6 @@ def build_template(
     settings = cluster.spec.pod.model_dump_json(exclude_none=True) if cluster.spec.pod is not None else ""
     image = cluster.spec.image or default_image
     variables = tuple(cluster.spec.member_variables().items())
-    assigned_ids, client_ca = defaults.assigned_ids, cluster.spec.client_ca
     return _build_template(
         cluster.name,
         cluster.namespace,
@@ -90,9 +90,9 @@ def build_template(
         stage,
         ops,
         settings,
-        assigned_ids,
+        defaults,
         variables,
-        client_ca,
+        cluster.spec.client_ca,
         cluster.spec.has_user_certificates,
     )
 
@@ -106,7 +106,7 @@ def _build_template(
     stage: TlsStage,
     ops: bool,
     settings: str,
-    assigned_ids: bool,
+    defaults: Defaults,
     variables: tuple[tuple[str, str], ...],
     client_ca: ClientCa | None,
     user_certificates: bool,
@@ -115,7 +115,7 @@ def _build_template(
     if USAGE["etcd_metrics"].variable in dict(variables):
         metadata["annotations"][names.ETCD_METRICS_ANNOTATION] = "true"
     body = {"metadata": metadata, "spec": _build_pod(name, namespace, image, resources, stage.scheme)}
-    if assigned_ids:
+    if defaults.assigned_ids:
         body["spec"] = without_ids(body["spec"])
     if stage is not TlsStage.PLAIN:
         _add_tls(body, name, names.client_url(name, namespace, "$(POD_NAME)", stage.scheme), stage, ops)
@@ -125,8 +125,10 @@ def _build_template(
             _add_user_ca(body, name)
     body["spec"]["containers"][0]["env"] += [{"name": variable, "value": value} for variable, value in variables]
     _extend_shutdown(body)
-    if settings:
-        apply_pod_settings(body, PodSettings.model_validate_json(settings))
+    pod_settings = PodSettings.model_validate_json(settings or "{}")
+    apply_pod_settings(body, pod_settings)
+    if defaults.spread_over_zones:
+        spread_over_zones(body["spec"], name, pod_settings)
     text = json.dumps(body, sort_keys=True, separators=(",", ":"))
     body["spec"]["containers"][0] |= KEEP_OUTPUT  # It is not hashed, so that no cluster restarts only for this field.
     return Template(hashlib.sha256(text.encode()).hexdigest()[:16], body)
