@@ -79,6 +79,11 @@ def _explain_refusal(pod: Pod, world: ObservedState, why: str, budgets: list[Man
             "Kubernetes cannot evict a Pod that has more than one budget. Narrow the selector of the extra budget, "
             f"which may protect other Pods too: kubectl edit pdb -n {world.cluster.namespace} {others}."
         )
+    elif world.barrier is None and budget_names == [world.cluster.name]:
+        remedy = (
+            "Without a leader, the operator restarts this Pod once a majority of the voters has had time for an "
+            "election, and no other member is starting or crashing."
+        )
     else:
-        remedy = "The operator retries until enough other Pods are Ready."
+        remedy = "The operator retries until enough other members are Ready and participating."
     return f"{pod.name} cannot be evicted: {why.rstrip('. ')}.{named} {remedy}"

@@ -24,7 +24,7 @@ from oarlock.wire.admin_models import State
 from .. import names
 from ..api.base import Manifest
 from ..diagnosis import copies
-from ..diagnosis.diagnose import ClusterHealth, Diagnosis, iter_members, list_blocked_claims
+from ..diagnosis.diagnose import ClusterHealth, Diagnosis, iter_members
 from ..diagnosis.hibernation import is_resuming, list_ordinals, replicas_before
 from ..diagnosis.storage_class import has_different_class
 from ..resources import admin_secret, network_policy, pdb, pvc, recorded_defaults, services, statefulset
@@ -33,7 +33,9 @@ from ..resources.common import covers, explain_foreign, is_orphaned, is_owned
 from ..state.observed import ObservedState, Pod, Volume
 from . import pod_templates, secret_lifecycle
 from .certificates import MakeCa, WriteCertificate, plan_step
+from .disruption_budget import compute_min_available
 from .restored_field_ownership import TakeFields, take_over
+from .rules.rolling_update import find_exempt_pod
 from .rules.scale_up import find_joining_pods
 from .saved_field_managers import build_managers_patch
 from .secret_lifecycle import ReplaceSecret, ReplaceToken
@@ -149,6 +151,9 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildSte
         yield from replacements  # No Pod is created until the cluster has its own credentials.
         yield from _restart_copied_pods(world, world.pods)
         return
+    budget = list(_plan_budget(world, diagnosis))
+    if is_urgent := any(map(is_optional, budget)):  # A stricter budget must not wait for a step that may fail.
+        yield from budget
     yield from list(_plan_secrets(world)) or secret_lifecycle.update_secret_metadata(
         world, diagnosis, names.admin_secret(cluster.name), like_volumes=False
     )
@@ -183,7 +188,7 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildSte
             yield from _apply_if_changed(services.reset_ip_families(manifest, live), live)
     yield from _restart_copied_pods(world, copies.list_foreign_pods(world))
     yield from _delete_unused_services(world)
-    yield from _plan_budget(world, diagnosis)
+    yield from () if is_urgent else budget
     for volume in world.volumes:
         yield from _plan_claim(world, diagnosis, volume)
     yield from _recreate_statefulset(world, diagnosis)
@@ -399,26 +404,27 @@ def _recreate_statefulset(world: ObservedState, diagnosis: Diagnosis) -> Iterato
 
 
 def _plan_budget(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
+    """Yields the steps for the PodDisruptionBudget.
+
+    An admission policy may reject a budget that allows no eviction. That error must not block the repairs, so a
+    stricter budget is optional unless members are about to join.
+    """
     live = world.children.get(f"PodDisruptionBudget/{world.cluster.name}")
     if live is not None and f"PodDisruptionBudget/{world.cluster.name}" in list_name_conflicts(world):
         return
-    if diagnosis.verdict is ClusterHealth.HIBERNATED:
-        if live is not None:  # The budget would report missing Pods.
-            yield DeleteChild(live)
+    is_hibernated = diagnosis.verdict is ClusterHealth.HIBERNATED  # A budget would then report missing Pods.
+    if diagnosis.configuration is None and not is_hibernated:
         return
-    if diagnosis.configuration is None or (diagnosis.leader is None and live is not None):
-        return  # Without a leader, the membership is uncertain, so the existing budget is kept.
-    available = pdb.compute_min_available(diagnosis.configuration, len(find_joining_pods(world, diagnosis)[1]))
-    if available and list_blocked_claims(world, diagnosis):
-        # Allow no evictions, because a terminating PVC might keep an evicted Pod from being recreated.
-        available = max(available, len(world.pods))
+    current = pdb.read_min_available(live)
+    available = 0 if is_hibernated else compute_min_available(world, diagnosis, current)
     if available == 0:
         if live is not None:
             yield DeleteChild(live)
         return
-    manifest = pdb.build_budget(world.cluster, available)
+    manifest = pdb.build_budget(world.cluster, available, find_exempt_pod(world, diagnosis))
     if live is None or not covers(live, manifest):
-        yield from _apply_if_changed(manifest, live)
+        is_growing = diagnosis.confirmed and bool(find_joining_pods(world, diagnosis)[1])
+        yield from _apply_if_changed(manifest, live, optional=0 < current < available and not is_growing)
 
 
 def _apply_if_changed(manifest: Manifest, live: Manifest | None, *, optional: bool = False) -> Iterator[ChildStep]:

@@ -102,6 +102,7 @@ class Pod:
     created: float = 0.0  # Unix seconds, from the API server's clock
     resource_version: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)
+    running_since: float = 0.0  # when the member's container started, in Unix seconds; 0 unless it is running
     ready_since: float = 0.0  # Unix seconds; meaningful only while the Pod is Ready
     unready_since: float = 0.0  # Unix seconds; meaningful only while the Pod is not Ready
     unready_message: str = ""  # why the Pod is not Ready, as reported by Kubernetes

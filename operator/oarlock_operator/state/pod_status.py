@@ -163,6 +163,12 @@ def parse_timestamp(stamp: str | None) -> float:
     return datetime.fromisoformat(stamp).timestamp() if stamp else 0.0
 
 
+def find_start_time(status: ReadOnlyManifest) -> float:
+    """Returns when the last of the running containers started, in Unix seconds. Returns 0 if none is running."""
+    running = (container.get("state", {}).get("running", {}) for container in status.get("containerStatuses", ()))
+    return max((parse_timestamp(state.get("startedAt")) for state in running), default=0.0)
+
+
 def keeps_crash_output(pod: ReadOnlyManifest) -> bool:
     """Returns whether the member's container in a Pod or a Pod template has `KEEP_OUTPUT`."""
     return KEEP_OUTPUT.items() <= find_member_container(pod).items()

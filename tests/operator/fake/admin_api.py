@@ -247,6 +247,10 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
     state = state_of(sim, name, disk, group)
     role, peers, configuration = Role.FOLLOWER, {}, None
     apart = name in sim.cut_off
+    if state is State.ISOLATED:
+        sim.isolated_at.setdefault(name, sim.now)
+    else:
+        sim.isolated_at.pop(name, None)
     if group is not None:
         if group.leader == disk.node_id and not disk.corrupt:
             role, configuration = Role.LEADER, group.model()
@@ -275,7 +279,7 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
         role=role,
         term=group.term if group else 0,
         leader=(group.leader or None) if group and not apart else None,
-        leader_contact_age_seconds=0.1,
+        leader_contact_age_seconds=0.1 + sim.now - sim.isolated_at.get(name, sim.now),
         commit_index=group.commit_index if group else 0,
         applied_index=min(group.commit_index, disk.log) if group else 0,
         last_index=disk.log,

@@ -63,6 +63,8 @@ class Sim:
         self.full: dict[str, str] = {}  # Pods that are low on space while their PVC has this size
         self.out_of_memory: set[str] = set()  # Pods whose member is killed as soon as it starts
         self.heard_at: dict[str, float] = {}  # when the leader last heard each member
+        self.isolated_at: dict[str, float] = {}  # when each isolated member first reported that state
+        self.unschedulable: set[str] = set()  # Pods for which the scheduler finds no Node
         self.stuck: set[str] = set()  # pods that do not end
         self.states: dict[str, State] = {}  # pods whose member says this of itself, whatever is true
         self.nodes_off: dict[str, float] = {}  # nodes without power, since when
@@ -393,11 +395,12 @@ class Sim:
         pod = self.objects[("Pod", name)]
         budgets = [one for (kind, _), one in self.objects.items() if kind == "PodDisruptionBudget"]
         counts = "deletionTimestamp" not in pod["metadata"] and pod["status"]["phase"] != "Pending"
-        if counts and sum(selects(one["spec"]["selector"], pod["metadata"]["labels"]) for one in budgets) > 1:
+        budgets = [budget for budget in budgets if selects(budget["spec"]["selector"], pod["metadata"]["labels"])]
+        if counts and len(budgets) > 1:
             raise KubeError(500, "This pod has more than one PodDisruptionBudget, which is not supported.")
-        budget = self.objects.get(("PodDisruptionBudget", NAME))
-        if counts and budget is not None:
+        if counts and budgets and "minAvailable" in (budget := budgets[0])["spec"]:
             pods = [pod for (kind, _), pod in self.objects.items() if kind == "Pod"]
+            pods = [pod for pod in pods if selects(budget["spec"]["selector"], pod["metadata"]["labels"])]
             spare = allowed_disruptions(budget, pods)
             healthy = sum(controllers.ready(p) and "deletionTimestamp" not in p["metadata"] for p in pods)
             enough = healthy >= int(budget["spec"]["minAvailable"])

@@ -200,7 +200,7 @@ def _schedule(sim: Sim, pod: Manifest) -> bool:
         why = f'persistentvolumeclaim "data-{name}" not found'
     elif "volumeName" not in claim["spec"] and claim["spec"]["storageClassName"] not in CLASSES:
         why = f'storageclass.storage.k8s.io "{claim["spec"]["storageClassName"]}" not found'
-    elif _needs_too_much(pod):
+    elif _needs_too_much(pod) or name in sim.unschedulable:
         why = "0/3 nodes are available: insufficient cpu."
     else:
         node = _node_for(sim, claim)

@@ -25,7 +25,7 @@ from oarlock_operator.planner.actions import (
     Wait,
     WriteBootstrap,
 )
-from oarlock_operator.planner.children import Apply, DeleteChild, plan_children
+from oarlock_operator.planner.children import DeleteChild, plan_children
 from oarlock_operator.planner.operation_record import with_operation_record
 from oarlock_operator.planner.plan import IDLE, plan
 from oarlock_operator.state.observed import ObservedState
@@ -307,28 +307,6 @@ def test_quorum_lost_is_distinguished_from_quorum_uncertain() -> None:
     assert diagnose(silent).verdict is ClusterHealth.QUORUM_UNCERTAIN
     proven = lost_world(2, leader=None)
     assert diagnose(proven).verdict is ClusterHealth.QUORUM_LOST
-
-
-# ---- the disruption budget
-
-
-@pytest.mark.parametrize(("size", "available"), [(1, None), (2, 1), (3, 2), (4, 3), (5, 3), (7, 4), (9, 5)])
-def test_disruption_budget_preserves_a_quorum(size: int, available: int | None) -> None:
-    found = world(spec=size, config=configuration(range(size)))
-    steps = [s.manifest for s in plan_children(found, diagnose(found)) if isinstance(s, Apply)]
-    budgets = [m["spec"]["minAvailable"] for m in steps if m["kind"] == "PodDisruptionBudget"]
-    assert budgets == ([] if available is None else [available])
-
-
-def test_disruption_budget_uses_the_larger_set_of_a_joint_configuration() -> None:
-    joint = configuration(range(3), committed=False, outgoing=[member(o) for o in range(5)])
-    found = world(spec=3, live=5, config=joint)
-    budgets = [
-        s.manifest["spec"]["minAvailable"]
-        for s in plan_children(found, diagnose(found))
-        if isinstance(s, Apply) and s.manifest["kind"] == "PodDisruptionBudget"
-    ]
-    assert budgets == [3]
 
 
 # ---- random worlds

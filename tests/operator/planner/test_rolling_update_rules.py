@@ -296,14 +296,17 @@ def test_busy_member_is_not_restarted(state: State) -> None:
     assert not isinstance(decide(rolling(leader=None, statuses=busy)), RemovePod)
 
 
-def test_isolated_members_are_restarted_only_if_there_is_no_leader() -> None:
-    """A flag that keeps them apart leaves them all Ready and Isolated: the budget lets one go at a time."""
+def test_isolated_members_are_restarted_only_without_a_leader_or_after_all_others() -> None:
+    """A flag that keeps them apart leaves them all Ready and Isolated."""
     apart = {o: member_status(o, configuration(range(3)), None, state=State.ISOLATED) for o in range(3)}
     assert removed(decide(rolling(leader=None, barrier=False, statuses=apart))) == 2
     down = {0: {"ready": False}}  # the budget may let no other go before this one is back
     assert removed(decide(rolling(leader=None, barrier=False, statuses=apart, pods=down))) == 0
     one = {2: apart[2]}
-    assert not isinstance(decide(rolling(statuses=one)), RemovePod)
+    assert not isinstance(decide(rolling(0, 1, statuses=one)), RemovePod)
+    lasting = {2: apart[2].model_copy(update={"leader_contact_age_seconds": 60})}
+    assert not isinstance(decide(rolling(1, statuses=lasting)), RemovePod)
+    assert removed(decide(rolling(0, 1, statuses=lasting))) == 2
 
 
 # ---- giving up

@@ -30,6 +30,7 @@ from ...state.observed import MemberObservation, ObservedState, Pod, voters_of
 from ...state.pod_status import find_member_container
 from .. import pod_templates
 from ..actions import Decision, RemovePod, Transfer, Wait, WriteOperation, WriteRollout
+from ..disruption_budget import cannot_elect, has_stayed_isolated
 
 ROLLING: Literal["RollingUpdate"] = "RollingUpdate"
 
@@ -75,6 +76,17 @@ def repair_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
         f"{pod.name} is not participating ({_describe_state(world, pod)}) and is being recreated with the "
         "current template",
     )
+
+
+def find_exempt_pod(world: ObservedState, diagnosis: Diagnosis) -> str:
+    """Returns the name of the Pod that the budget must release for `repair_pods`, or an empty string.
+
+    That Pod is Ready, but is part of no quorum. A lower `minAvailable` would let a drain evict a different Pod instead.
+    """
+    repair = repair_pods(world, diagnosis)
+    if not isinstance(repair, RemovePod) or not repair.pod.ready:
+        return ""
+    return repair.pod.name if cannot_elect(world, diagnosis) or _is_left_behind(world, diagnosis, repair.pod) else ""
 
 
 def roll_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
@@ -364,10 +376,18 @@ def _is_safe_to_remove(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> 
     if observation.status is None:
         return not pod.ready and (bool(pod.why) or pod_templates.uses_failed_template(world, pod))
     if observation.status.state is State.ISOLATED:
-        return diagnosis.leader is None and not _awaits_election(
-            world, pod, observation.status.leader_contact_age_seconds
-        )
+        if diagnosis.leader is not None:
+            return _is_left_behind(world, diagnosis, pod)
+        return not _awaits_election(world, pod, observation.status.leader_contact_age_seconds)
     return observation.status.state in (State.IDLE, State.OUTDATED)
+
+
+def _is_left_behind(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> bool:
+    """Returns True if the updated Pods alone have a quorum, and this Pod stays isolated, perhaps by its template."""
+    observation = world.member_at(pod.ordinal)
+    if not diagnosis.confirmed or observation is None or not has_stayed_isolated(world, observation):
+        return False
+    return not any(_is_participating(world, diagnosis, other) for other in pod_templates.list_outdated(world))
 
 
 def _awaits_election(world: ObservedState, pod: Pod, contact_age_seconds: float | None) -> bool:

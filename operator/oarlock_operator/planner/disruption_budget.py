@@ -1,0 +1,102 @@
+"""Computes how many Pods must stay Ready, so that no permitted eviction ends the quorum. This module is pure.
+
+Kubernetes counts Ready Pods, whereas a quorum needs working voters. `minAvailable` is therefore the quorum, plus one
+for each Pod that Kubernetes counts although it has no working voter. See safety rule 56 (evictions).
+"""
+
+from __future__ import annotations
+
+from oarlock.cluster.quorum_size import quorum
+from oarlock.wire.admin_models import State
+
+from ..diagnosis.diagnose import Diagnosis, list_blocked_claims
+from ..state.observed import RESTART_SECONDS, MemberObservation, ObservedState, Pod, voters_of
+from ..state.working_voters import explain_not_working
+from .rules.scale_up import find_joining_pods
+
+ELECTION_GRACE_SECONDS = 10.0  # After the election timeout, this allows for new connections and repeated elections.
+
+
+def compute_min_available(world: ObservedState, diagnosis: Diagnosis, current: int) -> int:
+    """Returns the budget's `minAvailable`. Both in the result and in `current`, 0 stands for no budget."""
+    voter_sets = _list_voter_sets(world, diagnosis)
+    if not voter_sets:
+        return current
+    size = max(map(len, voter_sets))
+    if max(size, world.cluster.spec.replicas) <= 2:
+        needed = size - 1  # The user has asked for no fault tolerance, so a quorum would block every drain forever.
+    else:
+        needed = max(quorum(len(voters)) + _count_misleading_pods(world, diagnosis, voters) for voters in voter_sets)
+        needed = min(needed, max(size, len(world.pods)))  # This limit already forbids every eviction.
+        if diagnosis.leader is None:  # The reported membership may be outdated.
+            needed = max(needed, current)
+    if needed and list_blocked_claims(world, diagnosis):
+        return max(needed, len(world.pods))  # A terminating PVC might keep an evicted Pod from being recreated.
+    return needed
+
+
+def _list_voter_sets(world: ObservedState, diagnosis: Diagnosis) -> list[frozenset[str]]:
+    """Returns the node IDs of each set of voters that needs a quorum, now or after the next promotion.
+
+    The leader promotes new members automatically, and the operator might be down at that moment.
+    """
+    configuration = diagnosis.configuration
+    if configuration is None:
+        return []
+    voters, outgoing = voters_of(configuration), frozenset(member.id for member in configuration.outgoing)
+    promoted = {member.id for member in configuration.learners if member.promote}
+    joining = {pod.status.node_id for pod in find_joining_pods(world, diagnosis)[1] if pod.status is not None}
+    return [members for members in (voters, outgoing, voters | promoted | joining) if members]
+
+
+def _count_misleading_pods(world: ObservedState, diagnosis: Diagnosis, voters: frozenset[str]) -> int:
+    """Counts the Pods that are Ready, or may soon be, although they do not contribute to a quorum of `voters`.
+
+    A voter that has just started is included. If it is isolated, it becomes Ready anyway, and a waiting drain could
+    evict the next Pod before the operator reacts.
+    """
+    assert diagnosis.configuration is not None
+    leader = diagnosis.leader.status if diagnosis.leader is not None else None
+    configured = (*diagnosis.configuration.voters, *diagnosis.configuration.outgoing)
+    voter_ordinals = {world.ordinal(member.id) for member in configured}
+
+    def may_be_counted(pod: Pod) -> bool:
+        is_starting = pod.ordinal in voter_ordinals and world.now - pod.running_since <= RESTART_SECONDS
+        return not pod.terminating and (pod.ready or is_starting)
+
+    def contributes(member: MemberObservation) -> bool:
+        is_voter = member.status is None or member.status.node_id in voters
+        return is_voter and not explain_not_working(member.status, leader, world.timing)
+
+    return sum(may_be_counted(member.pod) and not contributes(member) for member in world.observations)
+
+
+def cannot_elect(world: ObservedState, diagnosis: Diagnosis) -> bool:
+    """Returns True if a majority of the voters is running, but has had no leader for much longer than an election.
+
+    The budget then has no quorum to protect, and a restart with a corrected template may help. The result is False
+    while another voter is starting, or fails to start. The Pods thus restart one at a time, and a bad image reaches
+    only one of them.
+    """
+    if diagnosis.leader is not None or diagnosis.configuration is None:
+        return False
+    voters = voters_of(diagnosis.configuration)
+    ordinals = set(map(world.ordinal, voters - diagnosis.lost))
+    members = [member for member in world.observations if member.pod.ordinal in ordinals]
+    others = [member for member in members if not has_stayed_isolated(world, member)]
+    return len(members) - len(others) >= quorum(len(voters)) and all(_is_absent(world, member) for member in others)
+
+
+def has_stayed_isolated(world: ObservedState, member: MemberObservation) -> bool:
+    """Returns True if the member is Ready, but has had no leader for much longer than an election takes."""
+    if member.status is None or member.status.state is not State.ISOLATED or not member.pod.ready:
+        return False
+    seconds = world.timing.election_seconds + ELECTION_GRACE_SECONDS
+    contact_age = member.status.leader_contact_age_seconds
+    return world.now - member.pod.ready_since > seconds and (contact_age is None or contact_age > seconds)
+
+
+def _is_absent(world: ObservedState, member: MemberObservation) -> bool:
+    """Returns True if the member has been unreachable for longer than a restart, and its container has not failed."""
+    pod = member.pod
+    return member.status is None and pod.is_overdue(world.now) and not pod.waiting and pod.crash is None
