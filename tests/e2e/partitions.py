@@ -12,12 +12,16 @@ from tests.e2e.cluster import Kubernetes
 PEER_PORT = 2380
 
 
-def isolate(kube: Kubernetes, pod: str) -> pathlib.Path:
+def isolate(kube: Kubernetes, pod: str, spared_namespace: str = "") -> pathlib.Path:
     """Drops the peer port's packets between this Pod and all existing Pods, and returns its network namespace.
 
-    The test and its Prometheus still reach every port.
+    The test and its Prometheus still reach every port. With `spared_namespace`, only the Pods of that namespace do,
+    and future Pods are cut off too.
     """
     pods = [other for other in kube.get("pods", "-A")["items"] if not other["spec"].get("hostNetwork")]
+    if spared_namespace:
+        pods = [other for other in pods if other["metadata"]["namespace"] == spared_namespace]
+    relation = "!=" if spared_namespace else "=="
     others = ", ".join({other["status"]["podIP"] for other in pods if other["status"].get("podIP")})
     found = kube.get("pod", pod, "-n", "default")
     n = int(found["spec"]["nodeName"].removeprefix("kt-"))
@@ -26,7 +30,7 @@ def isolate(kube: Kubernetes, pod: str) -> pathlib.Path:
     for hook, remote in (("input", "saddr"), ("output", "daddr")):
         rules.append(f"add chain inet cut {hook} {{ type filter hook {hook} priority 0; }}")
         rules += [
-            f"add rule inet cut {hook} ip {remote} {{ {others} }} tcp {side} {PEER_PORT} drop"
+            f"add rule inet cut {hook} ip {remote} {relation} {{ {others} }} tcp {side} {PEER_PORT} drop"
             for side in ("dport", "sport")
         ]
     subprocess.run(["nsenter", f"--net={netns}", "nft", "-f", "-"], input="\n".join(rules), text=True, check=True)

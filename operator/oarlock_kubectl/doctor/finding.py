@@ -18,7 +18,7 @@ class Finding:
     why: str
     commands: tuple[str, ...]
     section: str
-    remedy: str = ""  # from the catalog of problems
+    remedy: str = ""  # usually from the catalog of problems
 
 
 def finding_for(problem: Problem, what: str, why: str, *commands: str) -> Finding:

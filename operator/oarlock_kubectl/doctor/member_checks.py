@@ -40,7 +40,7 @@ def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
     if observed.leader is not None or EXEC in observed.denied:
         return
     ready = [pod["metadata"]["name"] for pod in observed.pods if is_ready(pod)]
-    if not observed.statuses and ready:  # A Ready member has a leader, so the cluster probably has a quorum.
+    if not observed.statuses and ready:  # Readiness does not show whether the cluster has a quorum.
         pod = next(pod for pod in observed.pods if is_ready(pod))
         status_command = f"exec {ready[0]} -- oarlock member status {TOKEN_FILE} --peer={own_url(pod)}"
         why = observed.query_errors.get(ready[0], "no reason was given")

@@ -12,7 +12,6 @@ from oarlock_kubectl.doctor.finding import Finding, finding_for, format_kubectl
 from oarlock_kubectl.observed_state import ObservedCluster, explain_pod_absence, is_ready
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
-from oarlock_operator.label_selectors import selects
 from oarlock_operator.state.pod_status import (
     Crash,
     find_last_crash,
@@ -168,48 +167,6 @@ def _waits_for_its_pod(observed: ObservedCluster, claim: ReadOnlyManifest) -> bo
     pod = observed.pod(claim["metadata"]["name"].removeprefix("data-"))
     obstacle = find_scheduling_obstacle((pod or {}).get("status", {}))
     return obstacle is not None and not any(word in obstacle.message.lower() for word in ("volume", "storage"))
-
-
-def check_drains(observed: ObservedCluster) -> Iterator[Finding]:
-    """Reports PodDisruptionBudgets that block evictions, and therefore `kubectl drain`."""
-    covering = [budget for budget in observed.budgets if any(_covers(budget, pod) for pod in observed.pods)]
-    if len(covering) > 1:
-        others = " ".join(
-            budget["metadata"]["name"] for budget in covering if budget["metadata"]["name"] != observed.name
-        )
-        yield Finding(
-            "EvictionBlocked",
-            "The cluster's Pods cannot be evicted, so Node drains and rolling updates are blocked.",
-            "Kubernetes does not evict a Pod that matches more than one PodDisruptionBudget. In addition to "
-            f"{observed.name}, the Pods match these budgets: {others}. Narrow their selectors.",
-            (format_kubectl(observed, f"edit pdb {others}"),),
-            "docs/reference/conditions.md#progressing",
-        )
-        return
-    if not covering or covering[0].get("status", {}).get("disruptionsAllowed"):
-        return
-    cordoned = {node["metadata"]["name"] for node in observed.surroundings.nodes if node["spec"].get("unschedulable")}
-    for pod in observed.pods:
-        name, node = pod["metadata"]["name"], pod["spec"].get("nodeName")
-        if node in cordoned:
-            unready_pods = [
-                pod_name
-                for pod_name in observed.list_pod_names()
-                if pod_name != name and not is_ready(observed.pod(pod_name))
-            ]
-            yield Finding(
-                "EvictionBlocked",
-                f"{name} cannot be evicted from Node {node}, which is being drained.",
-                "The other Pods must be Ready first. Waiting for: "
-                f"{', '.join(unready_pods) or 'Kubernetes to update the PodDisruptionBudget'}.",
-                tuple(format_kubectl(observed, f"describe pod {pod_name}") for pod_name in unready_pods)
-                or (f"kubectl uncordon {node}",),
-                "docs/reference/conditions.md#progressing",
-            )
-
-
-def _covers(budget: ReadOnlyManifest, pod: ReadOnlyManifest) -> bool:
-    return selects(budget["spec"].get("selector"), pod["metadata"].get("labels") or {})
 
 
 def check_clocks(observed: ObservedCluster) -> Iterator[Finding]:

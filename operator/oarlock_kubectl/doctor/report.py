@@ -5,7 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from oarlock.cluster.problems import CATALOG
-from oarlock_kubectl.doctor import backup_and_user_checks, member_checks, object_checks, operator_checks
+from oarlock_kubectl.doctor import (
+    backup_and_user_checks,
+    eviction_checks,
+    member_checks,
+    object_checks,
+    operator_checks,
+    zone_checks,
+)
 from oarlock_kubectl.doctor.finding import Finding
 from oarlock_kubectl.doctor.remedies import suggest_remedies
 from oarlock_kubectl.observed_state import ObservedCluster
@@ -30,9 +37,10 @@ CHECKS: tuple[Check, ...] = (
     operator_checks.check_pause,
     object_checks.check_pods,
     object_checks.check_claims,
-    object_checks.check_drains,
+    eviction_checks.check_drains,
     member_checks.check_certificates,
     object_checks.check_clocks,
+    zone_checks.check_zones,
     backup_and_user_checks.check_auth,
 )
 

@@ -22,6 +22,7 @@ FROM_OTHER_PAGES = {  # The page and the title of a section, by the task after w
     "Pause the operator": ("run/security.md", "Rotate the cluster token on Kubernetes"),
 }
 ELSEWHERE = {
+    "Move a member to another zone",  # See evictions.py.
     "Change the storage class",  # See storage.py.
     "Roll out a change with Helm",  # See production.py.
     "Grant permissions for the plugin",  # See ../test_kubectl_raft.py.

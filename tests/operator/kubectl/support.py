@@ -19,6 +19,7 @@ from oarlock_kubectl.render import render_tree
 from oarlock_operator import names
 from oarlock_operator.backups.job_protocol import MANIFEST, BackupManifest
 from oarlock_operator.backups.listing_format import CatalogEntry
+from oarlock_operator.resources.placement import ZONE
 
 NOW = datetime(2026, 12, 1, 12, tzinfo=UTC)
 THREE = configuration(range(3))
@@ -92,6 +93,21 @@ def changed(**parts: Any) -> ObservedCluster:
     """Its RaftCluster, with other metadata, spec or status."""
     return replace(
         HEALTHY, cluster={**HEALTHY.cluster, **{key: {**HEALTHY.cluster[key], **parts[key]} for key in parts}}
+    )
+
+
+def placed(zones, spec=None, last_node=None, size=3):
+    """Node N is in the zone `zones[N]`, and runs member N if that member exists. A dash means no zone."""
+    nodes = [node(n) for n in range(len(zones))]
+    for manifest, zone in zip(nodes, zones, strict=True):
+        manifest["metadata"]["labels"] = {} if zone == "-" else {ZONE: zone}
+    nodes[-1]["spec"] = last_node or {}
+    pods = [pod(n, labels=names.labels("demo")) for n in range(size)]
+    return replace(
+        changed(spec={"replicas": size}),
+        pods=tuple({**manifest, "spec": manifest["spec"] | (spec or {})} for manifest in pods),
+        statuses={f"demo-{n}": member_status(n, configuration(range(size)), 1) for n in range(size)},
+        surroundings=replace(HEALTHY.surroundings, nodes=tuple(nodes)),
     )
 
 

@@ -27,6 +27,7 @@ from tests.operator.kubectl.support import (
     drawn,
     having,
     node,
+    placed,
     pod,
     stamp,
     thing,
@@ -208,6 +209,7 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
         ),
         *("EvictionBlocked", f"describe pod {NAME}-1"),
     ),
+    "a majority in one zone": (placed("aabc"), "SharedZone", "patch raft/demo"),
     "a certificate that ends": (
         replace(HEALTHY, statuses=away(certificate=ENDS)),
         "CertificateExpires",
