@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 from tests.support.raft.invariants import Witness, check_basic, check_delta, summarize_core
+from tests.support.raft.outgoing import OutgoingMessages
 from tests.support.raft.reference_quorum import has_majorities
 
 from oarlock.raft.configurations import NOTHING_PLACED, encode, placed_of
@@ -97,6 +98,10 @@ class Disk:
             first = frame.entries[0].index
             self.entries = [entry for entry in self.entries if entry.index < first] + list(frame.entries)
 
+    @property
+    def last_index(self) -> int:
+        return max(self.snapshot.index if self.snapshot else 0, self.entries[-1].index if self.entries else 0)
+
     def after_snapshot(self) -> list[Entry]:
         start = self.snapshot.index if self.snapshot else 0
         return [entry for entry in self.entries if entry.index > start]
@@ -148,6 +153,7 @@ class CoreCluster:
         self.network: list[RaftMessage] = []
         self.cut: list[tuple[NodeId, NodeId]] = []
         self.witness = Witness()
+        self.outgoing = OutgoingMessages()
         self.digests: dict[int, str] = {}
         self.completed_reads: dict[tuple[NodeId, int], int] = {}
         self.asked: dict[tuple[NodeId, int], int] = {}
@@ -287,6 +293,8 @@ class CoreCluster:
             assert ready.install is None
         if self.trace is not None:
             self.trace.extend(describe(node.id, ready))
+        for message in (*ready.messages, *ready.messages_after_persist):
+            self.outgoing.check_created(message, node.core)
         for message in ready.messages:
             self.post(message)
         if ready.install is not None:
@@ -300,6 +308,7 @@ class CoreCluster:
             node.fetching = ready.fetch
 
     def post(self, message: RaftMessage) -> None:
+        self.outgoing.check_sent(message, self.nodes[message.sender].disk)
         self.network.append(message)
 
     def persist(self, node: Node) -> None:

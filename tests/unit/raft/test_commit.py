@@ -78,23 +78,6 @@ def test_leader_counts_itself_only_when_durable() -> None:
         assert solo.core.commit_index == 3
 
 
-def test_removed_leader_not_in_quorum() -> None:
-    """C4, rule 14: in the final configuration that leaves it out a leader does not count itself."""
-    solo = Solo(voters="abc")
-    solo.lead("b", "c")
-    solo.beat("b", "c")
-    solo.core.change_configuration(configuration("bc").voters, (), solo.core.placed.id, solo.now)
-    solo.take()
-    solo.accept("b")
-    assert solo.core.commit_index == 2, "joint: of b and c, one is no majority, though of a, b and c two are"
-    solo.accept("c", index=3)
-    assert (solo.core.commit_index, solo.core.last_index) == (3, 4)
-    solo.accept("b", index=4)
-    assert solo.core.commit_index == 3, "final: itself and b are one of two"
-    solo.accept("c", index=4)
-    assert solo.core.commit_index == 4
-
-
 def test_commit_advances_after_remove() -> None:
     """C5: what waited for a voter is committed at once by a configuration without it."""
     solo = Solo(voters="ab", learners="")

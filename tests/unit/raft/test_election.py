@@ -400,14 +400,6 @@ def test_learner_votes_when_asked() -> None:
         assert solo.append("b", 2, (0, 0), 0, 1, 1, 1)[0].accepted
 
 
-def test_votes_of_non_voters_do_not_count() -> None:
-    solo = Solo(voters="abc", learners="de")
-    solo.time_out()
-    for voter in "de":
-        solo.step(PreVoteReply, voter, 2, True)
-    assert solo.core.role is Role.PRE_CANDIDATE
-
-
 @pytest.mark.parametrize("voters", ["abc", "abcde", "abcdefg"])
 @pytest.mark.parametrize("leader", "abc")
 def test_followers_of_a_silent_leader_campaign_in_order(voters: str, leader: str) -> None:

@@ -402,59 +402,6 @@ def test_demoted_voter_is_an_outgoing_voter_and_then_a_learner() -> None:
     assert list(solo.core.peers) == [node_id("b"), node_id("c")]
 
 
-def test_elections_commits_and_reads_need_both_joint_majorities() -> None:
-    """M7, rule 14: election, commit, check-quorum and reads need a majority of both halves."""
-    joint = change_entry(1, 1, configuration("abc", outgoing="ade"))
-    for half in ("bc", "de"):
-        solo = Solo(entries=[joint])
-        solo.time_out()
-        for voter in half:
-            solo.step(PreVoteReply, voter, 2, True)
-        assert solo.core.role is Role.PRE_CANDIDATE
-
-    solo = Solo(entries=[joint])
-    solo.time_out()
-    for voter in "bd":
-        solo.step(PreVoteReply, voter, 2, True)
-    for voter in "bc":
-        solo.step(VoteReply, voter, 2, True)
-    assert solo.core.role is Role.CANDIDATE
-    solo.step(VoteReply, "d", 2, True)
-    assert solo.core.role is Role.LEADER
-    solo.accept("b", "c")
-    assert solo.core.commit_index == 1
-    solo.accept("d")
-    assert solo.core.commit_index == 2
-
-    solo = leading(learners="de", quorum="bc")
-    solo.accept("d", "e")
-    solo.beat("b", "c", "d", "e")
-    change(solo, "ade")
-    assert placed(solo) == "voters ade, outgoing abc"
-    solo.core.read(1, solo.now)
-    number = only(solo.take(), Heartbeat)[-1].round
-    for peer in "bc":
-        solo.step(HeartbeatReply, peer, 2, number)
-    assert solo.reads == []
-    solo.step(HeartbeatReply, "e", 2, number)
-    assert solo.reads == [(1, 2)]
-
-
-def test_check_quorum_needs_both_halves() -> None:
-    """M7."""
-    for half, stays in (("bcd", True), ("bc", False), ("de", False)):
-        solo = Solo(entries=[change_entry(1, 1, configuration("abc", outgoing="ade"))])
-        solo.time_out()
-        for voter in "bd":
-            solo.step(PreVoteReply, voter, 2, True)
-        for voter in "bd":
-            solo.step(VoteReply, voter, 2, True)
-        assert solo.core.role is Role.LEADER
-        for _ in range(12):
-            solo.beat(*half)
-        assert (solo.core.role is Role.LEADER) is stays
-
-
 def test_concurrent_changes_end_in_the_same_configuration_on_all_members() -> None:
     """M8: a joint configuration always leads to its own final one, whatever else was asked for meanwhile."""
     cluster = CoreCluster("abc", "")

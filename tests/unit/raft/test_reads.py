@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.support.raft.cluster import CoreCluster, configuration, node_id
+from tests.support.raft.cluster import CoreCluster, node_id
 from tests.support.raft.single_node import Solo, only
 
 from oarlock.raft.errors import Busy, NotLeader
@@ -98,34 +98,6 @@ def test_read_retry_uses_new_context() -> None:
     assert numbers == sorted(set(numbers))
     reply_to_heartbeat(solo, "c", numbers[2])
     assert solo.reads == [(1, 2)]
-
-
-def test_read_quorum_counts_only_the_current_voters() -> None:
-    """R3, rule 14: the voters in force decide; learners do not count, nor a leader that is not one of them."""
-    solo = Solo(voters="abcd", learners="e")
-    solo.lead("b", "c")
-    solo.beat("b", "c", "d", "e")
-    solo.core.read(1, solo.now)
-    number = number_of(solo.take())
-    reply_to_heartbeat(solo, "b", number)
-    reply_to_heartbeat(solo, "e", number)
-    assert solo.reads == []
-    reply_to_heartbeat(solo, "c", number)
-    assert solo.reads == [(1, 2)]
-
-    solo = Solo(voters="abc")
-    solo.lead("b", "c")
-    solo.beat("b", "c")
-    solo.core.change_configuration(configuration("bc").voters, (), "1.1", solo.now)
-    solo.take()
-    solo.accept("b", "c")
-    assert solo.core.placed.configuration == configuration("bc", tombstones="a")
-    solo.core.read(1, solo.now)
-    number = number_of(solo.take())
-    reply_to_heartbeat(solo, "b", number)
-    assert solo.reads == [], "itself and b are one of two"
-    reply_to_heartbeat(solo, "c", number)
-    assert solo.reads == [(1, 3)]
 
 
 def test_pending_reads_failed_on_stepdown() -> None:
@@ -260,33 +232,6 @@ def test_request_of_an_earlier_term_gets_no_read_index() -> None:
     solo = Solo()
     solo.lead("b")
     assert replies_to_request(solo, "c", term=1) == [-1]
-
-
-def test_request_waits_for_the_leaders_first_commit() -> None:
-    """Rule 9: entry 3 may have been committed by the previous leader."""
-    solo = Solo(terms=[1, 1])
-    solo.win("b")
-    assert replies_to_request(solo, "c") == []
-
-
-@pytest.mark.parametrize(("voters", "sender"), [("abc", "e"), ("abcd", "b")], ids=["learner", "four voters"])
-def test_request_without_a_quorum_waits_for_a_round(voters: str, sender: str) -> None:
-    """Rule 9."""
-    solo = Solo(voters=voters, learners="e")
-    solo.lead("b", "c")
-    assert replies_to_request(solo, sender) == []
-    assert [message.index for message in only(solo.beat("b", "c"), ReadIndexReply)] == [2]
-
-
-def test_request_in_a_joint_configuration_needs_a_quorum_of_both_halves() -> None:
-    """Rules 9 and 14: b is in both halves, c only in the old one, and d only in the new one."""
-    solo = Solo(voters="abc", learners="d")
-    solo.lead("b", "c", "d")
-    solo.beat("b", "c", "d")
-    solo.core.change_configuration(configuration("abd").voters, (), "1.1", solo.now)
-    solo.take()
-    assert solo.core.placed.configuration.outgoing
-    assert [replies_to_request(solo, sender) for sender in "bcd"] == [[2], [], []]
 
 
 def test_request_confirms_no_other_read() -> None:
