@@ -30,7 +30,7 @@ RIVALS = {
 }
 
 
-@pytest.mark.ci_cases("other order", "subset without the first member", "one member", "overlap", "other cluster ID")
+@pytest.mark.ci_cases("subset without the first member", "overlap", "other cluster ID")
 @pytest.mark.parametrize("rival", RIVALS)
 def test_almost_equal_concurrent_runs_leave_one_writable_cluster(rival: str) -> None:
     """Each run is suspended before each of its changes, so that it continues with outdated statuses."""
@@ -62,19 +62,23 @@ def check_resumes(cluster: ScriptedCluster, context: object) -> None:
 
 
 def test_run_that_is_interrupted_at_any_request_can_be_resumed() -> None:
+    """Reads change nothing, so they do not count as steps."""
     for steps in itertools.count():
         with idle_members(3) as cluster:
             run = Run(cluster, ALL).advance(0)
             for _ in range(steps):
+                while getattr(run.waits_for, "method", "") == "GET":
+                    run.step()
                 run.step()
             run.interrupt()
             check_resumes(cluster, steps)
         if run.error is None:
             break
-    assert steps > 10
+    assert steps > 3
 
 
-@pytest.mark.parametrize("victim", [0, 1, pytest.param(2, marks=pytest.mark.long)])
+@pytest.mark.ci_cases("0")
+@pytest.mark.parametrize("victim", ALL)
 def test_run_can_be_resumed_after_a_power_cut_at_any_file_operation(victim: int) -> None:
     for at in itertools.count():
         with idle_members(3) as cluster:
