@@ -191,11 +191,15 @@ class ScriptedCluster:
 
 @contextmanager
 def running_cluster(
-    seed: int, size: int = 3, machine: MachineFactory | None = None, **settings: Any
+    seed: int,
+    size: int = 3,
+    machine: MachineFactory | None = None,
+    prepare: Callable[[ScriptedCluster], None] = lambda _: None,
+    **settings: Any,
 ) -> Iterator[ScriptedCluster]:
     """Yields a bootstrapped cluster. Without `machine`, the members run the key-value store.
 
-    `settings` overrides fields of each member's NodeSettings and Tuning.
+    `prepare` is called before the members start. `settings` overrides fields of each member's NodeSettings and Tuning.
     """
     with (
         tempfile.TemporaryDirectory(prefix="oarlock-simulation-", dir=MEMORY) as root,
@@ -209,6 +213,7 @@ def running_cluster(
         try:
             with coverage.LogTap(cluster.world), process.tracking_lmdb():
                 try:
+                    prepare(cluster)
                     cluster.bootstrap()
                     yield cluster
                 finally:

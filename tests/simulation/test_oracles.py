@@ -21,6 +21,7 @@ from oarlock.kv import KeyValue
 from oarlock.machine.command import Result
 from oarlock.peers.transport import PeerAddresses, _Peer
 from oarlock.raft.core import Core
+from oarlock.raft.messages import AppendReply
 from oarlock.runtime.errors import StateDiverged, disabled_by
 
 SEED = 3
@@ -67,6 +68,13 @@ def test_oracle_detects_a_commit_without_a_majority(quiet: Scenario) -> None:
     quiet.oracles.floors.clear()
     with found_by("commit quorum"):
         quiet.oracles._committed(core, core.placed)
+
+
+def test_oracle_detects_a_message_that_is_ahead_of_the_disk(quiet: Scenario) -> None:
+    process, core = leader_of(quiet)
+    process.node.transport.send(AppendReply(core.node_id, "m8-1", core.term, True, core.last_index + 1, 0, 0))
+    with found_by("message"):
+        quiet.world.run(1)
 
 
 def test_oracle_detects_a_leader_without_votes(quiet: Scenario) -> None:

@@ -13,15 +13,19 @@ from tests.simulation.checks.ledger import Ledger
 from tests.simulation.infrastructure.process import DIVERGENCE_KEY, Process
 from tests.simulation.infrastructure.scheduler import Violated, World
 from tests.support.raft.invariants import CoreSummary, Witness, check_basic, check_delta, kept, summarize_core
+from tests.support.raft.outgoing import check_durable
 from tests.support.raft.reference_quorum import has_majorities
 
 from oarlock.machine import idempotency
 from oarlock.machine.environment import Environment
+from oarlock.peers.messages import PeerMessage
 from oarlock.raft.core import Core
 from oarlock.raft.errors import InvariantViolated
+from oarlock.raft.messages import RaftMessage
 from oarlock.raft.state import Role
 from oarlock.raft.types import Configuration, Entry, NodeId, PlacedConfiguration
 from oarlock.runtime.host.wal_thread import Submission
+from oarlock.runtime.node import Node
 from oarlock.runtime.replica.replica import members_of
 
 ALONE_SECONDS = 4.5  # more than two election time-outs, of slow clocks too
@@ -51,6 +55,7 @@ class Oracles:
         self._alone: dict[str, tuple[float, int]] = {}  # leaders that reach no majority: since when, in which term
         self._late: dict[NodeId, dict[int, int]] = {}  # durable entries that the core does not count yet: index -> term
         self._on_disk: dict[NodeId, list[Entry]] = {}  # of which `durable` was made
+        self._watched: dict[str, Node] = {}  # the nodes whose outgoing messages are checked
         self._quick: dict[str, tuple[object, ...]] = {}
         self._placed: dict[str, tuple[Core, PlacedConfiguration]] = {}
 
@@ -59,6 +64,9 @@ class Oracles:
         node = process.node
         if not process.up or node is None or node.driver is None or node.driver.halted:
             return
+        if self._watched.get(process.name) is not node:
+            self._watched[process.name] = node
+            self._check_messages(process, node)
         driver = node.driver
         core, environment = driver.replica.core, driver.environment
         if (log_thread := process.log) is not None and log_thread.written:
@@ -76,6 +84,20 @@ class Oracles:
         except InvariantViolated as error:
             raise violated("invariant", str(error)) from error
         self._applied(process.name, node.node_id, environment)
+
+    def _check_messages(self, process: Process, node: Node) -> None:
+        """Checks each Raft message that the node sends from now on against its disk."""
+        send = node.transport.send
+
+        def check_and_send(message: PeerMessage) -> bool:
+            if isinstance(message, RaftMessage) and process.node is node and (log := process.log) is not None:
+                try:
+                    check_durable(message, *log.stored)
+                except InvariantViolated as error:  # The member would catch an exception.
+                    self.world.found = violated("message", str(error))
+            return send(message)
+
+        node.transport.send = check_and_send
 
     def _core(self, name: str, core: Core) -> None:
         before = self._seen.get(name)

@@ -19,6 +19,7 @@ from tests.simulation.infrastructure.scheduler import THREAD_SECONDS, Loop
 from tests.simulation.infrastructure.state_files import PAGE_BYTES, StateFile, StateFiles
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, _File, healthy
 
+from oarlock.raft.types import HardState
 from oarlock.runtime.host.wal_thread import Durable, Item, Submission, WalThread
 from oarlock.storage.compressed import compressed_path, decompress
 from oarlock.storage.snapshots import STATE_FILE
@@ -343,6 +344,11 @@ class LogThread(WalThread):
     def idle(self) -> bool:
         """Everything it was given is written, and vouched for."""
         return not self._busy and not self._queued and self._wal._watermark_is_current
+
+    @property
+    def stored(self) -> tuple[HardState, int]:
+        """The hard state and the last index that have been written and synced."""
+        return self._wal._hard_state, self._wal._outline.last_index or 0
 
     def crash(self, rng: random.Random) -> None:
         """The machine stops while a write is under way: some of it may be on the disk."""
