@@ -55,8 +55,8 @@ def check_overview(shape: Shape, affected: str, condition: str) -> None:
         assert shape.outgoing or response.verdict.text.startswith("Rejecting puts") == is_rejecting, case
 
 
-@pytest.mark.parametrize("size", SIZES)
 @pytest.mark.parametrize("condition", ["down", "hidden", "behind", "failed disk", "low on space"])
+@pytest.mark.parametrize("size", SIZES)
 def test_overview_counts_like_the_reference(condition: str, size: int) -> None:
     for shape in shapes(size):
         for affected in subsets(shape.others):

@@ -135,8 +135,8 @@ def for_all(decision: Callable[[Shape, str], None], size: int) -> None:
                 raise
 
 
-@pytest.mark.parametrize("size", SIZES)
 @pytest.mark.parametrize("decision", [pre_vote, election, commit, check_quorum, read, follower_read])
+@pytest.mark.parametrize("size", SIZES)
 def test_decision_needs_exactly_a_quorum(decision: Callable[[Shape, str], None], size: int) -> None:
     for_all(decision, size)
 
