@@ -117,6 +117,7 @@ def test_commands_prefer_an_endpoint_with_a_cluster_and_warn_of_two_clusters(tmp
         for command in commands:
             code, notes = shell.fails(*command)
             assert (code, warning in notes) == (0, False), notes
+        shell("snapshot", "save", str(tmp_path / "from-peer"), "--peer", shell.environment["OARLOCK_PEERS"])
         pause(first)
         assert Shell(tmp_path, [second, first])("get", "key") == "value"
         resume(first)

@@ -7,6 +7,7 @@ import hashlib
 import json
 import os
 from collections.abc import Callable
+from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated
@@ -103,7 +104,7 @@ def save(
         if token_file is None:
             raise CommandError("--peer requires the cluster token: give its file with --token-file", USAGE)
         admin = connect_admin(peer, token_file, MIN_SECONDS)
-        with admin.client as http, checked_download(file, scratch_dir) as out:
+        with closing(admin.client) as http, checked_download(file, scratch_dir) as out:
             http.timeout = httpx.Timeout(MIN_SECONDS, connect=CONNECT_SECONDS)
             path = "/admin/snapshot" + ("?fresh=false" if last else "")
             size, index = _fetch(http, admin.urls, path, out, admin.check)
