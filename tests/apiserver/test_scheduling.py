@@ -16,6 +16,8 @@ from oarlock_operator.resources.placement import HOSTNAME, ZONE
 from oarlock_operator.resources.recorded_defaults import REQUESTS, Defaults
 from oarlock_operator.resources.statefulset import build_template
 
+pytestmark = pytest.mark.long
+
 PODS, PLACEMENTS = "/api/v1/namespaces/default/pods", 20
 
 
@@ -67,22 +69,23 @@ def count_majorities(placements, domains):
     return sum(2 * max(Counter(domains[node] for node in nodes).values()) > len(nodes) for nodes in placements)
 
 
-@pytest.mark.ci_cases("aaaabbbbcccc-3")
 @pytest.mark.parametrize(
-    ("zones", "size"), [("aaaabbbbcccc", 3), ("aaaabbbbcccc", 5), ("aaaaaabc", 3), ("aaaaaabbcc", 5), ("aaaaaabc", 5)]
+    ("zones", "size"), [("aaaabbbbcccc", 3), ("aaaabbbbcccc", 5), ("aaaaaabc", 3), ("aaaaaabbcc", 5)]
 )
 def test_no_zone_holds_a_majority(scheduled, zones, size):
     assert count_majorities(place(scheduled, zones, size), zones) == 0
 
 
-@pytest.mark.long
+def test_members_share_a_zone_rather_than_a_node(scheduled):
+    assert all(len(set(nodes)) == 5 for nodes in place(scheduled, "aaaaaabc", 5))
+
+
 def test_zones_hold_majorities_without_the_preference(scheduled):
     majorities = count_majorities(place(scheduled, "aaaabbbbcccc", 3, spread=False), "aaaabbbbcccc")
     print(f"Without the preference, a zone holds a majority in {majorities} of {PLACEMENTS} placements.")
     assert majorities >= 5
 
 
-@pytest.mark.ci_cases("----3")
 @pytest.mark.parametrize(("zones", "size"), [("---", 3), ("---", 5), ("aaa", 3), ("aaa-", 3), ("aab", 3)])
 def test_members_still_spread_over_nodes_without_three_zones(scheduled, zones, size):
     assert count_majorities(place(scheduled, zones, size), range(len(zones))) == 0

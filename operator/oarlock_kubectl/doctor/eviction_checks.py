@@ -52,13 +52,18 @@ def _protects(budget: ReadOnlyManifest, pod: ReadOnlyManifest) -> bool:
 
 def _explain_protection(observed: ObservedCluster, name: str) -> tuple[str, tuple[str, ...]]:
     """Returns why the budget protects this Pod, and the commands for the next step."""
+    if claims := [claim["metadata"]["name"] for claim in observed.claims if "deletionTimestamp" in claim["metadata"]]:
+        return (
+            f"Kubernetes might not recreate an evicted Pod while these PVCs are being deleted: {', '.join(claims)}.",
+            (format_kubectl(observed, f"describe pvc {' '.join(claims)}"),),
+        )
     causes = {pod: why for pod in observed.list_pod_names() if (why := _explain_not_counted(observed, pod))}
     if others := {pod: why for pod, why in causes.items() if pod != name}:
         voters, requested = len(observed.voters()), observed.replicas
         size = f" The cluster has {voters} of the {requested} requested voters." if 0 < voters < requested else ""
         listed = "; ".join(f"{pod} ({why.rstrip('.')})" for pod, why in others.items())
         return (
-            f"Too few working voters would remain for a quorum.{size} The drain is waiting for: {listed}.",
+            f"The cluster cannot spare another working voter.{size} The drain is waiting for: {listed}.",
             tuple(
                 format_kubectl(
                     observed, f"describe pod {pod}" if observed.pod(pod) else f"describe sts {observed.name}"
@@ -66,7 +71,14 @@ def _explain_protection(observed: ObservedCluster, name: str) -> tuple[str, tupl
                 for pod in others
             ),
         )
-    if name in causes and observed.leader is not None and len(observed.voters()) >= 3:
+    membership = observed.leader.configuration if observed.leader is not None else None
+    if (
+        name in causes
+        and membership
+        and membership.committed
+        and not membership.outgoing
+        and len(membership.voters) >= 3
+    ):
         return (
             f"{name} is not a working voter ({causes[name]}), so the PodDisruptionBudget allows no eviction. "
             "All other members are working, so deleting this Pod keeps the quorum.",
@@ -84,6 +96,4 @@ def _explain_not_counted(observed: ObservedCluster, name: str) -> str:
         return absence
     if why := explain_not_working(observed.statuses.get(name), observed.leader, observed.timing):
         return f"it is Ready, but {why}" if is_ready(pod) else why
-    if "deletionTimestamp" in (observed.claim(name) or {}).get("metadata", {}):
-        return "its PVC is being deleted"
     return "" if is_ready(pod) else "it is not Ready"

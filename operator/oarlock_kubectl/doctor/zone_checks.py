@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Iterator
 
 from oarlock.cluster.quorum_size import quorum
+from oarlock.wire.health_rules import examine_storage
 from oarlock_kubectl.doctor.finding import Finding, format_kubectl
 from oarlock_kubectl.observed_state import ObservedCluster, is_ready
 from oarlock_operator import names
@@ -30,11 +31,20 @@ def check_zones(observed: ObservedCluster) -> Iterator[Finding]:
         if len(voters) < 3 or len(pods) < quorum(len(voters)):
             continue
         spec = pods[0]["spec"]
-        available = {*by_zone, *(_labels(node).get(ZONE, "") for node in nodes if _can_run(spec, node))} - {""}
+        usable = {node["metadata"]["name"] for node in nodes if _can_run(spec, node)}
+        available = {*by_zone, *filter(None, map(zones.get, usable))}
         is_deliberate = any(term["topologyKey"] == ZONE for term in _rules(spec, "podAffinity").get(REQUIRED, ()))
         if len(available) >= 3 and not is_deliberate:
             pod_names = [pod["metadata"]["name"] for pod in pods]
-            remedy, commands = _suggest_move(observed, pod_names, spec)
+            targets = {other for other in available if len(by_zone.get(other, ())) + 1 < quorum(len(voters))}
+            # The scheduler prefers a Node without a member even to a different zone.
+            if any(zones[node] in targets for node in usable - {pod["spec"].get("nodeName") for pod in observed.pods}):
+                remedy, commands = _suggest_move(observed, pod_names, spec)
+            else:
+                remedy = (
+                    f"Each member needs its own Node. Add one in {' or '.join(sorted(targets))}, and run doctor again."
+                )
+                commands = (f"kubectl get nodes -L {ZONE}",)
             yield Finding(
                 "SharedZone",
                 f"Zone {zone} holds {len(pods)} of {len(voters)} voters, so its failure would end the quorum.",
@@ -50,7 +60,7 @@ def _suggest_move(observed: ObservedCluster, pods: list[str], spec: ReadOnlyMani
     cluster = f"raft/{observed.name}"
     wait = format_kubectl(observed, f"wait {cluster} --for=condition=Reconciling=False --timeout=30m")
     if observed.leader is None or not _is_settled(observed):
-        return "Run doctor again when all members work and the operator is idle.", (wait,)
+        return "Run doctor again when all members and their Nodes are healthy, and the operator is idle.", (wait,)
     terms = _rules(spec, "podAntiAffinity").get(PREFERRED, [])
     spreading = [*(term["podAffinityTerm"] for term in terms), *spec.get("topologySpreadConstraints", ())]
     labels = _labels(observed.pod(pods[0]) or {"metadata": {}})
@@ -74,8 +84,12 @@ def _is_settled(observed: ObservedCluster) -> bool:
     """Returns True if the cluster can spare one member's data, and the operator would replace that member now."""
     progressing = observed.condition("Progressing")
     statuses = [observed.statuses.get(pod) for pod in observed.list_pod_names()]
+    nodes = {node["metadata"]["name"] for node in observed.surroundings.nodes if _is_schedulable(node)}
     return (
         observed.managed
+        and all(pod["spec"].get("nodeName") in nodes for pod in observed.pods)
+        and not any(any(examine_storage(status)) for status in observed.statuses.values())
+        and not any(peer.diverged for status in observed.statuses.values() for peer in status.peers.values())
         and progressing is not None
         and progressing.reason == "Idle"
         and progressing.observed_generation >= observed.cluster["metadata"].get("generation", 0)
@@ -84,14 +98,17 @@ def _is_settled(observed: ObservedCluster) -> bool:
     )
 
 
+def _is_schedulable(node: ReadOnlyManifest) -> bool:
+    return is_ready(node) and not node["spec"].get("unschedulable")
+
+
 def _can_run(spec: ReadOnlyManifest, node: ReadOnlyManifest) -> bool:
     """Returns True if the Node's state, labels and taints admit a Pod with this spec. Free capacity is not checked."""
     labels, fields = _labels(node), {"metadata.name": node["metadata"]["name"]}
     terms = _rules(spec, "nodeAffinity").get(REQUIRED, {}).get("nodeSelectorTerms", [{}])
     taints = [taint for taint in node["spec"].get("taints", ()) if taint["effect"] != "PreferNoSchedule"]
     return (
-        is_ready(node)
-        and not node["spec"].get("unschedulable")
+        _is_schedulable(node)
         and selects({"matchLabels": spec.get("nodeSelector")}, labels)
         and any(
             selects(term, labels) and selects({"matchExpressions": term.get("matchFields")}, fields) for term in terms

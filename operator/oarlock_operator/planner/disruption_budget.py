@@ -27,6 +27,8 @@ def compute_min_available(world: ObservedState, diagnosis: Diagnosis, current: i
         needed = size - 1  # The user has asked for no fault tolerance, so a quorum would block every drain forever.
     else:
         needed = max(quorum(len(voters)) + _count_misleading_pods(world, diagnosis, voters) for voters in voter_sets)
+        # Each lost member is removed, which lowers the quorum. Drains must not shrink the cluster further that way.
+        needed = max(needed, min(size, quorum(world.cluster.spec.replicas)))
         needed = min(needed, max(size, len(world.pods)))  # This limit already forbids every eviction.
         if diagnosis.leader is None:  # The reported membership may be outdated.
             needed = max(needed, current)
@@ -75,8 +77,8 @@ def cannot_elect(world: ObservedState, diagnosis: Diagnosis) -> bool:
     """Returns True if a majority of the voters is running, but has had no leader for much longer than an election.
 
     The budget then has no quorum to protect, and a restart with a corrected template may help. The result is False
-    while another voter is starting, or fails to start. The Pods thus restart one at a time, and a bad image reaches
-    only one of them.
+    while another voter is starting, so the Pods restart one at a time. While a voter fails to start, a majority must
+    keep running, so that a bad image reaches only a minority.
     """
     if diagnosis.leader is not None or diagnosis.configuration is None:
         return False
@@ -84,7 +86,10 @@ def cannot_elect(world: ObservedState, diagnosis: Diagnosis) -> bool:
     ordinals = set(map(world.ordinal, voters - diagnosis.lost))
     members = [member for member in world.observations if member.pod.ordinal in ordinals]
     others = [member for member in members if not has_stayed_isolated(world, member)]
-    return len(members) - len(others) >= quorum(len(voters)) and all(_is_absent(world, member) for member in others)
+    spare = len(members) - len(others) - quorum(len(voters))
+    if spare < 0 or not all(member.pod.is_overdue(world.now) for member in others):
+        return False
+    return spare > 0 or not any(member.status or member.pod.waiting or member.pod.crash for member in others)
 
 
 def has_stayed_isolated(world: ObservedState, member: MemberObservation) -> bool:
@@ -94,9 +99,3 @@ def has_stayed_isolated(world: ObservedState, member: MemberObservation) -> bool
     seconds = world.timing.election_seconds + ELECTION_GRACE_SECONDS
     contact_age = member.status.leader_contact_age_seconds
     return world.now - member.pod.ready_since > seconds and (contact_age is None or contact_age > seconds)
-
-
-def _is_absent(world: ObservedState, member: MemberObservation) -> bool:
-    """Returns True if the member has been unreachable for longer than a restart, and its container has not failed."""
-    pod = member.pod
-    return member.status is None and pod.is_overdue(world.now) and not pod.waiting and pod.crash is None

@@ -1,4 +1,4 @@
-"""Safety rule 56 (evictions): the budget blocks drains that would end the quorum, but never the operator's own repairs."""
+"""Safety rule 56 (evictions): the budget blocks drains that would end the quorum, but never the operator's repairs."""
 
 from __future__ import annotations
 
@@ -42,6 +42,10 @@ async def drain_third_member(sim, operator):
     await sim.run(3, operator)
 
 
+async def crash_third_member(sim, operator):
+    sim.out_of_memory.add(f"{NAME}-2")
+
+
 async def isolate_third_member(sim, operator):
     sim.cut_off.add(f"{NAME}-2")
     await sim.run(1, operator)
@@ -77,7 +81,16 @@ async def test_member_that_starts_isolated_opens_no_gap_for_a_waiting_drain():
 
 
 @pytest.mark.parametrize(
-    ("size", "fault"), [(2, None), (3, None), (4, None), (5, None), (3, lose_third_member), (3, drain_third_member)]
+    ("size", "fault"),
+    [
+        (2, None),
+        (3, None),
+        (4, None),
+        (5, None),
+        (3, lose_third_member),
+        (3, drain_third_member),
+        (5, crash_third_member),
+    ],
 )
 async def test_corrected_spec_reaches_a_cluster_without_a_leader(size, fault):
     sim, operator = await running(size)
@@ -93,6 +106,16 @@ async def test_corrected_spec_reaches_a_cluster_without_a_leader(size, fault):
     assert images(sim) == ["a:2"] * size
     assert condition_text(sim, "Available").startswith("True")
     assert "matchExpressions" not in sim.objects[BUDGET]["spec"]["selector"]
+
+
+async def test_corrected_spec_reaches_the_member_that_a_bad_update_has_isolated():
+    sim, operator = await running(3)
+    for requested in ("a:2", "a:3"):
+        sim.edit(image=requested)
+        for _ in range(30):
+            sim.cut_off = {name for name, image in zip(pods(sim), images(sim), strict=True) if image == "a:2"}
+            await sim.run(1, operator)
+    assert images(sim) == ["a:3"] * 3
 
 
 async def test_drain_cannot_take_the_eviction_that_the_operator_has_prepared():

@@ -42,6 +42,13 @@ def test_deleting_a_pod_is_advised_only_if_all_other_members_work():
     assert drain(2, statuses=ISOLATED).commands == ("kubectl -n default delete pod demo-2",)
     for statuses in (HEALTHY.statuses, {}, {name: ISOLATED[name] for name in ("demo-0", "demo-2")}):
         assert "delete" not in str(drain(2, statuses=statuses).commands)
+    joint = member_status(0, configuration(range(3), outgoing=THREE.voters[::2]), 0)
+    assert "delete" not in str(drain(2, statuses={**ISOLATED, "demo-0": joint}).commands)
+
+
+def test_blocked_drain_names_a_terminating_pvc():
+    finding = drain(2, statuses=ISOLATED, claims=(claim(0), claim(1), claim(2, deletionTimestamp=stamp())))
+    assert finding.commands == ("kubectl -n default describe pvc data-demo-2",)
 
 
 def test_outdated_budget_is_attributed_to_the_missing_operator():
@@ -83,14 +90,25 @@ def test_zone_with_a_majority_is_reported_only_if_the_members_could_avoid_it(obs
     assert finding is None or finding.what.startswith("Zone a holds")
 
 
+def test_another_node_is_advised_if_the_other_zones_have_no_free_one():
+    assert "Add one in b or c" in find("SharedZone", placed("aaabca", size=5)).remedy
+    assert "patch" in find("SharedZone", placed("aaabcc", size=5)).commands[0]
+
+
 def test_volume_of_a_follower_is_replaced_only_after_the_preference_and_in_a_healthy_cluster():
     patch, _ = find("SharedZone", placed("aabc")).commands
     spread = placed("aabc", json.loads(shlex.split(patch)[-1])["spec"]["pod"])
     assert find("SharedZone", spread).commands == ("kubectl -n default delete pvc data-demo-0",)
+    cordoned = {**spread.surroundings.nodes[2], "spec": {"unschedulable": True}}
     for changes in (
         {"statuses": ISOLATED},
         {"claims": (claim(0), claim(1, deletionTimestamp=stamp()), claim(2))},
         {"cluster": changed(metadata={"generation": 2}).cluster},
+        {
+            "surroundings": replace(
+                spread.surroundings, nodes=(*spread.surroundings.nodes[:2], cordoned, spread.surroundings.nodes[3])
+            )
+        },
         STALE,
     ):
         assert "delete" not in str(find("SharedZone", replace(spread, **changes)).commands)

@@ -129,6 +129,13 @@ def test_budget_permits_every_eviction_that_the_quorum_can_spare(size):
             assert len(case.ready) <= budget_of(case), case
 
 
+def test_cluster_keeps_the_quorum_of_its_requested_size_while_it_has_fewer_voters():
+    for requested in range(3, 10):
+        for size in range(1, requested):
+            case = Case(requested, (WORKING,) * size, range(size))
+            assert budget_of(case) == min(size, requested // 2 + 1), case
+
+
 def test_clusters_that_request_one_or_two_members_stay_drainable():
     for requested, size in product((1, 2), (1, 2)):
         for conditions in list_conditions(size):

@@ -383,11 +383,11 @@ def _is_safe_to_remove(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> 
 
 
 def _is_left_behind(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> bool:
-    """Returns True if the updated Pods alone have a quorum, and this Pod stays isolated, perhaps by its template."""
+    """Returns True if this Pod stays isolated from a quorum, and no participating member has the same template."""
     observation = world.member_at(pod.ordinal)
     if not diagnosis.confirmed or observation is None or not has_stayed_isolated(world, observation):
         return False
-    return not any(_is_participating(world, diagnosis, other) for other in pod_templates.list_outdated(world))
+    return not any(_is_participating(world, diagnosis, other) for other in world.pods if other.revision == pod.revision)
 
 
 def _awaits_election(world: ObservedState, pod: Pod, contact_age_seconds: float | None) -> bool:
