@@ -25,12 +25,12 @@ from oarlock.wire.admin_models import State
 from ...api.spec import Resources
 from ...api.status import OperationStatus, RolloutStatus
 from ...diagnosis.diagnose import Diagnosis, list_blocked_claims
+from ...diagnosis.isolation import cannot_elect, has_stayed_isolated
 from ...diagnosis.pod_names import explain_stale_names
 from ...state.observed import MemberObservation, ObservedState, Pod, voters_of
 from ...state.pod_status import find_member_container
 from .. import pod_templates
 from ..actions import Decision, RemovePod, Transfer, Wait, WriteOperation, WriteRollout
-from ..disruption_budget import cannot_elect, has_stayed_isolated
 
 ROLLING: Literal["RollingUpdate"] = "RollingUpdate"
 

@@ -1,0 +1,39 @@
+"""Distinguishes a lasting isolation from an election in progress. This module is pure."""
+
+from __future__ import annotations
+
+from oarlock.cluster.quorum_size import quorum
+from oarlock.wire.admin_models import State
+
+from ..state.observed import MemberObservation, ObservedState, voters_of
+from .diagnose import Diagnosis
+
+ELECTION_GRACE_SECONDS = 10.0  # After the election timeout, this allows for new connections and repeated elections.
+
+
+def cannot_elect(world: ObservedState, diagnosis: Diagnosis) -> bool:
+    """Returns True if a majority of the voters is running, but has had no leader for much longer than an election.
+
+    No quorum is then left to protect, and a restart with a corrected template may help. The result is False
+    while another voter is starting, so the Pods restart one at a time. While a voter fails to start, a majority must
+    keep running, so that a bad image reaches only a minority.
+    """
+    if diagnosis.leader is not None or diagnosis.configuration is None:
+        return False
+    voters = voters_of(diagnosis.configuration)
+    ordinals = set(map(world.ordinal, voters - diagnosis.lost))
+    members = [member for member in world.observations if member.pod.ordinal in ordinals]
+    others = [member for member in members if not has_stayed_isolated(world, member)]
+    spare = len(members) - len(others) - quorum(len(voters))
+    if spare < 0 or not all(member.pod.is_overdue(world.now) for member in others):
+        return False
+    return spare > 0 or not any(member.status or member.pod.waiting or member.pod.crash for member in others)
+
+
+def has_stayed_isolated(world: ObservedState, member: MemberObservation) -> bool:
+    """Returns True if the member is Ready, but has had no leader for much longer than an election takes."""
+    if member.status is None or member.status.state is not State.ISOLATED or not member.pod.ready:
+        return False
+    seconds = world.timing.election_seconds + ELECTION_GRACE_SECONDS
+    contact_age = member.status.leader_contact_age_seconds
+    return world.now - member.pod.ready_since > seconds and (contact_age is None or contact_age > seconds)
