@@ -31,7 +31,7 @@ from oarlock.errors import CallError
 from oarlock.kv import KvMachine, list_page
 
 KEEP_SECONDS = 2 * POLL
-CYCLE_SECONDS = 7 * POLL  # The first base has expired by then.
+CYCLE_SECONDS = 12 * POLL  # The first base has expired by then.
 # These functions iterate over the store's generators, which do not appear in a call stack.
 STORE_READERS = ("(load_catalog)", "(read_object)", "(<listcomp>)", "(compute_digest)", "(_equals_file)")
 
