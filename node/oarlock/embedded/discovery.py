@@ -35,6 +35,7 @@ from oarlock.wire.admin_models import MAX_VOTERS, State, StatusResponse
 
 PAUSE_SECONDS = 0.5  # the first pause between attempts to find a cluster
 MAX_PAUSE_SECONDS = 3.0  # The pause grows to this value, because the other members may be absent for days.
+MISSING_SECONDS = 5.0  # A working member joins a new cluster within this time.
 CHANGE_SECONDS = 30.0
 JOIN_SECONDS = 3.0  # the limit for one attempt; attempts are repeated until the member stops
 _REJECTIONS = ("member_refused", "address_taken", "tombstoned")
@@ -114,6 +115,19 @@ class Discovery:
                 pause = min(pause * 1.2, MAX_PAUSE_SECONDS)
         return False
 
+    async def report_missing_members(self, node: Node) -> None:
+        """Logs the listed members for which a new cluster waits, until that cluster accepts writes."""
+        logged: list[str] = []
+        while not self._stop_event.is_set():
+            await asyncio.sleep(MISSING_SECONDS)
+            if (placed := node.status().placed) is None or not placed.configuration.min_voters:
+                return
+            joined = {address_of(voter.peer_url) for voter in placed.configuration.voters}
+            if (missing := [url for url in self._urls if address_of(url) not in joined]) and missing != logged:
+                logged = missing
+                why = f"the new cluster rejects commands while it waits for {', '.join(missing)}"
+                log.warning("join_delayed", why=f"{why}; check the log and the `url` of each missing member")
+
     async def _step(self, node: Node, client: httpx.Client) -> bool:
         url, stop_event = node.settings.peer_url, self._stop_event
         try:
@@ -159,9 +173,15 @@ class Discovery:
 
 
 def _evidence_in(peer: StatusResponse, own: StatusResponse) -> KnownCluster | None:
-    """Returns the peer's cluster, with the node ID that this member's URL had there."""
-    if peer.cluster_id is None or scopes_differ(own.scope or "", own.peer_url, peer.scope or "", peer.peer_url):
+    """Returns the peer's cluster, with the node ID that this member's URL had there.
+
+    An Idle peer passes on its own evidence, which would otherwise end when that peer loses its data directory again.
+    """
+    if scopes_differ(own.scope or "", own.peer_url, peer.scope or "", peer.peer_url):
         return None
+    if peer.cluster_id is None:
+        known = peer.known_cluster
+        return None if known is None else KnownCluster(known.cluster_id, known.peer_url)
     here = [node_id for node_id, url in peer.peer_urls() if address_of(url) == address_of(own.peer_url)]
     return KnownCluster(peer.cluster_id, peer.peer_url, next((old for old in here if old != own.node_id), None))
 

@@ -142,6 +142,7 @@ class Lifecycle:
     async def _find_cluster(self, node: Node) -> None:
         try:
             self.joined = await self._discovery.join(node)
+            await self._discovery.report_missing_members(node)
         except Exception as error:
             log.exception("member_failed")
             self._record_failure(f"this member cannot join its cluster: {error}")
@@ -180,7 +181,7 @@ class Lifecycle:
         while not self.joined:
             self._check_enabled()
             if asyncio.get_running_loop().time() >= deadline:
-                reason = f"this member does not belong to a cluster yet; {self._discovery.waiting_for}"
+                reason = f"this member cannot serve requests: {self._discovery.waiting_for}"
                 raise Error(reason, code="no_cluster", retryable=True, status=503)
             await asyncio.sleep(POLL_SECONDS)
         return self.running_node()

@@ -8,6 +8,7 @@ import shlex
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import httpx
 import pytest
@@ -70,12 +71,15 @@ def deployment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Depl
         member.stop()
 
 
-def test_writes_wait_for_all_listed_members(deployment: Deployment) -> None:
+def test_writes_wait_for_all_listed_members(deployment: Deployment, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(discovery, "MISSING_SECONDS", 0.05)
+    monkeypatch.setattr(discovery, "log", log := Mock())
     deployment.deploy(0, timeout=0.3)
     deployment.deploy(1)
     deployment.deploy(2, join=[], bootstrap=False)  # This member responds, but does not join.
     wait_until(lambda: deployment.status(1)["state"] == "Participating")
     wait_until(lambda: "once 3 voters have joined" in deployment.rejection(0), lambda: deployment.rejection(0))
+    wait_until(lambda: f"waits for {deployment.urls[2]};" in str(log.warning.call_args_list))
     deployment.deploy(2)
     assert deployment.members[1].do(Counter.add) == 1
 
@@ -89,7 +93,12 @@ def test_rolling_loss_of_all_data_needs_the_override(deployment: Deployment, ord
     for number in order:
         deployment.deploy(number, name=f"new{number}", timeout=20 if number else 0.3)
         wait_until(lambda: "has lost the data" in deployment.status(order[0])["reason"])
+    wait_until(lambda: deployment.status(order[1])["known_cluster"])
+    for number in order:  # After the second round, no member has seen the cluster itself.
+        deployment.deploy(number, timeout=20 if number else 0.3)
+        wait_until(lambda number=number: deployment.status(number)["known_cluster"])
     wait_until(lambda: "--force-empty" in deployment.rejection(0))
+    assert "cluster yet" not in deployment.rejection(0)
     deployment.run("cluster", "bootstrap", "--force-empty", "--peer", ",".join(deployment.urls))
     assert deployment.members[1].do(Counter.add) == 1
 
