@@ -7,14 +7,25 @@ applications. FastAPI serves the remaining routes and the documentation (see `cl
 
 from __future__ import annotations
 
+from oarlock.api.admin.status import client_status_response
 from oarlock.api.counters import OTHER, HttpCounts
 from oarlock.api.etcd.adapter import EtcdAdapter
 from oarlock.api.etcd.errors import own_error
 from oarlock.api.etcd.gateway import probes, routes
 from oarlock.api.etcd.gateway.app import Gateway
 from oarlock.api.framework.lazy_app import LazyApp
-from oarlock.api.framework.middleware import RequestGuard
-from oarlock.api.http.asgi import CERTIFICATE_NAME, App, Receive, Scope, Send, respond_problem
+from oarlock.api.framework.middleware import RequestGuard, RouteName
+from oarlock.api.http.asgi import (
+    CACHE_CONTROL,
+    CERTIFICATE_NAME,
+    JSON,
+    App,
+    Receive,
+    Scope,
+    Send,
+    respond,
+    respond_problem,
+)
 from oarlock.api.http.browser_writes import browser_write_error
 from oarlock.api.http.errors import ApiError, to_problem
 from oarlock.api.http.request_headers import is_cross_origin, parse_headers
@@ -34,7 +45,8 @@ from oarlock.service.auth import CERTIFICATE_REQUIRED, Caller, check_certificate
 from oarlock.typed import TypedMachine
 
 OVERVIEW = "/v1/overview"
-NON_ADMIN_PATHS = ("/v1/status", "/v1/cluster", OVERVIEW)
+STATUS = "/v1/status"
+NON_ADMIN_PATHS = (STATUS, "/v1/cluster", OVERVIEW)
 """The FastAPI routes that accept any valid token. All other FastAPI routes require an administrator's token."""
 
 
@@ -71,6 +83,9 @@ class ClientApp:
         self._console = RequestGuard(LazyApp(load_console), counts, limits.max_admin_body_bytes)
         self._fastapi = RequestGuard(
             RequireCaller(LazyApp(load_fastapi), self._raw_app), counts, limits.max_admin_body_bytes
+        )
+        self._status = RequestGuard(
+            RequireCaller(self._serve_status, self._raw_app), counts, limits.max_admin_body_bytes
         )
 
     def has_fast_path(self, scope: Scope) -> bool:
@@ -143,8 +158,18 @@ class ClientApp:
             await self._metrics(scope, receive, send)
         elif node.settings.console and _is_console(scope):
             await self._console(scope, receive, send)
+        elif scope["path"] == STATUS and scope["method"] == "GET" and not scope["query_string"]:
+            await self._status(scope, receive, send)
         else:
             await self._fastapi(scope, receive, send)
+
+    async def _serve_status(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Responds without loading FastAPI, because every command with several endpoints briefly waits for this."""
+        scope["route"] = RouteName(STATUS)
+        body = client_status_response(self._node.status()).model_dump_json().encode()
+        await respond(
+            send, 200, [JSON, (b"cache-control", CACHE_CONTROL.encode()), *self._raw_app.common_headers()], body
+        )
 
     async def _reject(self, scope: Scope, send: Send, error: ApiError, code: Code, message: str) -> None:
         """Sends an error response. etcd's JSON gateway uses `code` and `message`, and all other routes use `error`."""

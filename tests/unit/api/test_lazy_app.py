@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from pathlib import Path
 
 import httpx
 import pytest
+from tests.support.in_process_member import running_member
 
 from oarlock.api.framework.lazy_app import LazyApp
 from oarlock.api.http.asgi import App, Receive, Scope, Send, respond
@@ -38,3 +40,12 @@ async def test_app_is_loaded_once_and_a_failed_load_is_retried() -> None:
             await client.get("/")
         assert [(await client.get("/")).text for _ in range(2)] == ["here", "here"]
     assert loads == 2
+
+
+async def test_survey_of_the_endpoints_loads_no_application(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running_member(tmp_path) as member:
+        from_fastapi = await member.client.head("/v1/status")
+        monkeypatch.delattr(LazyApp, "__call__")
+        response = await member.client.get("/v1/status")
+        assert response.headers.keys() == from_fastapi.headers.keys()
+        assert response.json()["cluster_id"] == (await member.peer.get("/admin/status")).json()["cluster_id"]
