@@ -9,8 +9,9 @@ from __future__ import annotations
 import time
 from typing import Final
 
-from oarlock.admin.client import NON_VOTING_STATES, SEARCH_SECONDS, AdminClient
+from oarlock.admin.client import NON_VOTING_STATES, SEARCH_SECONDS, SILENT_SECONDS, AdminClient
 from oarlock.cluster.quorum_size import spare_voters
+from oarlock.cluster.remedies import replace_command
 from oarlock.errors import CallError
 from oarlock.wire.admin_models import State, StatusResponse
 from oarlock.wire.serving import explain_unable_to_serve, is_intact
@@ -74,14 +75,19 @@ def wait_for_remaining_voters(admin: AdminClient, leaving_id: str) -> list[str]:
     A voter that does not respond to this client counts only once the leader has received a message from it during this
     call. The leader's own check is not enough, because it counts a failed voter for another election timeout. Returns
     the node IDs of such voters if the majority depends on them, because their state could not be checked.
+
+    The wait ends early if too many voters have lost their data. It still leaves time for a voter that has only moved to
+    reach the leader.
     """
     started_at = time.monotonic()
     leader_url, leader = admin.leader()
     urls = dict(leader.peer_urls()) | {leader.node_id: leader_url}
     voters = [member.id for member in leader.configuration.voters] if leader.configuration else []
+    is_emptied: dict[str, bool] = {}  # whether an Idle member responds at the voter's URL
 
     def status_of(node_id: str) -> StatusResponse | None:
         status = admin.try_status(urls[node_id], SEARCH_SECONDS) if node_id in urls else None
+        is_emptied[node_id] = status is not None and status.state is State.IDLE
         return status if status is not None and status.node_id == node_id else None
 
     def has_reached_leader(node_id: str) -> bool:
@@ -95,22 +101,27 @@ def wait_for_remaining_voters(admin: AdminClient, leaving_id: str) -> list[str]:
     remaining = [node_id for node_id in voters if node_id != leaving_id]
     spare = spare_voters(len(remaining), available=len(remaining))
     while True:
-        unchecked, problems = [], []
+        unchecked, problems, lost = [], [], []
         for node_id in remaining:
             if (status := status_of(node_id)) is None:
                 if has_reached_leader(node_id):
                     unchecked.append(node_id)
+                elif is_emptied[node_id]:
+                    lost.append(node_id)
+                    problems.append(f"{node_id} has lost its data")
                 else:
                     problems.append(f"{node_id} responds neither to this command nor to the leader")
             elif why := explain_unable_to_serve(status, leader.commit_index, may_be_damaged=not is_intact(leaving)):
                 problems.append(why)
         if len(problems) <= spare:
             return unchecked if len(problems) + len(unchecked) > spare else []
-        if not admin.pause():
+        if (len(lost) > spare and time.monotonic() - started_at > SILENT_SECONDS) or not admin.pause():
+            commands = " and ".join(f"`{replace_command(node_id, urls[node_id], leader_url)}`" for node_id in lost)
+            remedy = f"First run {commands}" if lost else REMEDY
             code = "would_lose_quorum"  # Scripts must see the same code as when the leader rejects the removal.
             raise CallError(
                 f"{leaving_id} was not removed, because too few other voters can serve: {'; '.join(problems)} ({code})."
-                f" {REMEDY}",
+                f" {remedy}",
                 reason=code,
                 problem={"code": code, "status": 409, "retryable": False},
             )

@@ -54,6 +54,21 @@ def check_id(current: ConfigurationModel, node_id: str, kind: str = "member") ->
     raise CallError(text, reason="unknown_member")
 
 
+def check_address(current: ConfigurationModel, old_id: str, new: MemberModel) -> None:
+    """Raises CallError if `new` cannot replace `old_id`, because a different voter has its peer URL."""
+    if any(m.id == new.id for m in current.voters):
+        return
+    for voter in current.voters:
+        if voter.id != old_id and voter.peer_url.lower() == new.peer_url.lower():
+            code = "address_taken"  # Scripts must see the same code as when the leader rejects the swap.
+            raise CallError(
+                f"{new.peer_url} is the peer URL of {voter.id}, not of {old_id} ({code}). Nothing was changed. If"
+                f" {voter.id} has lost its data, run the command with that node ID instead",
+                reason=code,
+                problem={"code": code, "status": 409, "retryable": False},
+            )
+
+
 def promote_learner(node_id: str) -> Edit:
     def edit(current: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
         if any(m.id == node_id for m in current.voters):

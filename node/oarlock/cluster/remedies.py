@@ -1,4 +1,4 @@
-"""Defines the advice for damaged or lost data, which the member, the commands and the operator share."""
+"""Defines the advice for lost data and wrong settings, which the member, the commands and the operator share."""
 
 from __future__ import annotations
 
@@ -22,3 +22,8 @@ START_EMPTY: Final = (
 def replace_command(lost_node_id: str, new_url: str, cluster_url: str) -> str:
     """Returns the command that replaces a lost member. `cluster_url` is the peer URL of any other member."""
     return shlex.join(["oarlock", "member", "replace", lost_node_id, new_url, "--peer", cluster_url])
+
+
+def is_negation(variable: str, nearest: str) -> bool:
+    """Returns whether an unknown variable means the opposite of the nearest valid name, like OARLOCK_NO_CONSOLE."""
+    return variable.upper() in (nearest.replace("_", f"_{word}_", 1) for word in ("NO", "DISABLE"))

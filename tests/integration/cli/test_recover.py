@@ -10,6 +10,7 @@ import httpx
 import pytest
 from tests.integration.cli.support import Shell, running, wait_for_startup
 from tests.support.process_cluster import MemberProcess
+from tests.support.waiting import wait_until
 
 TOKEN = {"authorization": "Bearer secret"}
 
@@ -44,6 +45,8 @@ def test_quorum_is_recovered_after_two_of_three_disks_are_lost(tmp_path: pathlib
         code, why = oarlock.fails("cluster", "recover", "--yes", "--gone", ids["m2"])
         assert (code, f"--gone {ids['m3']}" in why) == (1, True), why
         gone = ["--gone", ids["m2"], "--gone", ids["m3"]]
+        wait_until(lambda: " ".join(gone) in json.loads(oarlock("top", "--json"))["problems"][0]["remedy"])
+        assert "member replace" not in oarlock("top", "--once")
         assert "--yes" in oarlock.fails("cluster", "recover", *gone)[1]
         now = status(members[0])
         assert now["state"] != "Frozen", "nothing was done yet"

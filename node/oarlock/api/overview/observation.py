@@ -153,6 +153,16 @@ class Observation:
             default=-1,
         )
 
+    @cached_property
+    def needs_recovery(self) -> bool:
+        """Whether so many voters have lost their data that the others can never elect a leader."""
+        lost = {report.id for report in self.reports if report.empty_at is not None}
+        return self.leader is None and any(
+            spare_voters(len(group), available=sum(m.id not in lost for m in group)) < 0
+            for group in (self.configuration.voters, self.configuration.outgoing)
+            if group
+        )
+
 
 def name_of(node_id: str) -> str:
     return node_id.rpartition("-")[0] or node_id

@@ -6,6 +6,7 @@ Every problem is an entry of `oarlock.cluster.problems`. Unlike an alert, a prob
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import pairwise
 from typing import Final
 
@@ -13,7 +14,7 @@ from oarlock.api.overview.observation import MemberReport, Observation, apply_la
 from oarlock.api.overview.wording import format_duration
 from oarlock.cluster import problems
 from oarlock.cluster.problems import Severity
-from oarlock.cluster.remedies import WITHOUT_QUORUM, replace_command
+from oarlock.cluster.remedies import WITHOUT_QUORUM, is_negation, replace_command
 from oarlock.wire.admin_models import State, StatusResponse
 from oarlock.wire.health_rules import Symptom, examine_duplicates, examine_machine, examine_storage, sentence
 from oarlock.wire.overview_models import OverviewEvent, OverviewProblem, OverviewSample
@@ -27,6 +28,7 @@ SLOW_COMMIT_MS: Final = 1000
 SLOW_COMMIT_WINDOW_MS: Final = 30_000
 
 _SEVERITIES: Final = ("critical", "warning", "notice")
+_NAMES: Final = [problem.name for problem in problems.CATALOG]
 _DISABLED: Final = {
     State.IDLE: "does not belong to a cluster",
     State.REMOVED: "was removed from the cluster",
@@ -51,7 +53,7 @@ def find_problems(
             symptoms += [*_state_problems(observation, status), *_resource_problems(observation.time_ms, status)]
             symptoms += _unknown_variables(status)
     symptoms += examine_duplicates(observation.statuses.values())
-    symptoms.sort(key=lambda found: (_SEVERITIES.index(found.severity), problems.CATALOG.index(found.problem)))
+    symptoms.sort(key=lambda found: (_SEVERITIES.index(found.severity), _NAMES.index(found.problem.name)))
     return [_describe(symptom, is_in_pod=bool(observation.own.pod_uid)) for symptom in symptoms]
 
 
@@ -71,7 +73,13 @@ def _describe(symptom: Symptom, *, is_in_pod: bool) -> OverviewProblem:
 def _quorum_problems(observation: Observation) -> Iterator[Symptom]:
     if not observation.voters:
         return
-    if observation.leader is None:
+    if observation.needs_recovery and not observation.own.pod_uid:
+        urls = ",".join(dict.fromkeys(url for _, url in observation.own.peer_urls()))
+        gone = " ".join(f"--gone {report.id}" for report in observation.reports if report.empty_at is not None)
+        remedy = f"If their data is permanently lost, run `oarlock cluster recover --peer {urls} {gone}`."
+        detail = "Too many voters have lost their data, so the others cannot elect a leader."
+        yield Symptom(replace(problems.NO_LEADER, on_hosts=remedy), None, "The cluster has no leader", detail)
+    elif observation.leader is None:
         detail = "Writes and linearizable reads fail until a majority of the voters elects a leader."
         if observation.spare_voters < 0:
             detail += " Bring back the unavailable voters with their data, and the cluster resumes automatically."
@@ -118,7 +126,7 @@ def _notices(now_ms: int, events: Sequence[OverviewEvent], samples: Sequence[Ove
 def _missing_status(observation: Observation, report: MemberReport) -> Symptom:
     cause = f"{observation.own.name} cannot get the status of {report.name}: {report.failure}."
     if report.empty_at is not None:
-        if not observation.own.pod_uid:
+        if not observation.own.pod_uid and not observation.needs_recovery:
             cause += f" Replace it with `{replace_command(report.id, report.empty_at, observation.own.peer_url)}`."
             cause += f" {WITHOUT_QUORUM}." if observation.leader is None else ""
         return Symptom(problems.MEMBER_DATA_LOST, report.id, f"{report.name} has lost its data", cause)
@@ -168,7 +176,9 @@ def _state_problems(observation: Observation, status: StatusResponse) -> Iterato
 def _unknown_variables(status: StatusResponse) -> Iterator[Symptom]:
     for variable, nearest in status.unknown_variables.items():
         summary = f"{status.name} ignores the unknown variable {variable}"
-        yield Symptom(problems.UNKNOWN_VARIABLE, status.node_id, summary, f"The nearest valid name is {nearest}.")
+        opposite = ", which has the opposite meaning" if is_negation(variable, nearest) else ""
+        detail = f"The nearest valid name is {nearest}{opposite}."
+        yield Symptom(problems.UNKNOWN_VARIABLE, status.node_id, summary, detail)
 
 
 def _resource_problems(now_ms: int, status: StatusResponse) -> Iterator[Symptom]:

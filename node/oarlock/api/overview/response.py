@@ -120,7 +120,7 @@ def _assess(observation: Observation, problems: Sequence[OverviewProblem]) -> tu
         return "warning", f"Removed: {observation.own.name} no longer belongs to the cluster; ask a current member"
     if not observation.voters:
         if (known := observation.own.known_cluster) is not None:
-            why = "has lost its data and must be replaced in" if known.lost_node_id else "is waiting to join"
+            why = "has lost its data and must be replaced in" if known.lost_node_id else "has not joined"
             return "warning", f"Not a member: {observation.own.name} {why} the cluster {known.cluster_id}"
         if observation.own.state is State.IDLE:
             return "warning", f"No cluster: {observation.own.name} is waiting to be bootstrapped or added to a cluster"

@@ -24,6 +24,7 @@ from oarlock.admin.client import AdminClient, after_change
 from oarlock.admin.draining import drained
 from oarlock.admin.membership_edits import (
     add_learners,
+    check_address,
     check_id,
     member_of,
     promote_learner,
@@ -389,6 +390,7 @@ def replace(
     check_id(current, node_id)
     if {node_id, new.id} <= {m.id for m in current.voters}:  # The swap would only remove a voter.
         raise CommandError(f"{new.id} at {url} is already a voter: give the peer URL of a new, Idle member")
+    check_address(current, node_id, new)
     admin.change(add_learners([new]))
     print_note(f"added {new.id} as a learner; waiting for it to catch up")
     with after_change(f"{new.id} became a learner: run the same command again to continue"):

@@ -221,7 +221,11 @@ def _cluster_ids(replies: StatusReplies) -> tuple[str, str | None]:
     if not lost:
         failures = {url: reply.why for url, reply in replies.items() if isinstance(reply, AdminFailure)}
         refused = [reason if url in reason else f"{url}: {reason}" for url, reason in failures.items()]
-        raise CommandError("; ".join(refused) or "these members are Idle and have no cluster data to recover")
+        raise CommandError(
+            "; ".join(refused)
+            or "these members are Idle and have no cluster data to recover. If another member still has its data, add"
+            " its URL to --peer. Otherwise, restore the data with `oarlock cluster bootstrap` and --from or --archive"
+        )
     return lost[0], successors.get(lost[0])
 
 

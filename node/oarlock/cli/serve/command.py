@@ -25,6 +25,7 @@ from oarlock.cli.process.token_reload import reload_tokens
 from oarlock.cli.serve.option_parameters import with_options
 from oarlock.cli.serve.options import OPTION_GROUPS, ServeConfiguration, read_configuration
 from oarlock.cli.serve.preflight import check_addresses, check_directory, share_files, start_threads
+from oarlock.cluster.remedies import is_negation
 from oarlock.tls import Credentials
 
 if TYPE_CHECKING:
@@ -85,7 +86,10 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
 
     options, settings, certificates = configuration.options, configuration.settings, configuration.certificates
     for variable, nearest in settings.unknown_variables:
-        log.warning("variable_unknown", variable=variable, nearest=nearest, effect="the member ignores this variable")
+        effect = "the member ignores this variable"
+        if is_negation(variable, nearest):
+            effect += "; the nearest valid name has the opposite meaning"
+        log.warning("variable_unknown", variable=variable, nearest=nearest, effect=effect)
     gc.freeze()  # Otherwise, the collection after the recovery would scan all modules.
     stopping = asyncio.Event()
     loop = asyncio.get_running_loop()

@@ -83,9 +83,9 @@ def _quarantine_cause(node: Node, recovered_as: str | None) -> tuple[QuarantineC
         raise RequestError("replaying", "this member is still reading its log; try again shortly")
     if node.driver.replica.participant(node.node_id) is not None:
         why = (
-            "this member is still listed in its own latest configuration; remove it from the cluster first. If it was"
-            " already removed, and none of the peers that it knows still exists, no peer can notify it of the removal."
-            " In that case, delete its data instead"
+            "this member is still listed in its own latest configuration; remove it from the cluster first, with"
+            " `oarlock member remove`. Delete its data directory yourself only if the cluster's leader no longer lists"
+            " this member in `oarlock member list`"
         )
         raise RequestError("still_a_member", why, retryable=False)
     committed = node.driver.core.committed_placed.configuration
