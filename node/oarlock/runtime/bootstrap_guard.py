@@ -28,17 +28,19 @@ from oarlock.storage.identity import INCARNATION_DIGITS, KnownCluster
 FIRST_CONTACT_SECONDS = 1.5  # Members of every release try a closed port again after about a second at most.
 
 
-def evidence_in(handshake: Handshake, local: LocalIdentity) -> KnownCluster | None:
-    """Returns the sender's cluster if an authenticated handshake addresses an earlier node ID of this member.
+def evidence_in(handshake: Handshake, local: LocalIdentity, *, has_fixed_name: bool) -> KnownCluster | None:
+    """Returns the sender's cluster if an authenticated handshake addresses a different node ID than this member's.
 
-    A request for a different name proves nothing, because addresses are reused, and members try each other's addresses.
+    Only a node ID with this member's name counts as lost. A member with a different name may be healthy elsewhere,
+    because addresses are reused, and members try each other's addresses. It may also be this member's predecessor, so
+    its cluster still counts, unless the name cannot have changed, as in a Pod.
     """
     name, target = local.node_id.rpartition("-")[0], handshake.target_node_id
-    if target == local.node_id or not re.fullmatch(rf"{re.escape(name)}-[0-9a-f]{{{INCARNATION_DIGITS}}}", target):
+    if target == local.node_id or not handshake.cluster_id or in_other_scope(local, handshake):
         return None
-    if not handshake.cluster_id or in_other_scope(local, handshake):
-        return None
-    return KnownCluster(handshake.cluster_id, handshake.peer_url, target)
+    if re.fullmatch(rf"{re.escape(name)}-[0-9a-f]{{{INCARNATION_DIGITS}}}", target):
+        return KnownCluster(handshake.cluster_id, handshake.peer_url, target)
+    return None if has_fixed_name else KnownCluster(handshake.cluster_id, handshake.peer_url)
 
 
 class BootstrapGuard:
@@ -64,7 +66,9 @@ class BootstrapGuard:
             return ""
         if known.lost_node_id is None:
             return printable(
-                f"this member found the cluster {known.cluster_id} at {known.peer_url}, but has not joined"
+                f"this member knows of the cluster {known.cluster_id}, which was seen at {known.peer_url}, but has not"
+                " joined it. If this member takes the place of a lost member, use `oarlock member replace`, and"
+                f" otherwise `oarlock member add`. {WITHOUT_QUORUM}"
             )
         command = replace_command(known.lost_node_id, self._settings.peer_url, known.peer_url)
         remedy = f"Replace it with `{command}`. {WITHOUT_QUORUM}"

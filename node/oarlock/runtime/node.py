@@ -811,7 +811,8 @@ class Node:
         self.participation.stale = None
 
     def _rejected_handshake(self, handshake: Handshake) -> None:
-        if self.cluster_id is None and (evidence := evidence_in(handshake, self._identity())) is not None:
+        evidence = evidence_in(handshake, self._identity(), has_fixed_name=bool(self.settings.pod_uid))
+        if self.cluster_id is None and evidence is not None:
             self.note_cluster(evidence)
 
     def note_cluster(self, evidence: KnownCluster) -> None:

@@ -40,7 +40,9 @@ def test_every_message_after_a_lost_disk_leads_to_the_replacement(tmp_path: Path
             wait_for_startup(member)
         shell(*bootstrap(*members))
         shell("put", "key", "value")
-        advice = f"oarlock member replace {shell.voters()[0]} {lost.peer_url} --peer "
+        (tmp_path / "backup").write_bytes(intact_backup())
+        lost_id, healthy_id, _ = shell.voters()
+        advice = f"oarlock member replace {lost_id} {lost.peer_url} --peer "
         lost.kill()
         lost.wipe()
         lost.start("env")  # Unlike a forked member, this one waits for its cluster before it bootstraps.
@@ -58,6 +60,23 @@ def test_every_message_after_a_lost_disk_leads_to_the_replacement(tmp_path: Path
         overview = shell("top", "--once")
         assert ("as seen by m2" in overview, advice in overview or peers == "released") == (True, True), overview
 
+        shell("put", "key", "value")  # The others have a leader again.
+        for command in (
+            (*bootstrap(lost), "--from", str(tmp_path / "backup")),
+            (*bootstrap(lost), "--archive", str(tmp_path), "--latest"),
+            bootstrap(*members),
+            ("member", "remove", healthy_id),
+        ):
+            code, error = shell.fails(*command)
+            assert (code, advice in error) == (FAILED, True), error
+        code, mistake = shell.fails("member", "replace", healthy_id, lost.peer_url)
+        assert (code, f"is the peer URL of {lost_id}" in mistake) == (FAILED, True), mistake
+        assert "learner" not in shell("member", "list")
+        assert (
+            "`oarlock member remove`" in shell.fails("member", "reset", healthy_id, others[0].peer_url)[1]
+            or peers == "released"
+        )
+
         alone(*shlex.split(re.search("`oarlock (member replace .*?)`", error)[1]))
         assert (alone("get", "key"), len(shell.voters())) == ("value", 3)
 
@@ -72,8 +91,23 @@ def test_restore_needs_no_override(tmp_path: Path) -> None:
             member.wipe()
             member.start()
             wait_until(lambda: "member_data_lost" in members[0].log.read_text())
+        assert "--from or --archive" in shell.fails("cluster", "recover", "--yes")[1]
         shell(*bootstrap(*members), "--from", str(tmp_path / "backup"))
         assert shell("get", "account").startswith("balance=1000")
+
+
+def test_member_with_a_new_name_knows_of_the_cluster_but_declares_no_member_lost(tmp_path: Path) -> None:
+    with running(tmp_path, 2) as (first, renamed):
+        shell = Shell(tmp_path, [renamed])
+        shell(*bootstrap(first, renamed))
+        renamed.kill()
+        renamed.wipe()
+        renamed.name = "other"
+        renamed.start()
+        wait_for_startup(renamed)
+        wait_until(lambda: "knows of the cluster" in httpx.get(f"{renamed.client_url}/v1/status", trust_env=False).text)
+        code, error = shell.fails(*bootstrap(renamed))
+        assert (code, "--force-empty" in error, "m2-" in error) == (FAILED, True, False), error
 
 
 async def test_evidence_that_arrives_during_a_restore_does_not_fail_it(
@@ -131,11 +165,13 @@ def test_commands_prefer_an_endpoint_with_a_cluster_and_warn_of_two_clusters(tmp
 def test_misspelled_variable_is_reported_without_its_value(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     wrong, right = "OARLOCK_TLS_CLIENT_CA_FILE", "OARLOCK_TLS_CLIENT_CA"
     monkeypatch.setenv(wrong, "a-private-value")
+    monkeypatch.setenv("OARLOCK_NO_CONSOLE", "1")
     with running(tmp_path, 1) as (member,):
         shell = Shell(tmp_path, [member])
         shell(*bootstrap(member))
         wait_until(lambda: json.loads(shell("top", "--json"))["verdict"]["level"] == "healthy")
         overview = shell("top", "--once")
         assert f"m1 ignores the unknown variable {wrong}\n  The nearest valid name is {right}." in overview
+        assert "OARLOCK_CONSOLE, which has the opposite meaning" in overview
         assert (wrong, right) in [(line.get("variable"), line.get("nearest")) for line in member.log_lines()]
         assert "a-private-value" not in overview + member.log.read_text() + shell("member", "status", "--json")

@@ -63,7 +63,7 @@ def test_new_cluster_is_restored_from_a_backup(tmp_path: pathlib.Path) -> None:
         again = http.post("/v1/locks/nightly", json={"ttl_seconds": 10}).json()
         assert again["token"] > lost.json()["revision"] + 2**31
 
-        restart_empty(members[:1])
+        restart_empty(members[:2])  # The third member keeps running, but has no quorum.
         shell("cluster", "bootstrap", "--peer", members[0].peer_url, "--from", backup, "--prefix", "app/00")
         assert shell("list", "--count", "-e", members[0].client_url) == "10"
 

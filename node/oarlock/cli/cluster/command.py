@@ -25,6 +25,7 @@ from oarlock.cli.cluster.bootstrap_from_archive import ArchivePoint, restore_poi
 from oarlock.cli.cluster.bootstrap_from_backup import RestoreOptions, verifies_like_this_command
 from oarlock.cli.cluster.formation import RESUME, Created, form_cluster
 from oarlock.cli.cluster.recover import recover_cluster
+from oarlock.cli.cluster.running_cluster import check_no_running_cluster
 from oarlock.cli.command_base import OutputCommand, is_on_command_line
 from oarlock.cli.connections import connect_admin, split_endpoints
 from oarlock.cli.inputs import argument_text
@@ -177,7 +178,7 @@ def bootstrap(
             request = request | {"force_empty": True}
         return _create(admin, url, backup, request, options)
 
-    form = partial(form_cluster, admin, urls, replaces_cluster=restores or force_empty)
+    form = partial(form_cluster, admin, urls, restores=restores, force_empty=force_empty)
     if archive is None and len(urls) == 1 and request_id is None:
         body["request_id"] = str(uuid.uuid4())
         resume += f", and add --request-id {body['request_id']}"
@@ -189,6 +190,8 @@ def bootstrap(
         elif len(urls) > 1:
             response, advice = form(body, lambda first, request: create(first.url, request))
         else:
+            if restores and (status := admin.try_status(urls[0])) is not None:
+                check_no_running_cluster(admin, {urls[0]: status})
             response, advice = create(urls[0], body)
     except KeyboardInterrupt:
         print_note(f"interrupted: {resume}")

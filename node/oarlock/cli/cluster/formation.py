@@ -19,6 +19,7 @@ from oarlock.admin.first_member import check_no_known_cluster, member_to_bootstr
 from oarlock.admin.membership_edits import member_of
 from oarlock.cli.cluster.bootstrap_from_backup import EMBEDDED_ADVICE, NOT_EMPTY_CODES, is_embedded
 from oarlock.cli.cluster.member import add_member
+from oarlock.cli.cluster.running_cluster import check_no_running_cluster
 from oarlock.cli.output import UNKNOWN, CommandError, print_note
 from oarlock.cluster.quorum_size import spare_voters
 from oarlock.errors import CallError
@@ -42,12 +43,13 @@ def form_cluster(
     body: dict[str, Any],
     create: Callable[[FirstMember, dict[str, Any]], Created],
     *,
-    replaces_cluster: bool,
+    restores: bool,
+    force_empty: bool,
 ) -> Created:
     """Returns the result of `create` once all members are voters. Raises CallError.
 
     `body` is the bootstrap request, whose `request_id` may be None. `create` sends that request to the first member.
-    `replaces_cluster` permits members that know of an existing cluster.
+    `force_empty` permits members that know of an existing cluster. So does `restores`, if that cluster has no leader.
     """
     members = _read_statuses(admin, urls)
     _check_compatible(members)
@@ -58,13 +60,15 @@ def form_cluster(
     first, admin.urls = FirstMember(url, members[url]), [url]
     is_new = member_to_bootstrap(ordered, members) is not None
     _check_empty(members, None if is_new else first.status.cluster_id)
-    if is_new and not replaces_cluster:
+    if is_new and restores:
+        check_no_running_cluster(admin, members)
+    elif is_new and not force_empty:
         check_no_known_cluster(members)
     try:
         response, advice = create(first, body | {"request_id": body["request_id"] or _request_id(first, members, body)})
     except CallError as error:
         if error.problem.get("code") in NOT_EMPTY_CODES:
-            raise not_empty(url, admin.status(url)) from None
+            raise not_empty(url, admin.status(url), members) from None
         raise
     if not is_new:
         if not admin.configuration().min_voters:
@@ -76,11 +80,16 @@ def form_cluster(
     return response, advice
 
 
-def not_empty(url: str, status: StatusResponse) -> CommandError:
-    text = (
-        f"{url} already belongs to the cluster {status.cluster_id}, but a new cluster needs members with empty data"
-        " directories. To resume an interrupted run, repeat its options and members. With --archive, also use the same"
-        " host, user and TMPDIR. To change an existing cluster, use `oarlock member add` or `oarlock member replace`"
+def not_empty(url: str, status: StatusResponse, members: dict[str, StatusResponse] | None = None) -> CommandError:
+    text = f"{url} already belongs to the cluster {status.cluster_id}"
+    for other_url, other in (members or {}).items():
+        if other.has_lost_data and other.known_cluster and other.known_cluster.cluster_id == status.cluster_id:
+            text += f", so keep its data directory. Nothing was changed. {other_url} reports: {other.reason}"
+            return CommandError(text, reason="other_cluster")
+    text += (
+        ", so it cannot be part of a new one. Keep its data directory, unless you want to discard that cluster's data."
+        " To change that cluster, use `oarlock member add` or `oarlock member replace`. To resume an interrupted run,"
+        " repeat its options and members. With --archive, also use the same host, user and TMPDIR"
     )
     return CommandError(f"{text}. {EMBEDDED_ADVICE}" if is_embedded(status) else text, reason="other_cluster")
 
@@ -146,7 +155,7 @@ def _check_empty(members: dict[str, StatusResponse], cluster_id: str | None) -> 
     """Raises CommandError unless every member is Idle, or belongs to the cluster `cluster_id`."""
     for url, status in members.items():
         if status.cluster_id not in (None, cluster_id):
-            raise not_empty(url, status)
+            raise not_empty(url, status, members)
         if status.cluster_id is None and status.state is not State.IDLE:
             raise CommandError(f"{url} is {status.state}, but a new cluster needs Idle members. {status.reason}")
 
@@ -166,9 +175,11 @@ def _check_complete(admin: AdminClient, members: dict[str, StatusResponse], resp
     formed = f"an earlier run has already formed the cluster {response.cluster_id}"
     for url, status in members.items():
         if status.node_id not in voters:
+            advice = "To change the members, use `oarlock member add` or `oarlock member replace`"
+            if status.has_lost_data:
+                advice = f"{url} reports: {status.reason}"
             raise CommandError(
-                f"{formed}, and {status.node_id} at {url} is not one of its voters. Nothing was changed. To change the"
-                " members, use `oarlock member add` or `oarlock member replace`",
+                f"{formed}, and {status.node_id} at {url} is not one of its voters. Nothing was changed. {advice}",
                 reason="other_cluster",
             )
     if response.restored is not None and leader.revision > response.restored.revision:
