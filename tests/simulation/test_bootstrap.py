@@ -147,7 +147,10 @@ def test_evidence_outlasts_its_cluster_and_a_restart_but_not_a_deliberate_start(
         assert (member.node.status().known_cluster, member.node.directory.identity.known_cluster) == (None, None)
 
 
-@pytest.mark.parametrize("change", [{"member_name": "other"}, {"scope": "other"}, {"settings": {"token": "other"}}])
+@pytest.mark.parametrize(
+    "change",
+    [{"member_name": "other", "settings": {"pod_uid": "uid"}}, {"scope": "other"}, {"settings": {"token": "other"}}],
+)
 def test_unrelated_member_at_a_reused_address_can_be_bootstrapped(change: dict[str, Any]) -> None:
     with idle_members(3) as cluster:
         for member in cluster.members:
