@@ -46,13 +46,13 @@ def check_overview(shape: Shape, affected: str, condition: str) -> None:
     is_at_risk = tolerated <= 0 and len(voters) >= 3 and not voters <= set(present)
     assert any(problem.code == "quorum_at_risk" for problem in response.problems) == is_at_risk, case
     if condition == "down":
-        assert shape.outgoing or response.verdict.text.startswith("Losing the quorum") == (tolerated < 0), case
+        assert response.verdict.text.startswith("Losing the quorum") == (tolerated < 0), case
         leaderless = overview(observed(shape, conditions, leader=None)).verdict
         assert (leaderless.tolerated_failures, "unreachable" in leaderless.text) == (0, tolerated < 0), case
     if condition == "low on space":  # The leader counts only the new voters for this decision.
         is_rejecting = not Shape(shape.voters).is_quorum(rest)
         assert rejects_puts(seen.statuses.values(), [*map(node_id, shape.voters)]) == is_rejecting, case
-        assert shape.outgoing or response.verdict.text.startswith("Rejecting puts") == is_rejecting, case
+        assert response.verdict.text.startswith("Rejecting puts") == is_rejecting, case
 
 
 @pytest.mark.parametrize("condition", ["down", "hidden", "behind", "failed disk", "low on space"])

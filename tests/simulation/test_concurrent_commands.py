@@ -130,3 +130,13 @@ def test_response_to_a_different_change_is_reported(cluster: ScriptedCluster) ->
     task = send(leader, first, reset(cluster, original, leader))
     with pytest.raises(AssertionError, match="not in effect"):
         check_responses(cluster, [(second, task)], original)
+
+
+def test_change_without_an_effect_succeeds_under_a_later_leader(cluster: ScriptedCluster) -> None:
+    cluster.transfer(leader := cluster.followers[0])
+    core = driver(leader).core
+    cluster.call(leader, "PUT", "/v1/kv/key", bytes(10_000))
+    cluster.call(leader, "PUT", "/v1/kv/key", bytes(10_000))
+    cluster.until(lambda: core.term_at(core.placed.index) is None)  # The entry has left memory.
+    cluster.until((task := send(leader, membership(leader), core.placed.id)).done)
+    assert task.result() == core.placed.id

@@ -132,16 +132,16 @@ def _assess(observation: Observation, problems: Sequence[OverviewProblem]) -> tu
         seconds = observation.leaderless_seconds
         since = f" for {format_duration(seconds)}" if seconds is not None and seconds >= 1 else ""
         return "critical", f"No leader{since}: {_explain_missing_leader(observation)}"
-    voters = len(observation.voters)
-    if spare_voters(voters, available=voters - sum(map(observation.is_unreachable, observation.voters))) < 0:
-        return "critical", f"Losing the quorum: {_missing_voters(observation)}"
-    if min_voters := observation.configuration.min_voters:
+    voters, configuration = len(observation.voters), observation.configuration
+    for half in filter(None, (configuration.voters, configuration.outgoing)):
+        if spare_voters(len(half), available=sum(not observation.is_unreachable(voter.id) for voter in half)) < 0:
+            return "critical", f"Losing the quorum: {_missing_voters(observation)}"
+    if min_voters := configuration.min_voters:
         return "warning", f"Forming: writes are rejected until the cluster has {pluralize(min_voters, 'voter')}"
-    low = sum(
-        status.storage.low_on_space for member, status in observation.statuses.items() if member in observation.voters
-    )
-    if 2 * low >= voters:
-        return "critical", f"Rejecting puts: {_format_share(low, voters)} low on disk space"
+    new_voters = {voter.id for voter in configuration.voters}  # The leader considers only their space.
+    low = sum(status.storage.low_on_space for member, status in observation.statuses.items() if member in new_voters)
+    if 2 * low >= len(new_voters):
+        return "critical", f"Rejecting puts: {_format_share(low, len(new_voters))} low on disk space"
     if differing := [problem for problem in problems if problem.code == "states_differ"]:
         return "critical", f"Inconsistent: {differing[0].summary}"
     spare = max(0, observation.spare_voters)

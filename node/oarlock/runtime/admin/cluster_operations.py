@@ -126,6 +126,8 @@ async def change_configuration(
         raise overloaded(str(e)) from None
     except ConfigurationRefused as e:
         raise RequestError(e.code, str(e), retryable=e.code in ("precondition_failed", "not_caught_up")) from None
+    if core.placed.id == if_config:
+        return if_config  # The request changes nothing, and this configuration is committed.
     _require_driver(node).wake()
 
     def is_committed() -> bool:
