@@ -6,8 +6,6 @@ report the message itself, by raising InvariantViolated.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from oarlock.raft.core import Core
 from oarlock.raft.errors import InvariantViolated
 from oarlock.raft.messages import (
@@ -27,9 +25,6 @@ from oarlock.raft.messages import (
     VoteReply,
 )
 from oarlock.raft.types import HardState, NodeId, PlacedConfiguration
-
-if TYPE_CHECKING:
-    from tests.support.raft.cluster import Disk
 
 
 def _require(holds: bool, problem: str, message: RaftMessage) -> None:
@@ -89,8 +84,8 @@ class OutgoingMessages:
         if isinstance(message, (Append, Heartbeat)):
             _require(message.commit <= core.commit_index, "the index is not committed", message)
 
-    def check_sent(self, message: RaftMessage, disk: Disk) -> None:
-        """Checks a message against the sender's disk when it enters the network."""
+    def check_sent(self, message: RaftMessage, disk) -> None:
+        """Checks a message against the sender's `cluster.Disk` when it enters the network."""
         check_durable(message, disk.hard_state, disk.last_index)
         match message:
             case Append():
