@@ -265,7 +265,7 @@ def _plan_claim(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> I
     """
     joining_id = _find_joining_member(world, diagnosis, volume)
     member = joining_id or _find_member_on(world, diagnosis, volume)
-    new = bool(joining_id) and _never_held_data(world, volume)
+    new = bool(joining_id) and world.never_held_data(volume)
     if (manifest := pvc.build_metadata_patch(world.cluster, volume, member, new=new)) is not None:
         yield Apply(manifest, optional=not joining_id)
     if has_different_class(world, volume) and _has_free_space(world, diagnosis, volume):
@@ -287,13 +287,6 @@ def _needs_expansion(world: ObservedState, diagnosis: Diagnosis, volume: Volume)
     observation = world.member_at(volume.ordinal)
     short = observation is not None and observation.status is not None and observation.status.storage.low_on_space
     return volume.ordinal < diagnosis.target or short
-
-
-def _never_held_data(world: ObservedState, volume: Volume) -> bool:
-    """Returns True if this volume has never held data. The caller has checked that the volume's member is Idle."""
-    observation = world.member_at(volume.ordinal)
-    storage = observation.status.storage if observation is not None and observation.status is not None else None
-    return storage is not None and storage.quarantines_known and not (storage.quarantines or volume.member)
 
 
 def _has_free_space(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> bool:

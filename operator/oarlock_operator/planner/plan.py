@@ -6,8 +6,8 @@ The rules run in this order:
    paused or hibernated, or if its cluster token is missing. If a user has requested a quorum recovery, nothing else
    happens until the cluster has a leader again.
 2. If the members report different cluster IDs, a user must choose which cluster to keep. If the IDs agree, the operator
-   recreates the outdated Pods of members that are not participating. This step needs no quorum, and may bring the
-   quorum back.
+   removes an empty Pod that has displaced a voter, and recreates the outdated Pods of members that are not
+   participating. These steps need no quorum, and may bring the quorum back.
 3. If the cluster is a copy or runs on restored volumes, the operator waits until a user requests a recovery. If the
    cluster does not exist yet, the operator bootstraps it or adopts the cluster on the volumes.
 4. The remaining rules require a leader that has proven its quorum by completing a barrier (a linearizable read).
@@ -45,6 +45,7 @@ from .drain import with_drain
 from .rules.admin_token import rotate_token, wait_for_token
 from .rules.auth import reconcile_auth
 from .rules.bootstrap import bootstrap_cluster
+from .rules.displaced_voter import make_room_for_voter
 from .rules.divergence import wait_while_diverged
 from .rules.quorum_recovery import recover_quorum
 from .rules.remove_lost_members import remove_lost, reset_leftover
@@ -144,6 +145,7 @@ RULES: tuple[Rule, ...] = (
     wait_for_token,
     recover_quorum,
     _wait_while_split,
+    make_room_for_voter,
     repair_pods,
     await_request,
     bootstrap_cluster,

@@ -329,6 +329,12 @@ class ObservedState:
     def volume(self, ordinal: int) -> Volume | None:
         return next((volume for volume in self.volumes if volume.ordinal == ordinal), None)
 
+    def never_held_data(self, volume: Volume) -> bool:
+        """Returns True if this volume has never held data. The caller has checked that the volume's member is Idle."""
+        observation = self.member_at(volume.ordinal)
+        storage = observation.status.storage if observation is not None and observation.status is not None else None
+        return storage is not None and storage.quarantines_known and not (storage.quarantines or volume.member)
+
     @property
     def live_replicas(self) -> int | None:
         return None if self.statefulset is None else int(self.statefulset["spec"]["replicas"])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.operator.controller.support import condition_text, disruptions, running
-from tests.operator.fake.cluster import NAME
+from tests.operator.fake.cluster import NAME, Sim
 from tests.operator.fake.controllers import ready
 
 from oarlock_operator.k8s.client import KubeError
@@ -31,7 +31,7 @@ def refuse(sim, refused_kind):
 async def lose_third_member(sim, operator):
     """The member is removed, and its new Pod finds no Node."""
     sim.delete_node(sim.node_of(2))
-    sim.unschedulable.add(f"{NAME}-2")
+    sim.one_pod_per_node = True
     sim.now += 100
     await sim.run(30, operator)
     assert len(sim.group().voters) == 2
@@ -59,7 +59,7 @@ async def test_drain_waits_until_the_third_voter_works(fault):
         with pytest.raises(KubeError, match="disruption budget"):
             sim.evict(name)
     sim.cut_off.clear()
-    sim.unschedulable.clear()
+    sim.add_node("new")
     for node in sim.node_names():
         sim.uncordon(node)
     await sim.run(15, operator)
@@ -116,6 +116,34 @@ async def test_corrected_spec_reaches_the_member_that_a_bad_update_has_isolated(
             sim.cut_off = {name for name, image in zip(pods(sim), images(sim), strict=True) if image == "a:2"}
             await sim.run(1, operator)
     assert images(sim) == ["a:3"] * 3
+
+
+@pytest.mark.parametrize("has_data", [False, True])
+async def test_voter_regains_its_node_only_from_a_pod_that_never_had_data(has_data):
+    sim, operator = await running(3)
+    await lose_third_member(sim, operator)
+    node = sim.node_of(1)
+    sim.delete_pod(1)
+    sim.settle()
+    assert sim.node_of(2) == node
+    sim.disk_of(f"{NAME}-2").quarantined = has_data
+    await sim.run(20, operator)
+    assert sim.node_of(2 if has_data else 1) == node
+    assert condition_text(sim, "Available").startswith(str(not has_data))
+
+
+@pytest.mark.parametrize(("network_disks", "deletions"), [(False, 0), (True, 1)])
+async def test_voter_that_finds_no_node_for_another_reason_causes_no_loop(network_disks, deletions):
+    sim = Sim(2)
+    sim.network_disks = network_disks
+    operator = await sim.run(20)
+    sim.cut_off.add(f"{NAME}-1")
+    sim.scale(3)
+    await sim.run(5, operator)
+    sim.drain(sim.node_of(1))
+    sim.delete_pod(1)
+    await sim.run(50, operator)
+    assert sum(write.startswith("delete PersistentVolumeClaim") for write in sim.writes) == deletions
 
 
 async def test_drain_cannot_take_the_eviction_that_the_operator_has_prepared():

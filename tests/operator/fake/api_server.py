@@ -79,7 +79,8 @@ class FakeKube:
         for part in filter(None, fields.split(",")):
             path, _, value = part.partition("=")
             found = [item for item in found if field(item, path) == value]
-        self.operator_view.saw_all(kind, found)
+        if kind != "Pod" or selector:  # The operator uses a later list of all Pods only to find the users of a PVC.
+            self.operator_view.saw_all(kind, found)
         return found
 
     async def apply(

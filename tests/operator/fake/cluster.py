@@ -64,7 +64,7 @@ class Sim:
         self.out_of_memory: set[str] = set()  # Pods whose member is killed as soon as it starts
         self.heard_at: dict[str, float] = {}  # when the leader last heard each member
         self.isolated_at: dict[str, float] = {}  # when each isolated member first reported that state
-        self.unschedulable: set[str] = set()  # Pods for which the scheduler finds no Node
+        self.one_pod_per_node = False  # as with a required anti-affinity
         self.stuck: set[str] = set()  # pods that do not end
         self.states: dict[str, State] = {}  # pods whose member says this of itself, whatever is true
         self.nodes_off: dict[str, float] = {}  # nodes without power, since when

@@ -200,7 +200,7 @@ def _schedule(sim: Sim, pod: Manifest) -> bool:
         why = f'persistentvolumeclaim "data-{name}" not found'
     elif "volumeName" not in claim["spec"] and claim["spec"]["storageClassName"] not in CLASSES:
         why = f'storageclass.storage.k8s.io "{claim["spec"]["storageClassName"]}" not found'
-    elif _needs_too_much(pod) or name in sim.unschedulable:
+    elif _needs_too_much(pod):
         why = "0/3 nodes are available: insufficient cpu."
     else:
         node = _node_for(sim, claim)
@@ -216,6 +216,9 @@ def _node_for(sim: Sim, claim: Manifest | None) -> str | None:
     """The volume's own node if it has one; else the usable node with the fewest pods, to which it is bound now."""
     assert claim is not None
     usable = [node for node in sim.node_names() if node not in sim.nodes_off and not _tainted(sim, node)]
+    if sim.one_pod_per_node:
+        taken = {pod["spec"].get("nodeName") for (kind, _), pod in sim.objects.items() if kind == "Pod"}
+        usable = [node for node in usable if node not in taken]
     volume = sim.objects.get(("PersistentVolume", claim["spec"].get("volumeName", "")))
     if volume is not None:
         return next((node for node in sorted(usable) if can_use(sim.objects[("Node", node)], volume)), None)

@@ -46,6 +46,16 @@ def find_obstacle(world: ObservedState, diagnosis: Diagnosis, volume: Volume, me
     `member` is the node ID of the member that uses this volume. The volume can be replaced only while all other voters
     are participating.
     """
+    if why := explain_undeletable(world, volume):
+        return why
+    voters = voters_of(diagnosis.configuration) if diagnosis.configuration is not None else frozenset()
+    if absent := sorted(voters - diagnosis.participating - {member}):
+        return f"{', '.join(absent)} must be healthy and participating before PVC {volume.name} is replaced."
+    return ""
+
+
+def explain_undeletable(world: ObservedState, volume: Volume) -> str:
+    """Returns a message if something other than the member has a claim to this PVC, or an empty string."""
     if held := [finalizer for finalizer in volume.finalizers if finalizer != PROTECTION]:
         return (
             f"PVC {volume.name} has the finalizer {', '.join(held)}. The controller or user that set the finalizer "
@@ -59,9 +69,6 @@ def find_obstacle(world: ObservedState, diagnosis: Diagnosis, volume: Volume, me
         return f"The operator has not yet checked whether another Pod uses PVC {volume.name}."
     if others := [name for name in world.surroundings.mounts.get(volume.name, ()) if name != pod]:
         return f"PVC {volume.name} is also used by Pod {', '.join(others)}. Delete that Pod."
-    voters = voters_of(diagnosis.configuration) if diagnosis.configuration is not None else frozenset()
-    if absent := sorted(voters - diagnosis.participating - {member}):
-        return f"{', '.join(absent)} must be healthy and participating before PVC {volume.name} is replaced."
     return ""
 
 

@@ -1,0 +1,46 @@
+"""Returns a Node to a voter after an empty Pod has taken its place.
+
+If Nodes are scarce, the Pod of a new member waits for one. When a voter restarts, the scheduler gives its Node to that
+waiting Pod. The voter's volume may be tied to the Node, and the new member cannot join without a quorum, so the outage
+would be permanent. The operator deletes the empty PVC and its Pod, so that the waiting voter gets the Node.
+"""
+
+from __future__ import annotations
+
+from oarlock.wire.admin_models import State
+
+from ...diagnosis.diagnose import ClusterHealth, Diagnosis, iter_members, iter_statuses
+from ...state.observed import ObservedState, Pod, voters_of
+from ..actions import Decision, DeleteVolume, RemovePod
+from .volume_replacement import explain_undeletable
+
+SCHEDULING_SECONDS = 10.0  # A younger Pod may simply not have been scheduled yet.
+
+
+def make_room_for_voter(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+    """Returns the next step. This rule needs no leader, because it deletes only a PVC that has never held data."""
+    configuration = diagnosis.configuration
+    if configuration is None or diagnosis.verdict is not ClusterHealth.QUORUM_UNCERTAIN or diagnosis.copied_from:
+        return None
+    member_ordinals = {world.ordinal(member.id) for member in iter_members(configuration)}
+    voter_ordinals = set(map(world.ordinal, voters_of(configuration) - diagnosis.lost))
+    voters = [pod for pod in world.pods if pod.ordinal in voter_ordinals]
+    for observation, status in iter_statuses(world):
+        pod, volume = observation.pod, world.volume(observation.pod.ordinal)
+        if pod.ordinal in member_ordinals or pod.terminating or volume is None:
+            continue
+        is_empty = status.state is State.IDLE and world.never_held_data(volume)
+        voter = next((voter for voter in voters if _may_have_displaced(world, pod, voter)), None)
+        if is_empty and voter is not None and not explain_undeletable(world, volume):
+            why = f"{pod.name} has no data and runs on Node {pod.node}, while the voter {voter.name} finds no Node"
+            return RemovePod(pod, why) if volume.terminating else DeleteVolume(volume, why)
+    return None
+
+
+def _may_have_displaced(world: ObservedState, pod: Pod, voter: Pod) -> bool:
+    """Only an older Pod qualifies, so the operator tries once, even if the voter has a different problem."""
+    if voter.node or not pod.created <= voter.created < world.now - SCHEDULING_SECONDS:
+        return False
+    volume = world.volume(voter.ordinal)
+    hosts = world.surroundings.hosts.get(volume.disk) if world.surroundings is not None and volume is not None else None
+    return hosts is None or any(host.name == pod.node for host in hosts)
