@@ -135,7 +135,9 @@ def configures(sim: Sim, operator_view: OperatorView, group: Group, request: adm
         ordinal = names.ordinal_of_member(NAME, member.id)
         if ordinal is None:
             raise Oracle(f"N3: removes a member that is not ours: {member.id}")
-        if ordinal < spec and not lost(sim, member.id):
+        # A user who withdraws the annotation cannot recall a request that is already in flight.
+        given_up = operator_view.cluster.get("metadata", {}).get("annotations", {}).get(names.REPLACE_ANNOTATION)
+        if ordinal < spec and member.id != given_up and not lost(sim, member.id):
             if not _other_class(sim, operator_view, ordinal):
                 raise Oracle(f"N12: removes a sound member that shall stay: {member.id}")
             if len(staying) < spec:
@@ -341,10 +343,18 @@ def applies(sim: Sim, operator_view: OperatorView, manifest: Manifest, live: Man
         disk, noted = sim.disks[live["metadata"]["uid"]], live["metadata"].get("annotations", {})
         if disk.cluster_id or disk.quarantined or names.MEMBER_ANNOTATION in noted:
             raise Oracle(f"N22: takes {manifest['metadata']['name']} over, which may have held data")
+    if manifest["kind"] == CLAIM and live and _is_temporary(manifest) and not _is_temporary(live):
+        is_current = manifest["metadata"].get("uid") == live["metadata"]["uid"]
+        if is_current and sim.disks[live["metadata"]["uid"]].quarantined:
+            raise Oracle(f"N7: marks {live['metadata']['name']} as temporary, although it holds earlier data")
     if manifest["kind"] == "Service" and (selector := manifest["spec"].get("selector")):
         labels = names.labels(NAME) | {POD_NAME: manifest["metadata"]["name"]}  # Kubernetes gives that one to each pod
         if any(labels.get(key) != value for key, value in selector.items()):
             raise Oracle("I21: selects labels that a recreated pod does not have")
+
+
+def _is_temporary(claim: Manifest) -> bool:
+    return claim["metadata"].get("annotations", {}).get(names.TEMPORARY_ANNOTATION) == "true"
 
 
 def _hibernated(operator_view: OperatorView) -> bool:
@@ -418,8 +428,7 @@ def deletes(sim: Sim, operator_view: OperatorView, live: Manifest, *, orphan: bo
         )
         least = max((group.min_voters for group in sim.groups.values()), default=0)
         beyond = (names.ordinal_of_claim(NAME, name) or 0) >= max(_replicas_seen(sim, operator_view), least)
-        made_to_go = names.TEMPORARY_ANNOTATION in live["metadata"].get("annotations", {}) and not disk.quarantined
-        if keep and beyond and "volumeName" in live["spec"] and not made_to_go:
+        if keep and beyond and "volumeName" in live["spec"] and not _is_temporary(live):
             raise Oracle(f"N7: deletes {name}, which shall be kept")
         if set(live["metadata"].get("finalizers", [])) - {PROTECTION}:
             raise Oracle(f"N16: deletes {name}, which somebody else holds")

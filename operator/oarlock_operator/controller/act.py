@@ -9,6 +9,7 @@
 | Start or end a drain | The member's node ID. A drain also expires automatically. |
 | Adopt a PVC | The UID and resourceVersion. |
 | Delete a PVC | The UID and resourceVersion. |
+| Lower the PodDisruptionBudget | The UID and resourceVersion. |
 | Delete a child object | The UID. |
 | Write the cluster tokens | The UID and resourceVersion. |
 | Record an operation, a rollout or a recovery | The resourceVersion of the RaftCluster. |
@@ -78,8 +79,14 @@ async def perform_child_step(step: ChildStep, world: ObservedState, kube: Kube) 
     """Performs one step on a child object and returns a description for the log. Raises KubeError."""
     if isinstance(step, Apply):
         # A new object is applied without force. If a conflicting object was created in the meantime, the write fails.
-        await kube.apply(step.manifest, force="uid" in step.manifest["metadata"])
-        return f"applied {step.manifest['kind']}/{step.manifest['metadata']['name']}"
+        kind, meta = step.manifest["kind"], step.manifest["metadata"]
+        try:
+            await kube.apply(step.manifest, force="uid" in meta)
+        except KubeError as error:
+            if (kind, error.status) != ("PodDisruptionBudget", 409) or "resourceVersion" not in meta:
+                raise
+            return f"kept {kind}/{meta['name']}, because it has changed"  # Its status changes with every Pod.
+        return f"applied {kind}/{meta['name']}"
     if isinstance(step, DeleteChild):
         # The resourceVersion is not a precondition, because the object's status may change at any time.
         await kube.delete(step.manifest, unchanged=False, orphan=step.orphan)

@@ -416,6 +416,8 @@ def _plan_budget(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildSt
         return
     manifest = pdb.build_budget(world.cluster, available, find_exempt_pod(world, diagnosis))
     if live is None or not covers(live, manifest):
+        if live is not None and available < current:  # A delayed write must not undo a newer, stricter budget.
+            manifest["metadata"]["resourceVersion"] = live["metadata"]["resourceVersion"]
         is_growing = diagnosis.confirmed and bool(find_joining_pods(world, diagnosis)[1])
         yield from _apply_if_changed(manifest, live, optional=0 < current < available and not is_growing)
 

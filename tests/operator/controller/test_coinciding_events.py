@@ -32,9 +32,18 @@ class Disturbed(Sim):
 
     event, position, count = None, -1, 0
 
+    def settle(self):
+        """Also updates the budget's status, and thus its resourceVersion, as the disruption controller does."""
+        super().settle()
+        pods = [pod for (kind, _), pod in self.objects.items() if kind == "Pod"]
+        status = {"expectedPods": len(pods), "currentHealthy": sum(map(ready, pods))}
+        if (budget := self.objects.get(("PodDisruptionBudget", NAME))) and budget.get("status") != status:
+            budget["status"] = status
+            self.touch(budget)
+
     async def before(self, verb, kind, name):
         if verb not in (*READS, "tokens") and kind not in ("Lease", "Event"):
-            self.count += 1
+            self.count, self.kind = self.count + 1, kind
             if self.count == self.position:
                 await self.event(self)
                 self.settle()
@@ -88,8 +97,12 @@ async def similar_request_overtakes(sim):
     """The write is delayed until a second operator has taken the Lease and has started on an almost equal request."""
     _, request, _, similar = PROCEDURES[sim.procedure]
     request(sim, similar)
-    sim.now += 60
-    await (await sim.run(FAULT_RECONCILES, sim.reconciler("operator-2"))).close()
+    if sim.kind == "StatefulSet":
+        return  # Only the Lease orders these writes, which is a limit of safety rule 44 (one operator per cluster).
+    successor = await sim.run(1, sim.reconciler("operator-2"))
+    sim.now += 60  # The successor must observe that the Lease is not renewed.
+    await (await sim.run(FAULT_RECONCILES, successor)).close()
+    assert sim.count > sim.position, "the second operator did not act"
 
 
 EVENTS = (
