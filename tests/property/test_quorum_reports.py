@@ -64,7 +64,7 @@ def test_overview_counts_like_the_reference(condition: str, size: int) -> None:
 
 
 class StaticAdmin:
-    """Stands in for an AdminClient whose cluster never changes, and whose time has run out."""
+    """Imitates an AdminClient whose cluster never changes, and whose time has run out."""
 
     def __init__(self, seen: Observation) -> None:
         self._statuses = {f"http://{status.name}:2380": status for status in seen.statuses.values()}

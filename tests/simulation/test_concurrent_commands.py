@@ -42,7 +42,7 @@ def membership(member: Process) -> Change:
 
 
 def similar_changes(leader: Member, second: Member, third: Member) -> list[Change]:
-    """Each change differs from another one in a single URL, or in the member that it demotes."""
+    """Similar changes differ in a single URL, or in the member that they demote."""
     moved = replace(third, client_url="http://moved:2379")
     return [
         Change((leader, second), (third,)),
