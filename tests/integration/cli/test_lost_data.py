@@ -90,6 +90,7 @@ def test_restore_needs_no_override(tmp_path: Path) -> None:
             member.kill()
             member.wipe()
             member.start()
+            wait_for_startup(member)
             wait_until(lambda: "member_data_lost" in members[0].log.read_text())
         assert "--from or --archive" in shell.fails("cluster", "recover", "--yes")[1]
         shell(*bootstrap(*members), "--from", str(tmp_path / "backup"))
