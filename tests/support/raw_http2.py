@@ -76,7 +76,7 @@ class Client:
         self.h2.set_local_window_size(MAX_WINDOW)
         self.responses: dict[int, Response] = {}
         self.goaways: list[tuple[int, int]] = []  # The last stream ID and the error code of each GOAWAY frame.
-        self.pings_acknowledged = 0
+        self.pings_acknowledged = self.pings_received = 0
         self.disconnected = False
 
     async def call(self, path: str, body: bytes = b"", *, end: bool = True, **changes: str) -> Response:
@@ -156,6 +156,8 @@ class Client:
                 self.responses[stream].closed = True
             case ngh2.GoAwayReceived(last_stream, code):
                 self.goaways.append((last_stream, code))
+            case ngh2.PingReceived():
+                self.pings_received += 1
             case ngh2.PingAcknowledged():
                 self.pings_acknowledged += 1
 

@@ -59,7 +59,7 @@ class Limits:
     max_connection_streams: int = 10_000  # Concurrent gRPC calls on one connection. A client queues further calls.
     max_streams: int = 50_000  # Concurrent gRPC calls on all connections. Further calls are rejected.
     head_seconds: float = 10.0  # The time from connecting, or from a request's first byte, to the end of the headers.
-    body_seconds: float = 30.0  # The time from the end of the headers to the end of the body.
+    body_seconds: float = 30.0  # The time in which a body must end, or a large body must make progress.
     stalled_write_seconds: float = 30.0  # A client is disconnected if it reads almost nothing for this long.
     # The time limit of a snapshot download is `snapshot_seconds`, plus the time needed to send the file at this rate.
     snapshot_bytes_per_second: int = 1 << 20

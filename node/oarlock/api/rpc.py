@@ -77,7 +77,7 @@ class Call(Protocol):
 
     @property
     def account(self) -> Account:
-        """The memory account of the call's connection."""
+        """The memory account of the call's upload, or else of its connection."""
 
     @property
     def ended(self) -> bool: ...
@@ -120,9 +120,13 @@ class Method(NamedTuple):
     If the method takes a single request, `start` receives the call and that request. If the client streams its
     requests, `start` runs as soon as the call opens, with empty bytes as the request. In that case, `start` must set
     the call's listener, which receives the requests. `start` never raises.
+
+    `token_name` takes a call's metadata and certificate name, and returns the name of its token before the request has
+    arrived. The name is empty if the token is missing or unknown. It decides only whose memory an upload uses.
     """
 
     path: str
     client_streams: bool
     server_streams: bool
     start: Callable[[Call, bytes], None]
+    token_name: Callable[[Mapping[bytes, bytes], str | None], str] = lambda metadata, certificate_name: ""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
@@ -25,7 +25,7 @@ from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES
 from oarlock.etcd_messages import POOL
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.runtime.clients.client_lifecycle import Kind, Phase
-from oarlock.runtime.errors import no_leader
+from oarlock.runtime.errors import RequestError, no_leader
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.memory import REQUEST_COPIES, out_of_memory
 from oarlock.runtime.sharing.usage import CALL_BYTES
@@ -63,7 +63,7 @@ class EtcdAdapter:
         _, service, name = procedure.path.split("/")
         method = POOL.FindServiceByName(service).methods_by_name[name]
         start = partial(self._start, procedure, method.client_streaming or method.server_streaming)
-        return Method(procedure.path, method.client_streaming, method.server_streaming, start)
+        return Method(procedure.path, method.client_streaming, method.server_streaming, start, self._callers.token_name)
 
     def _start(self, procedure: Procedure, streams: bool, call: Call, message: bytes) -> None:
         rpc = call.listener = Rpc(self, procedure, call, streams=streams)
@@ -206,25 +206,31 @@ class Callers:
         auth = self._node.auth
         if not auth.state.on and not auth.has_client_ca:
             return ANONYMOUS
-        return self._authenticator.find(_credentials(call), call.certificate_name)
+        return self._authenticator.find(_credentials(call.metadata), call.certificate_name)
+
+    def token_name(self, metadata: Mapping[bytes, bytes], certificate_name: str | None) -> str:
+        try:
+            return (self._authenticator.find(_credentials(metadata), certificate_name) or ANONYMOUS).name
+        except RequestError:  # The call reports this error when it starts.
+            return ANONYMOUS.name
 
     async def authenticate(self, call: Call) -> Caller:
         """Returns the caller, or raises the error that etcd returns for missing or unknown credentials."""
         caller, certificate_name = self.find(call), call.certificate_name
-        if caller is None and _credentials(call) is None and certificate_name is None:
+        if caller is None and _credentials(call.metadata) is None and certificate_name is None:
             raise etcd_error(Code.INVALID_ARGUMENT, "user name is empty")
         if caller is None:  # The token may have been issued a moment ago.
             await self._consensus.read_barrier()
             caller = self.find(call)
-        if caller is None and _credentials(call) is None and certificate_name is not None:
+        if caller is None and _credentials(call.metadata) is None and certificate_name is not None:
             raise own_error(Code.UNAUTHENTICATED, f"oarlock: {unknown_certificate(certificate_name)}")
         if caller is None:
             raise etcd_error(Code.UNAUTHENTICATED, "invalid auth token")
         return caller
 
 
-def _credentials(call: Call) -> bytes | None:
-    return call.metadata.get(b"token") or call.metadata.get(b"authorization") or None
+def _credentials(metadata: Mapping[bytes, bytes]) -> bytes | None:
+    return metadata.get(b"token") or metadata.get(b"authorization") or None
 
 
 def _secret_of(credentials: bytes) -> bytes:

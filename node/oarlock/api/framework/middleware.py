@@ -10,8 +10,9 @@ from time import perf_counter
 from typing import NamedTuple
 
 from oarlock.api.counters import OTHER, HttpCounts
-from oarlock.api.http.asgi import App, Message, Receive, Scope, Send, body_too_large, reject_body, respond_problem
+from oarlock.api.http.asgi import App, Message, Receive, Scope, Send, reject_body, respond_problem
 from oarlock.api.http.errors import CHALLENGE, ApiError, BodyRejected, to_problem, too_large
+from oarlock.api.http.request_body import body_too_large
 from oarlock.peers.tokens import ClusterTokens
 
 UNAUTHORIZED = ApiError(

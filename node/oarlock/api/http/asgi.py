@@ -1,4 +1,4 @@
-"""Provides the ASGI helpers that all applications share, for reading a size-limited body and sending a response.
+"""Provides the ASGI helpers that all applications share, for scopes and responses.
 
 The helpers use no framework, and work directly with the dictionaries and tuples that ASGI requires.
 """
@@ -11,11 +11,9 @@ from collections.abc import Awaitable, Callable, MutableMapping
 from functools import partial
 from typing import Any, Protocol, TypeAlias
 
-from oarlock.api.counters import HttpCounts
-from oarlock.api.http.errors import CONTENT_TYPE, ApiError, BodyRejected, Headers, problem_body, too_large
-from oarlock.runtime.sharing.memory import REQUEST_COPIES, out_of_memory
-from oarlock.runtime.sharing.usage import LARGE_BYTES, NO_CONNECTION, RequestUsage
-from oarlock.service.long_operations import Disconnected, WaitForDisconnect
+from oarlock.api.http.errors import CONTENT_TYPE, ApiError, Headers, problem_body
+from oarlock.runtime.sharing.usage import NO_CONNECTION, RequestUsage
+from oarlock.service.long_operations import WaitForDisconnect
 
 Scope: TypeAlias = MutableMapping[str, Any]
 Message: TypeAlias = MutableMapping[str, Any]
@@ -37,6 +35,12 @@ CERTIFICATE = "oarlock.certificate"
 
 NO_BODY_TIMEOUT = "oarlock.own_time"
 """An application sets this ASGI scope key to disable a request's body timeout, and then enforces its own timeout."""
+
+ON_UPLOAD = "oarlock.on_upload"
+"""The ASGI scope key for a function that takes the request's `Upload`. It is absent under other ASGI servers.
+
+The connection then reports the body's arrival to the upload, and holds the client back while the upload waits.
+"""
 
 UNTIL_CLOSED = "oarlock.until_closed"
 """If an application sets this ASGI scope key, a half-close by the client ends the request, as a disconnect does."""
@@ -107,59 +111,6 @@ def disconnect_of(receive: Receive) -> WaitForDisconnect:
 def usage_of(scope: Scope) -> RequestUsage:
     account = scope.get(ACCOUNT, NO_CONNECTION)
     return RequestUsage(account, account.flow)
-
-
-class BodyBudget:
-    """Counts the body of one request toward the memory budget, until `usage` is released."""
-
-    def __init__(self, usage: RequestUsage, counts: HttpCounts) -> None:
-        self.usage, self._counts = usage, counts
-
-    def reserve(self, size: int) -> None:
-        """Counts `size` more bytes as being received. If that would exceed the budget, raises a 429 instead."""
-        if not self.usage.reserve(REQUEST_COPIES * size):
-            raise BodyRejected("overloaded", out_of_memory().message, retryable=True, wait=True)
-        self._counts.reading_bytes += size
-
-    def received(self, size: int) -> None:
-        self._counts.reading_bytes -= size
-
-
-async def read_body(receive: Receive, limit: int, bodies: BodyBudget) -> bytes:
-    """Reads and returns the complete body.
-
-    Raises a 413 as soon as more than `limit` bytes have arrived, regardless of the declared length. Raises a 429 if the
-    body exceeds the memory budget.
-    """
-    message = await receive()
-    if message["type"] == "http.disconnect":
-        raise Disconnected
-    body: bytes = message.get("body", b"")
-    if not message.get("more_body", False) and len(body) <= LARGE_BYTES:
-        if len(body) > limit:
-            raise body_too_large(limit)
-        return body
-    chunks: list[bytes] = []
-    size = 0
-    try:
-        while True:
-            bodies.reserve(len(body))
-            size += len(body)
-            chunks.append(body)
-            if size > limit:
-                raise body_too_large(limit)
-            if not message.get("more_body", False):
-                return b"".join(chunks)
-            message = await receive()
-            if message["type"] == "http.disconnect":
-                raise Disconnected
-            body = message.get("body", b"")
-    finally:
-        bodies.received(size)
-
-
-def body_too_large(limit: int) -> BodyRejected:
-    return too_large(f"the request body exceeds the limit of {limit} bytes")
 
 
 async def respond(send: Send, status: int, headers: Headers, body: bytes, *, head: bool = False) -> None:

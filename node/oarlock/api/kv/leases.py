@@ -83,7 +83,7 @@ class LeaseRoutes:
 
     async def keep_alive(self, request: Request) -> Response:
         operation, encode = self.prepare_keepalive(request.name, request.headers)
-        await self._app.skip_body(request.receive, request.headers.context.usage)
+        await self._app.skip_body(request.scope, request.receive, request.headers)
         return encode(await self._app.consensus.run(request.headers.context, operation))
 
     def prepare_keepalive(self, name: bytes, headers: RequestHeaders) -> PreparedCall:

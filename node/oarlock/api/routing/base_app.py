@@ -20,13 +20,10 @@ from oarlock.api.http.asgi import (
     SMALL_BODY_BYTES,
     STREAM_KEY,
     WRITER_KEY,
-    BodyBudget,
     Receive,
     Scope,
     Send,
     WriteResponse,
-    body_too_large,
-    read_body,
     reject_body,
     respond,
     respond_problem,
@@ -36,8 +33,9 @@ from oarlock.api.http.errors import CHALLENGE, ApiError, BodyRejected, Headers, 
 from oarlock.api.http.fast_path import FastRequest, PreparedCall
 from oarlock.api.http.header_bytes import HeaderBytes, decode_headers
 from oarlock.api.http.recording import RequestRecorder
+from oarlock.api.http.request_body import body_too_large, read_body
 from oarlock.api.http.request_headers import ID_LINE, NO_HEADERS, RequestHeaders, bearer_token, parse_headers
-from oarlock.api.http.request_values import NO_PARAMETERS, content_length, parse_query
+from oarlock.api.http.request_values import NO_PARAMETERS, parse_query
 from oarlock.api.limits import Limits
 from oarlock.api.routing.dispatch import Endpoint, Request
 from oarlock.api.routing.route import QueryCheck
@@ -132,7 +130,7 @@ class RawApp:
             if route.streams:
                 scope[STREAM_KEY] = getattr(write, "stream", None)
             if scope["method"] == "DELETE":
-                await self.skip_body(receive, usage)
+                await self.skip_body(scope, receive, headers)
             query = NO_PARAMETERS
             if scope["query_string"] and route.query_check is QueryCheck.BEFORE_HANDLER:
                 query = parse_query(scope["query_string"], route.query_names)
@@ -206,13 +204,12 @@ class RawApp:
     async def read_body(self, request: Request, max_bytes: int | None = None) -> bytes:
         """Reads the body. If the declared size exceeds the limit, raises a 413 without reading anything."""
         limit, headers = max_bytes or self.limits.max_body_bytes, request.headers
-        declared_length = headers.get(b"content-length")
-        if declared_length is not None and content_length(declared_length) > limit:
-            raise body_too_large(limit)
         usage, started_at = headers.context.usage, perf_counter()
-        body = await read_body(request.receive, limit, BodyBudget(usage, self._counts))
-        usage.request_bytes, usage.client_seconds = len(body), perf_counter() - started_at
+        body = await read_body(request.scope, request.receive, limit, usage, self._counts, headers.context.caller.name)
+        usage.request_bytes, usage.client_seconds = len(body), perf_counter() - started_at - usage.memory_seconds
         if len(body) > SMALL_BODY_BYTES:
+            if usage.upload is not None:  # An admitted burst must not time out behind its own writes.
+                usage.restart_timeout = self.deadlines.restart
             if len(body) > DEFAULT_REQUEST_BYTES:
                 check_large_request(self.node)
             await share_loop(self.node.scheduler, usage)
@@ -226,13 +223,14 @@ class RawApp:
             raise bad_request(detail, "malformed_request")
         return body
 
-    async def skip_body(self, receive: Receive, usage: RequestUsage) -> None:
+    async def skip_body(self, scope: Scope, receive: Receive, headers: RequestHeaders) -> None:
         """Waits for the end of a body that the handler does not use.
 
         If the rest of the body is malformed or never arrives, BoundedProtocol sends an error with the outcome
         `not_applied`. For that outcome to be true, a handler must not change anything until the request is complete.
         """
-        await read_body(receive, self.limits.max_body_bytes, BodyBudget(usage, self._counts))
+        context = headers.context
+        await read_body(scope, receive, self.limits.max_body_bytes, context.usage, self._counts, context.caller.name)
 
     # -- the fast path (http/fast_path.py) --------------------------------------------------------------------------
 

@@ -1,7 +1,7 @@
 """Shares a member's event loop, memory and log among its callers, and records who uses them.
 
 `Scheduler` runs long work in steps, within one time budget for each event loop iteration. `MemoryBudget` charges
-requests and responses to the `Account` of their connection. An `Upload` lets a large request wait at its client.
+requests and responses to the `Account` of their connection. An `Upload` admits a large request, or lets it wait.
 `WriteAdmission` limits the estimated apply time of unfinished writes. A `RequestUsage` accompanies each request, and
 `LoadTable` adds up the usage by caller.
 

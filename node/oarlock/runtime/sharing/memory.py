@@ -12,7 +12,7 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Hashable
 from itertools import count
 from typing import Final, Protocol
@@ -68,9 +68,10 @@ class Claim(Protocol):
 class MemoryBudget:
     def __init__(self, limit_bytes: int) -> None:
         self.limit_bytes = limit_bytes
-        self.used_bytes = self.forced_grants = self.upload_bytes = 0
+        self.used_bytes = self.forced_grants = self.upload_bytes = self.waiting_upload_bytes = 0
+        self.upload_accounts: WeakValueDictionary[tuple[int, str], Account] = WeakValueDictionary()
         self.callers: WeakValueDictionary[str, CallerMemory] = WeakValueDictionary()
-        self.waiting: dict[Hashable, deque[Claim]] = {}  # A connection has one line for each kind of claim.
+        self.waiting: dict[Hashable, OrderedDict[Claim, None]] = {}  # An account has one line for each kind of claim.
         self._numbers = count()
 
     def account(self, name: str) -> Account:
@@ -84,7 +85,11 @@ class MemoryBudget:
     def enqueue(self, line: Hashable, claim: Claim) -> None:
         if not self.waiting:
             asyncio.get_running_loop().call_later(POLL_SECONDS, self._serve_waiting)
-        self.waiting.setdefault(line, deque()).append(claim)
+        self.waiting.setdefault(line, OrderedDict())[claim] = None
+
+    def withdraw(self, line: Hashable, claim: Claim) -> None:
+        if line in self.waiting:
+            self.waiting[line].pop(claim, None)
 
     def _serve_waiting(self) -> None:
         """Offers memory to each waiting connection in turn. A connection that received some moves to the end."""
@@ -92,8 +97,10 @@ class MemoryBudget:
         while lines:
             line = lines.popleft()
             claims = self.waiting[line]
-            if claims[0].ready.done() or claims[0].take():
-                claims.popleft()
+            if not claims:
+                del self.waiting[line]
+            elif (claim := next(iter(claims))).ready.done() or claim.take():
+                del claims[claim]
                 del self.waiting[line]
                 if claims:
                     self.waiting[line] = claims
@@ -105,7 +112,10 @@ class MemoryBudget:
 class Account:
     """The memory and the flow of one connection. Both belong to the caller of its latest request."""
 
-    __slots__ = ("_number", "budget", "caller", "connection_name", "flow", "token_name", "upload_bytes", "used_bytes")
+    __slots__ = (
+        *("__weakref__", "_number", "budget", "caller", "connection_name"),
+        *("flow", "token_name", "upload_bytes", "used_bytes"),
+    )
 
     flow: Flow
 
@@ -122,6 +132,16 @@ class Account:
         self.caller = self.budget.callers.setdefault(name, CallerMemory(name))
         self.caller.used_bytes += self.used_bytes
         self.flow = (REQUESTS, name, self._number)
+
+    def for_uploads(self, token_name: str) -> Account:
+        """Returns the account for a token's uploads on this connection, which other tokens' requests do not move."""
+        accounts, key = self.budget.upload_accounts, (self._number, token_name)
+        if (uploads := accounts.get(key)) is None:
+            uploads = accounts[key] = Account(self.budget, self.connection_name, self._number)
+        for account in (self, uploads):
+            if account.token_name != token_name:
+                account.identify(token_name)
+        return uploads
 
     @property
     def anonymous_flow(self) -> Flow:

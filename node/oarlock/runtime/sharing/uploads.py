@@ -1,13 +1,14 @@
-"""Decides when a member receives a large request (safety rule 53, fair sharing).
+"""Admits large requests, whichever protocol carries them (safety rule 53, fair sharing).
 
-A request announces its size before its content. Until it is its turn, the protocol withholds flow control credit, so
-most of the request stays with the client.
+An upload announces its size, and is admitted when the member has reserved the memory for all of it. Until then, its
+transport tries to leave the content with the client. Whatever arrives anyway counts toward the budget.
 
 Invariants:
-* A request gets the memory for its whole content at once, so partly received requests never wait for each other.
-* The large requests in progress use only a part of the budget. The rest remains for the work that they cause.
-* A request waits only while another large request is in progress. Otherwise, it gets its memory or is rejected.
-* Uploads and grants wait in different lines, because a request that has its turn may still need a grant.
+* While memory is plentiful, every upload is admitted at once.
+* An admitted upload needs no more memory to arrive, so partly received requests never wait for each other.
+* An upload belongs to the caller of its own request, even if a proxy sends several callers' requests on one connection.
+* An upload waits only while another one is in progress. Otherwise, it is admitted or rejected.
+* Uploads and grants wait in different lines, because an admitted request may still need a grant.
 """
 
 from __future__ import annotations
@@ -15,69 +16,93 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from oarlock.runtime.sharing.memory import LIGHT_BYTES, NEEDED, REQUEST_COPIES, SCARCE, Account
+from oarlock.runtime.sharing.memory import FIRST, LIGHT_BYTES, NEEDED, REQUEST_COPIES, SCARCE, Account
 
-# The requests of the member, those of the caller and those of the connection may add up to this part of the budget.
-# One connection thus gets a third of that part, and one caller half of it.
-BUDGET_DIVISOR: Final = 16
-TURN_SECONDS: Final = 5.0  # A slow sender or a long call, such as a campaign, keeps others waiting for this long.
+TURN_SECONDS: Final = 5.0  # After this time, a slow sender or a long call delays only the uploads of its own caller.
+PROGRESS_BYTES: Final = 16 << 10  # The time limit for a request starts again whenever this much of it has arrived.
 
 
 class Upload:
-    """The turn and the memory of one request. Call `release_memory` and `end_turn`, even if it is still waiting."""
+    """The admission of one request. Always call `close`, even if the upload is still waiting.
+
+    `ready` completes when the wait ends. If `is_admitted` is still False then, the request must be rejected.
+    """
 
     __slots__ = (
-        "_account",
-        "_caller",
-        "_reserved_bytes",
-        "_size_bytes",
-        "_timer",
-        "_turn_bytes",
-        "is_granted",
-        "ready",
+        *("_caller", "_needed_bytes", "_reserved_bytes", "_share_bytes", "_turn"),
+        *("account", "is_admitted", "ready", "received_bytes"),
     )
 
-    def __init__(self, account: Account, size_bytes: int) -> None:
-        self._account, self._size_bytes = account, size_bytes
-        self._caller = account.caller
-        self._timer: asyncio.TimerHandle | None = None  # It is set during the request's turn.
-        self._reserved_bytes = self._turn_bytes = 0
-        self.is_granted = False  # If this is still False when `ready` completes, the request must be refused.
+    def __init__(self, connection: Account, token_name: str, size_bytes: int) -> None:
+        account = self.account = connection.for_uploads(token_name)
+        self._caller, self._needed_bytes = account.caller, REQUEST_COPIES * size_bytes
+        self._turn: asyncio.TimerHandle | None = None
+        self._reserved_bytes = self._share_bytes = self.received_bytes = 0
+        self.is_admitted = False
         self.ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        line = (Upload, account)
-        if line in account.budget.waiting or not self.take():
-            account.budget.enqueue(line, self)
+        if (Upload, account) in account.budget.waiting or not self.take():
+            account.budget.enqueue((Upload, account), self)
 
     def take(self) -> bool:
-        account, budget, caller = self._account, self._account.budget, self._account.caller
-        shared_bytes, needed_bytes = budget.limit_bytes // BUDGET_DIVISOR, REQUEST_COPIES * self._size_bytes
-        is_light = caller.upload_bytes + self._size_bytes <= LIGHT_BYTES
-        if budget.upload_bytes + caller.upload_bytes + account.upload_bytes > shared_bytes and not is_light:
+        account, budget, caller = self.account, self.account.budget, self._caller
+        missing_bytes = self._needed_bytes - self._reserved_bytes
+        # All callers together get half of the budget, one caller a quarter, and one connection a sixth.
+        has_share = budget.upload_bytes + caller.upload_bytes + account.upload_bytes <= budget.limit_bytes // 2
+        is_light = caller.upload_bytes + self._needed_bytes <= REQUEST_COPIES * LIGHT_BYTES
+        if not (has_share or is_light or budget.has_plenty(missing_bytes)):
             return False
-        if account.reserve(needed_bytes, SCARCE if budget.upload_bytes else NEEDED):
-            self.is_granted, self._reserved_bytes, self._caller = True, needed_bytes, caller
-            self._timer = self.ready.get_loop().call_later(TURN_SECONDS, self.end_turn)
-            self._count_turn(min(self._size_bytes, shared_bytes // 4))  # One request must not block the others.
-        elif budget.upload_bytes:
+        can_wait = budget.upload_bytes or caller.upload_bytes
+        if account.reserve(missing_bytes, SCARCE if can_wait else NEEDED):
+            budget.waiting_upload_bytes -= self._reserved_bytes
+            self.is_admitted, self._reserved_bytes = True, self._needed_bytes
+            self._share_bytes = min(self._needed_bytes, budget.limit_bytes // 8)  # One upload must not block others.
+            for owner in (budget, caller, account):
+                owner.upload_bytes += self._share_bytes
+            self._turn = self.ready.get_loop().call_later(TURN_SECONDS, self._end_turn)
+        elif can_wait:
             return False
         self.ready.set_result(None)
         return True
 
+    def is_progress(self, size_bytes: int) -> bool:
+        """Returns True if this much further content restarts the request's time limit."""
+        return self.received_bytes % PROGRESS_BYTES + size_bytes >= PROGRESS_BYTES
+
+    def receive(self, size_bytes: int) -> bool:
+        """Counts content that has arrived. Returns False, and closes the upload, if the request must be rejected."""
+        self.received_bytes += size_bytes
+        if self.ready.done():
+            return self.is_admitted
+        budget = self.account.budget
+        is_crowded = 4 * budget.waiting_upload_bytes > budget.limit_bytes  # Memory must remain for admissions.
+        if not self.account.reserve(size_bytes, FIRST if is_crowded else NEEDED):
+            self.close()
+            return False
+        self._reserved_bytes += size_bytes
+        budget.waiting_upload_bytes += size_bytes
+        return True
+
     def release_memory(self) -> None:
-        """Call this method when the request has been passed on, or has been discarded."""
-        self.ready.cancel()
-        self._account.add(-self._reserved_bytes)
+        """Call this method when the request is complete. Its handler counts the memory from then on."""
+        self.account.add(-self._reserved_bytes)
         self._reserved_bytes = 0
 
-    def end_turn(self) -> None:
-        """Lets further requests in. Call this method when the request has ended."""
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-            self._count_turn(-self._turn_bytes)
+    def close(self) -> None:
+        """Lets further uploads in. Call this method when the request has ended."""
+        account = self.account
+        if not self.is_admitted:
+            account.budget.waiting_upload_bytes -= self._reserved_bytes
+            account.budget.withdraw((Upload, account), self)
+        if not self.ready.done():
+            self.ready.set_result(None)
+        self.release_memory()
+        self._end_turn()
+        for owner in (self._caller, account):
+            owner.upload_bytes -= self._share_bytes
+        self._share_bytes = 0
 
-    def _count_turn(self, size_bytes: int) -> None:
-        self._turn_bytes += size_bytes
-        self._caller.upload_bytes += size_bytes
-        self._account.upload_bytes += size_bytes
-        self._account.budget.upload_bytes += size_bytes
+    def _end_turn(self) -> None:
+        if self._turn is not None:
+            self._turn.cancel()
+            self._turn = None
+            self.account.budget.upload_bytes -= self._share_bytes

@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from oarlock.runtime.sharing.fair_queue import Flow
 from oarlock.runtime.sharing.memory import Account, out_of_memory, unlimited_account
+from oarlock.runtime.sharing.uploads import Upload
 
 CALL_BYTES: Final = 4096  # the memory of a call without its request, or with a small response
 LARGE_BYTES: Final = 16 << 10
@@ -21,6 +22,7 @@ class RequestUsage(Struct, gc=False):
     request_bytes: int = 0
     response_bytes: int = 0
     reserved_bytes: int = 0  # The protocol releases this memory when the request ends.
+    upload: Upload | None = None  # the admission of a large HTTP body, which `release` closes
     has_grant: bool = False  # True while the request holds or awaits a `memory.Grant`
     key: bytes = b""  # the first key or prefix that the request names
     keys: int = 0  # the keys that the request has read or named
@@ -62,3 +64,5 @@ class RequestUsage(Struct, gc=False):
     def release(self) -> None:
         self.account.add(-self.reserved_bytes)
         self.reserved_bytes = 0
+        if self.upload is not None:
+            self.upload.close()

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from contextlib import ExitStack
 from time import perf_counter
 from typing import Final
 
@@ -29,13 +28,10 @@ from oarlock.api.http.asgi import (
     SMALL_BODY_BYTES,
     UNTIL_CLOSED,
     WRITER_KEY,
-    BodyBudget,
     DirectWriter,
     Receive,
     Scope,
     Send,
-    body_too_large,
-    read_body,
     respond,
     respond_and_close,
     until_disconnected,
@@ -43,17 +39,16 @@ from oarlock.api.http.asgi import (
 )
 from oarlock.api.http.errors import BodyRejected
 from oarlock.api.http.json_body import max_txn_parts, reserve_parts
+from oarlock.api.http.request_body import body_too_large, no_memory_for_body, read_body
 from oarlock.api.limits import Limits
 from oarlock.api.rpc import Code, Method, RpcError
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.sharing.memory import out_of_memory
+from oarlock.runtime.sharing.memory import REQUEST_COPIES, Account
 from oarlock.runtime.sharing.scheduler import Scheduler
-from oarlock.runtime.sharing.uploads import Upload
-from oarlock.runtime.sharing.usage import LARGE_BYTES, RequestUsage
+from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.long_operations import Disconnected, run_steps, share_loop
 
 JSON_OVERHEAD_BYTES: Final = 64 << 10
-READ_AHEAD_BYTES: Final = 320 << 10  # the most that an HTTP/1.1 connection reads of a body before it pauses
 _METADATA_PREFIX: Final = b"grpc-metadata-"
 
 
@@ -71,8 +66,11 @@ class Gateway:
         writer = scope.pop(WRITER_KEY, None)  # The writer refers to the scope, so it would create a reference cycle.
         route = ROUTES.get(scope["raw_path"])
         label = route.label if route is not None and scope["method"] == "POST" else OTHER
-        with ExitStack() as at_end:
-            status = await self._serve(scope, route, receive, send, writer, at_end)
+        usage = usage_of(scope)
+        try:
+            status = await self._serve(scope, route, receive, send, writer, usage)
+        finally:
+            usage.release()
         self._counts.add(label, status, perf_counter() - started)
 
     async def reject(self, send: Send, error: RpcError) -> None:
@@ -87,10 +85,11 @@ class Gateway:
         receive: Receive,
         send: Send,
         writer: DirectWriter | None,
-        at_end: ExitStack,
+        usage: RequestUsage,
     ) -> int:
         """Serves a request, and returns its HTTP status."""
         headers: dict[bytes, bytes] = dict(reversed(scope["headers"]))  # The first of several values is used.
+        metadata, certificate_name = _metadata(headers), scope.get(CERTIFICATE_NAME)
         try:
             _check_client(headers)
             if route is None or route.method_path not in self._methods:
@@ -106,7 +105,9 @@ class Gateway:
                 scope[NO_BODY_TIMEOUT] = True
                 request = b""
             else:
-                request = await self._request(route, headers, receive, usage_of(scope), at_end)
+                request = await self._request(
+                    route, scope, receive, usage, method.token_name(metadata, certificate_name)
+                )
         except Disconnected:
             return CLIENT_CLOSED
         except BodyRejected as rejection:
@@ -117,7 +118,7 @@ class Gateway:
         except RpcError as error:
             await respond(send, http_status(error), error_headers(error), error_body(error))
             return http_status(error)
-        call = GatewayCall(_metadata(headers), scope.get(CERTIFICATE_NAME), usage_of(scope), self._scheduler)
+        call = GatewayCall(metadata, certificate_name, usage, self._scheduler)
         reader: asyncio.Task[None] | None = None
 
         def start_reader() -> None:
@@ -136,23 +137,15 @@ class Gateway:
             return await responder.unary()
         finally:
             call.cancel()
-            call.usage.release()
             scope.pop(NO_BODY_TIMEOUT, None)  # If the body is still open, the usual timeout closes the connection.
             if reader is not None:
                 reader.cancel()
 
     async def _request(
-        self, route: Route, headers: Mapping[bytes, bytes], receive: Receive, usage: RequestUsage, at_end: ExitStack
+        self, route: Route, scope: Scope, receive: Receive, usage: RequestUsage, token_name: str
     ) -> bytes:
-        size_bytes = int(headers.get(b"content-length", 0))
-        if size_bytes > self._max_body_bytes:
-            raise body_too_large(self._max_body_bytes)
         try:
-            if size_bytes > LARGE_BYTES:
-                upload = Upload(usage.account, size_bytes)
-                at_end.callback(upload.end_turn)
-                await _wait_for_turn(upload, size_bytes, usage)
-            body = await read_body(receive, self._max_body_bytes, BodyBudget(usage, self._counts))
+            body = await read_body(scope, receive, self._max_body_bytes, usage, self._counts, token_name)
             if len(body) <= SMALL_BODY_BYTES:
                 return parse_request(body, route.request_type)
             await share_loop(self._scheduler, usage)
@@ -162,14 +155,15 @@ class Gateway:
         except RequestError as error:
             raise to_status(error) from None
         finally:
-            usage.release()  # The call reserves its own memory when it starts.
+            usage.hold(-usage.reserved_bytes)  # The call reserves its own memory when it starts.
 
     async def _read(self, call: GatewayCall, method: Method, route: Route, receive: Receive) -> None:
         """Passes any streamed requests to the call, and ends the call as soon as the client disconnects."""
         try:
             if method.client_streams:
-                bodies = BodyBudget(RequestUsage(call.account), self._counts)
-                stream = RequestStream(route.request_type, bodies, self._max_body_bytes, self._limits.body_seconds)
+                stream = RequestStream(
+                    route.request_type, call.account, self._counts, self._max_body_bytes, self._limits.body_seconds
+                )
                 await stream.deliver(receive, call)
         except Disconnected:
             call.disconnect()
@@ -178,18 +172,6 @@ class Gateway:
             call.cancel(_status_of(error) if isinstance(error, BodyRejected) else to_status(error))
         await until_disconnected(receive)
         call.disconnect()
-
-
-async def _wait_for_turn(upload: Upload, size_bytes: int, usage: RequestUsage) -> None:
-    """Leaves most of a large body with the client. Afterward, `read_body` reserves the memory, or refuses the body."""
-    try:
-        if not upload.ready.done():
-            if not usage.reserve(min(size_bytes, READ_AHEAD_BYTES)):
-                raise BodyRejected("overloaded", out_of_memory().message, retryable=True, wait=True)
-            await upload.ready
-    finally:
-        usage.release()
-        upload.release_memory()
 
 
 def _check_client(headers: Mapping[bytes, bytes]) -> None:
@@ -225,8 +207,11 @@ class RequestStream:
     duration of a body therefore apply to each request separately, not to the body as a whole.
     """
 
-    def __init__(self, request_type: type[Message], bodies: BodyBudget, max_bytes: int, seconds: float) -> None:
-        self._type, self._bodies, self._max_bytes, self._seconds = request_type, bodies, max_bytes, seconds
+    def __init__(
+        self, request_type: type[Message], account: Account, counts: HttpCounts, max_bytes: int, seconds: float
+    ) -> None:
+        self._type, self._max_bytes, self._seconds = request_type, max_bytes, seconds
+        self._usage, self._counts = RequestUsage(account), counts
         self._splitter = DocumentSplitter()
         self._reserved = 0
 
@@ -278,11 +263,12 @@ class RequestStream:
 
     def _reserve(self, size: int) -> None:
         """Counts the incomplete request toward the memory budget."""
-        self._bodies.received(self._reserved)
-        self._bodies.usage.release()
+        self._counts.reading_bytes -= self._reserved
+        self._usage.release()
         self._reserved = 0
         if size > self._max_bytes:
             raise body_too_large(self._max_bytes)
-        if size:
-            self._bodies.reserve(size)
-            self._reserved = size
+        if size and not self._usage.reserve(REQUEST_COPIES * size):
+            raise no_memory_for_body()
+        self._counts.reading_bytes += size
+        self._reserved = size

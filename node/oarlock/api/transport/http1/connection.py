@@ -28,6 +28,7 @@ from oarlock.api.http.asgi import (
     CERTIFICATE,
     CERTIFICATE_NAME,
     NO_BODY_TIMEOUT,
+    ON_UPLOAD,
     UNTIL_CLOSED,
     WRITER_KEY,
     App,
@@ -44,6 +45,7 @@ from oarlock.api.transport.http1.response_writer import ResponseBatch, ResponseW
 from oarlock.api.transport.output import ConnectionOutput
 from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.runtime.sharing.scheduler import Scheduler
+from oarlock.runtime.sharing.uploads import Upload
 from oarlock.runtime.sharing.usage import LARGE_BYTES, NO_CONNECTION
 from oarlock.tls import certificate_name
 
@@ -83,6 +85,7 @@ class BoundedProtocol(HttpToolsProtocol):
     __slots__ = (
         *("account", "active", "body_since", "cache_misses", "certificate_name", "deferred", "ended", "fast_app"),
         *("fast_writer", "head_bytes", "head_since", "incomplete_request", "on_drained", "output", "shutting_down"),
+        "upload",
     )
 
     output: ConnectionOutput  # uvicorn also uses it, as `transport`.
@@ -115,6 +118,7 @@ class BoundedProtocol(HttpToolsProtocol):
         self.cache_misses = 0  # The number of consecutive header cache misses.
         self.certificate_name: str | None = None
         self.account = NO_CONNECTION
+        self.upload: Upload | None = None  # The admission of the body that is arriving.
         self.deferred = b""  # Input that waits for a step of the scheduler.
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn's own
@@ -317,9 +321,17 @@ class BoundedProtocol(HttpToolsProtocol):
         if self.scheme == "https":
             cycle.scope[CERTIFICATE] = self.output.transport.get_extra_info("peercert")  # type: ignore[literal-required]
         cycle.scope[WRITER_KEY] = ResponseWriter(cycle)  # type: ignore[literal-required]  # ASGI lets servers add keys
+        cycle.scope[ON_UPLOAD] = self._on_upload  # type: ignore[literal-required]
         if cycle.scope["http_version"] == "1.0":
             app = unchunked(app, cycle)
         super()._start_asgi_task(cycle, app)
+
+    def _on_upload(self, upload: Upload) -> None:
+        """Stops reading while the active request waits. uvicorn resumes when the application reads the body."""
+        if self.active is not None and upload.receive(len(self.active.body)) and self.active.more_body:
+            self.upload = upload
+            if not upload.ready.done():
+                self.flow.pause_reading()
 
     def _takes_fast_path(self, cycle: RequestResponseCycle) -> bool:
         if self.fast_app is None or cycle.waiting_for_100_continue or (cycle.more_body and cycle is not self.cycle):
@@ -335,11 +347,15 @@ class BoundedProtocol(HttpToolsProtocol):
     def on_body(self, body: bytes) -> None:
         if not self.ended:
             super().on_body(body)
+            if self.upload is not None:
+                if self.upload.is_progress(len(body)):
+                    self.body_since = self.loop.time()
+                self.upload.receive(len(body))  # The application responds if this rejects the upload.
 
     def on_message_complete(self) -> None:
         if self.parser.should_upgrade():
             return
-        self.body_since = None
+        self.body_since = self.upload = None
         if self.ended:
             return
         super().on_message_complete()
@@ -396,9 +412,9 @@ class BoundedProtocol(HttpToolsProtocol):
         elif self.head_since is not None and now - self.head_since > limits.head_seconds:
             detail = f"the request headers were not complete after {limits.head_seconds:g} s"
             self.end("slow_head", ApiError("request_timeout", detail, retryable=True))
+        elif self.body_since is not None and self.flow.read_paused:  # The member causes this delay, not the client.
+            self.body_since = now
         elif self.body_since is not None and now - self.body_since > limits.body_seconds:
-            if self.flow.read_paused:  # The member has paused reading, so the client is not the cause of the delay.
-                return
             if self.cycle is not None and NO_BODY_TIMEOUT in self.cycle.scope:
                 return
             detail = f"the request body was not complete after {limits.body_seconds:g} s"

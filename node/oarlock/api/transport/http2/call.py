@@ -4,7 +4,7 @@
   limits of the calls that have pending work.
 * A method that takes a single request does not start until the request has arrived and the client has closed its side
   of the stream.
-* A large single request gets flow control credit only when it is its turn (`runtime/sharing/uploads.py`).
+* A large single request is an upload, and starts only after its admission (`runtime/sharing/uploads.py`).
 * Once a method has started, the request may have taken effect. Any later error from the transport therefore has the
   outcome `unknown`.
 """
@@ -23,6 +23,7 @@ from oarlock.api.transport.http2.encoding import (
     PREFIX_BYTES,
     RESPONSE_HEADERS,
     Rejected,
+    content_bytes,
     decompress,
     malformed,
     overloaded,
@@ -32,8 +33,9 @@ from oarlock.api.transport.http2.encoding import (
 )
 from oarlock.api.transport.http2.port import SMALL_BYTES, GrpcPort
 from oarlock.api.transport.http2.session import Session
+from oarlock.api.transport.http2.upload_credit import InputWait, UploadCredit
 from oarlock.base.event_logging import log
-from oarlock.runtime.sharing.memory import EVICTION_SECONDS, FIRST, NEEDED, REQUEST_COPIES, Account
+from oarlock.runtime.sharing.memory import EVICTION_SECONDS, REQUEST_COPIES, Account
 from oarlock.runtime.sharing.uploads import Upload
 from oarlock.runtime.sharing.usage import LARGE_BYTES
 
@@ -48,51 +50,42 @@ _STOPPED = "etcdserver: server stopped"
 class RequestBuffer:
     """Holds the request bytes that a call has received but not yet passed to its procedure, and splits them.
 
-    These bytes count toward the member's memory budget, so the call must release them with `clear`.
+    These bytes count toward the member's memory budget, so the call must release them with `clear`. The buffer
+    reserves that memory itself, unless the request is an upload.
     """
 
-    __slots__ = ("_account", "_counted", "_data", "_encoding", "_is_single", "_port", "_reserved", "upload")
+    __slots__ = ("_account", "_counted", "_encoding", "_port", "_reserved", "data", "upload")
 
-    def __init__(self, port: GrpcPort, account: Account, encoding: bytes | None, *, is_single: bool) -> None:
-        self._port, self._account, self._encoding, self._is_single = port, account, encoding, is_single
-        self._data = bytearray()
+    def __init__(self, port: GrpcPort, account: Account, encoding: bytes | None) -> None:
+        self._port, self._account, self._encoding = port, account, encoding
+        self.data = bytearray()
         self._counted = self._reserved = 0
-        self.upload: Upload | None = None  # It is set when the prefix of a single request announces a large size.
+        self.upload: Upload | None = None
 
     def __len__(self) -> int:
-        return len(self._data)
-
-    def append(self, data: bytes) -> bool:
-        """Appends `data` to the buffer. Returns False if that exceeds the member's memory budget."""
-        had_prefix = len(self._data) >= PREFIX_BYTES
-        self._data += data
-        if self._is_single and not had_prefix and len(self._data) >= PREFIX_BYTES:
-            _, size = PREFIX.unpack_from(self._data)
-            if LARGE_BYTES < size <= self._port.max_message_bytes:
-                self.upload = Upload(self._account, size)
-        return self._update_reservation()
+        return len(self.data)
 
     def first_message_bytes(self) -> int | None:
         """Returns the size of the first message with its prefix, or None if it is incomplete. Raises Rejected."""
-        if len(self._data) < PREFIX_BYTES:
+        if len(self.data) < PREFIX_BYTES:
             return None
-        compressed, size = PREFIX.unpack_from(self._data)
+        compressed, size = PREFIX.unpack_from(self.data)
         if compressed > 1:
             raise malformed(f"the compression flag of a message is {compressed}, but must be 0 or 1")
         if size > self._port.max_message_bytes:
             raise too_large(size, self._port.max_message_bytes)
-        return PREFIX_BYTES + size if len(self._data) >= PREFIX_BYTES + size else None
+        return PREFIX_BYTES + size if len(self.data) >= PREFIX_BYTES + size else None
 
     def must_wait(self) -> bool:
         """Returns True if the first message is compressed, and must wait for a step of the scheduler."""
-        return bool(self._data[0]) and self._port.scheduler.must_wait()
+        return bool(self.data[0]) and self._port.scheduler.must_wait()
 
     def pop(self, size: int) -> bytes:
         """Removes and returns the first message. `size` is the result of `first_message_bytes`. Raises Rejected."""
-        port, compressed = self._port, self._data[0]
-        message = bytes(memoryview(self._data)[PREFIX_BYTES:size])
-        del self._data[:size]
-        self._update_reservation()
+        port, compressed = self._port, self.data[0]
+        message = bytes(memoryview(self.data)[PREFIX_BYTES:size])
+        del self.data[:size]
+        self.update_reservation()
         if self.upload is not None:
             self.upload.release_memory()  # The procedure counts the request from here on.
         if compressed:
@@ -101,22 +94,18 @@ class RequestBuffer:
         return message
 
     def clear(self) -> None:
-        self._data.clear()
-        self._update_reservation()
+        self.data.clear()
+        self.update_reservation()
         if self.upload is not None:
-            self.upload.release_memory()
-            self.upload.end_turn()
+            self.upload.close()
 
-    def _update_reservation(self) -> bool:
-        counted = len(self._data) if len(self._data) > SMALL_BYTES else 0
-        if self.upload is None:
-            needed, multiple = REQUEST_COPIES * counted, NEEDED
-        else:  # Very many waiting requests must leave memory for those whose turn comes.
-            is_crowded = 3 * self._port.http_counts.reading_bytes > self._account.budget.limit_bytes
-            needed, multiple = 0 if self.upload.is_granted else counted, FIRST if is_crowded else NEEDED
+    def update_reservation(self) -> bool:
+        """Returns False if the data exceeds the member's memory budget."""
+        counted = len(self.data) if len(self.data) > SMALL_BYTES else 0
+        needed = REQUEST_COPIES * counted if self.upload is None else 0
         if needed <= self._reserved:
             self._account.add(needed - self._reserved)
-        elif not self._account.reserve(needed - self._reserved, multiple):
+        elif not self._account.reserve(needed - self._reserved):
             return False
         self._port.http_counts.reading_bytes += counted - self._counted
         self._counted, self._reserved = counted, needed
@@ -128,6 +117,7 @@ class CallOwner(Protocol):
 
     port: GrpcPort
     session: Session
+    credit: UploadCredit
     account: Account
     is_reading: bool  # True if the client has accepted output since the last sweep.
     certificate_name: str | None
@@ -145,7 +135,7 @@ class GrpcCall:
     """
 
     __slots__ = (
-        *("_buffer", "_deadline", "_input_ended", "_input_since", "_method", "_owner", "_part_bytes", "_paused"),
+        *("_buffer", "_deadline", "_input_ended", "_input_wait", "_method", "_owner", "_part_bytes", "_paused"),
         *("_requests_ended", "_reserved_bytes", "_sent_bytes", "_stalled_at_bytes", "_stalled_since", "_started"),
         *("_stream", "_waits_for_turn", "account", "ended", "listener", "metadata", "needs_sweep"),
     )
@@ -162,7 +152,7 @@ class GrpcCall:
         self._reserved_bytes = 0  # The size of large metadata, which counts as a buffered request.
         self.needs_sweep = True
         self._deadline: float | None = None
-        self._input_since: float | None = None
+        self._input_wait: InputWait | None = None
         self._stalled_since: float | None = None
         self._stalled_at_bytes = 0
 
@@ -185,7 +175,7 @@ class GrpcCall:
         if self.ended:
             return False
         if owner.session.backlog(self._stream) >= MAX_BACKLOG_BYTES or (
-            owner.session.queued_bytes > SMALL_BYTES and self.account.is_heavy
+            owner.session.queued_bytes > SMALL_BYTES and owner.account.is_heavy
         ):
             owner.after_flush[self._report_writable] = None
             return False
@@ -230,7 +220,7 @@ class GrpcCall:
         if not fits:
             log.error("grpc_response_size_wrong", method=self._method.path)
             self._fail(Code.INTERNAL, "oarlock: the member failed unexpectedly; see its log for the cause")
-        elif self._unreserved_bytes(size) > MAX_BACKLOG_BYTES and not self.account.allows(0):
+        elif self._unreserved_bytes(size) > MAX_BACKLOG_BYTES and not self._owner.account.allows(0):
             self.reject(overloaded("too_many_response_bytes", streams=True))
         return not self.ended
 
@@ -272,6 +262,7 @@ class GrpcCall:
         if self._buffer is not None:
             self._buffer.clear()
         if not self._input_ended:
+            owner.credit.remove(self._stream)
             owner.after_flush[self._stop_request] = None
         owner.port.call_soon(owner.flush)
 
@@ -317,42 +308,50 @@ class GrpcCall:
                 self.start(data[PREFIX_BYTES:])
                 return
             encoding = self.metadata.get(b"grpc-encoding")
-            self._buffer = RequestBuffer(port, self.account, encoding, is_single=not self._method.client_streams)
+            self._buffer = RequestBuffer(port, self.account, encoding)
         self.needs_sweep = True
-        buffer, had_upload = self._buffer, self._buffer.upload is not None
-        if not buffer.append(data):
-            self.reject(overloaded("too_many_request_bytes", streams=self.streams))
-            return
-        if buffer.upload is not None and not had_upload:
-            self._begin_upload(buffer.upload)
-        self._deliver()
-
-    def _begin_upload(self, upload: Upload) -> None:
-        if upload.ready.done():
-            self._continue_upload(upload)
+        buffer, new_bytes = self._buffer, len(data)
+        buffer.data += data
+        if buffer.upload is None and not self._method.client_streams:
+            size = content_bytes(buffer.data, LARGE_BYTES, port.max_message_bytes)
+            if LARGE_BYTES < size <= port.max_message_bytes:
+                buffer.upload, new_bytes = self._begin_upload(size), len(buffer)
+        if buffer.upload is not None and not self._owner.credit.receive(self._stream, buffer.upload, new_bytes, end):
+            self._reject_upload(buffer.upload)
+        elif buffer.update_reservation():
+            self._deliver()
         else:
-            self.pause_requests()
+            self.reject(overloaded("too_many_request_bytes", streams=self.streams))
+
+    def _begin_upload(self, size_bytes: int) -> Upload:
+        upload = Upload(self.account, self._method.token_name(self.metadata, self.certificate_name), size_bytes)
+        self.account = upload.account
+        self._owner.credit.add(self._stream, upload)
+        if not upload.ready.done():
+            self._paused = True
             upload.ready.add_done_callback(lambda _: self._continue_upload(upload))
+        return upload
 
     def _continue_upload(self, upload: Upload) -> None:
-        if self.ended:
-            return
-        if not upload.is_granted:
-            self.reject(overloaded("too_many_request_bytes", streams=self.streams))
-            return
-        was_waiting, self._paused, self.needs_sweep = self._paused, False, True
-        if not self._input_ended:
-            self._owner.session.set_receiving(self._stream, True)
-            self._owner.port.call_soon(self._owner.flush)
-        elif was_waiting:
+        self._paused, self.needs_sweep = False, True
+        if not upload.is_admitted:
+            self._reject_upload(upload)
+        elif self._input_ended:
             self._deliver_in_turn()
+
+    def _reject_upload(self, upload: Upload) -> None:
+        """Discards the request, and responds at its end, because HAProxy turns an earlier status into `Canceled`."""
+        if self._buffer is not None:
+            self._buffer.clear()
+        if self._input_ended or upload.received_bytes > PREFIX_BYTES + self._owner.port.max_message_bytes:
+            self.reject(overloaded("too_many_request_bytes", streams=self.streams))
 
     def reserve_metadata(self, size: int) -> bool:
         """Counts the call's metadata toward the memory budget until the stream closes.
 
         Returns False if the metadata would exceed that budget.
         """
-        if self._owner.port.reserve(self.account, size):
+        if self._owner.port.reserve(self._owner.account, size):
             self._reserved_bytes = size
         return bool(self._reserved_bytes)
 
@@ -410,7 +409,7 @@ class GrpcCall:
                 if self.listener is not None:
                     self._invoke(self.listener.on_requests_end)
                 return
-            self._input_since = None
+            self._input_wait = None
             if buffer.must_wait():
                 self._deliver_in_turn()
                 return
@@ -443,7 +442,7 @@ class GrpcCall:
         """Releases the call's resources, because its stream or its connection has closed."""
         self._input_ended = True
         if self._reserved_bytes:
-            self._owner.port.reserve(self.account, -self._reserved_bytes)
+            self._owner.port.reserve(self._owner.account, -self._reserved_bytes)
             self._reserved_bytes = 0
         if not self.ended:
             self.ended = True
@@ -452,6 +451,7 @@ class GrpcCall:
                 self._owner.port.counts.failed += 1
             if self._buffer is not None:
                 self._buffer.clear()
+                self._owner.credit.remove(self._stream)
             listener, self.listener = self.listener, None
             if listener is not None:
                 self._invoke(listener.on_cancel)
@@ -499,12 +499,11 @@ class GrpcCall:
     def _check_input(self, now: float) -> None:
         seconds = self._owner.port.limits.body_seconds
         if self._input_ended or self._paused or (self._started and not self._buffer):
-            self._input_since = None
+            self._input_wait = None
             return
         self.needs_sweep = True
-        if self._input_since is None:
-            self._input_since = now
-        elif now - self._input_since > seconds:
+        self._input_wait = self._owner.credit.continue_wait(self._input_wait, now)
+        if now - self._input_wait.since > seconds:
             message = f"oarlock: the request was not complete after {seconds:g} s"
             self.reject(Rejected("slow_body", Code.UNAVAILABLE, message))
 
@@ -528,7 +527,7 @@ class GrpcCall:
         stalled = now - self._stalled_since
         if stalled > port.limits.stalled_write_seconds and (self.ended or not self._method.server_streams):
             reason = "stalled_answer"
-        elif stalled > EVICTION_SECONDS and backlog > SMALL_BYTES and self.account.is_heavy:
+        elif stalled > EVICTION_SECONDS and backlog > SMALL_BYTES and owner.account.is_heavy:
             reason = "too_many_response_bytes"
         else:
             return

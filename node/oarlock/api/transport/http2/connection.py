@@ -27,6 +27,7 @@ from oarlock.api.transport.http2.frames import FrameTracker
 from oarlock.api.transport.http2.http_request import HttpRequest
 from oarlock.api.transport.http2.port import SMALL_BYTES, GrpcPort
 from oarlock.api.transport.http2.session import FIELD_OVERHEAD_BYTES, MAX_HEADER_FIELDS, Fields, Session, SessionFailed
+from oarlock.api.transport.http2.upload_credit import UploadCredit
 from oarlock.api.transport.http2.url_authority import without_url_authority
 from oarlock.api.transport.output import ConnectionOutput
 from oarlock.runtime.sharing.memory import Account
@@ -110,6 +111,7 @@ class GrpcConnection(asyncio.Protocol):
         self.after_flush: dict[Callable[[], None], None] = {}
         self.drained = True
         self._calls: dict[int, GrpcCall | HttpRequest] = {}
+        self.credit = UploadCredit(self.session, partial(port.call_soon, self.flush))
         self._frames, self._pings = FrameTracker(), BandwidthPings()
         self._last_call: tuple[Fields | None, Method, dict[bytes, bytes]] = None, _NO_METHOD, {}
         self._had_request = False
@@ -257,6 +259,12 @@ class GrpcConnection(asyncio.Protocol):
             if self.output.closed:  # The call may have queued output since the connection closed.
                 self.session.release()
 
+    def on_credit_ping_acknowledged(self) -> None:
+        self.credit.on_ping_acknowledged()
+
+    def on_window_changed(self) -> None:
+        self.credit.on_window_changed()
+
     def on_session_closed(self, reason: str | None) -> None:
         if reason is not None:
             self.port.rejected[reason] += 1
@@ -317,6 +325,7 @@ class GrpcConnection(asyncio.Protocol):
             # Other connections may have released the memory for which the calls in `after_flush` are waiting.
             if self.after_flush or self._pings.due_at is not None:
                 self.port.call_soon(self.flush)
+            self.credit.begin_sweep()
             streams = [stream for stream, call in self._calls.items() if call.needs_sweep]
             self.port.scheduler.for_each(CHECKING, streams, partial(self._sweep_call, now))
 
@@ -345,6 +354,7 @@ class GrpcConnection(asyncio.Protocol):
             return
         self._idle_connections.pop(self, None)
         self.session.release()
+        self.credit.release()
         self._input.take(len(self._input.data))
         self._input = None  # The queue refers to this connection.
         self._update_reading()

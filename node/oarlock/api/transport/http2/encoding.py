@@ -70,6 +70,22 @@ def timeout_seconds(value: bytes) -> float:
     return int(value[:-1]) * _UNIT_SECONDS[value[-1:]]
 
 
+def content_bytes(data: bytearray, small_bytes: int, max_bytes: int) -> int:
+    """Returns the size that the message at the start of `data` will have in memory, or 0 if it is too early to tell.
+
+    gzip states the size only at its end. A compressed message above `small_bytes` is assumed to reach `max_bytes`.
+    """
+    if len(data) < PREFIX_BYTES:
+        return 0
+    size: int
+    compressed, size = PREFIX.unpack_from(data)
+    if not compressed:
+        return size
+    if size > small_bytes:
+        return max(size, max_bytes)
+    return int.from_bytes(data[-4:], "little") if len(data) == PREFIX_BYTES + size else 0
+
+
 def decompress(message: bytes, encoding: bytes | None, max_bytes: int) -> bytes:
     """Returns the content of a compressed message, without ever holding more than `max_bytes`. Raises Rejected."""
     if encoding in (None, b"identity"):

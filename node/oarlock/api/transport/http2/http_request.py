@@ -23,6 +23,7 @@ from oarlock.api.http.asgi import (
     LINGER_SECONDS,
     NO_BODY_TIMEOUT,
     NO_STORE,
+    ON_UPLOAD,
     WRITER_KEY,
     Message,
     Scope,
@@ -35,8 +36,10 @@ from oarlock.api.transport.http1.request_head import head_error, malformed
 from oarlock.api.transport.http2.call import CallOwner
 from oarlock.api.transport.http2.http_response import HttpResponse
 from oarlock.api.transport.http2.session import Fields
+from oarlock.api.transport.http2.upload_credit import InputWait
 from oarlock.runtime.errors import overloaded
 from oarlock.runtime.sharing.memory import out_of_memory
+from oarlock.runtime.sharing.uploads import Upload
 
 REQUEST_BYTES: Final = 12 << 10  # the estimated memory of a request and its task, without the headers and the body
 MAX_UNREAD_BYTES: Final = 64 << 10  # While more of a body is unread, the stream's flow control window is not renewed.
@@ -59,7 +62,8 @@ class HttpRequest:
         self._input_ended = self._end_is_unread = self._paused = self._expects_continue = False
         self._has_task = self._closed = False
         self._reserved_bytes = 0
-        self._input_since: float | None = None
+        self._upload: Upload | None = None  # If it is set, it counts the body's memory.
+        self._input_wait: InputWait | None = None
         self._responded_at: float | None = None
 
     def admit(self, header_bytes: int, oversized: str, *, over_limit: bool) -> bool:
@@ -114,6 +118,11 @@ class HttpRequest:
         self._input_ended = self._end_is_unread = end
         if response.ended:
             return
+        if self._upload is not None:
+            if owner.credit.receive(self._stream, self._upload, len(data), end):  # Otherwise, the application responds.
+                self._body += data
+            response.changed.set()
+            return
         if data and not owner.port.reserve(owner.account, len(data)):
             self._reject("too_many_request_bytes", to_problem(out_of_memory()))
             return
@@ -130,18 +139,30 @@ class HttpRequest:
 
     def _take_body(self) -> bytes:
         owner, body = self._owner, bytes(self._body)
-        if body:
-            self._body.clear()
+        self._body.clear()
+        if body and self._upload is None:
             owner.port.reserve(owner.account, -len(body))
-        if self._paused or (body and not self._input_ended):  # The initial window of a stream is small.
+        if self._paused:
             self._paused = False
             owner.session.set_receiving(self._stream, True)
             owner.port.call_soon(owner.flush)
         return body
 
+    def _on_upload(self, upload: Upload) -> None:
+        owner = self._owner
+        if self._response.ended:
+            upload.close()
+            return
+        owner.port.reserve(owner.account, -len(self._body))
+        self._upload, self._paused = upload, False
+        # httpx fails a request whose window becomes negative, which a narrower initial window can cause.
+        is_httpx = dict(self._scope["headers"]).get(b"user-agent", b"").startswith(b"python-httpx/")
+        owner.credit.add(self._stream, upload, may_narrow=not is_httpx)
+        owner.credit.receive(self._stream, upload, len(self._body), self._input_ended)
+
     def _start_task(self) -> None:
         self._fast_app, self._has_task = None, True
-        self._scope[WRITER_KEY] = self._response
+        self._scope[WRITER_KEY], self._scope[ON_UPLOAD] = self._response, self._on_upload
         task = self._owner.port.loop.create_task(self._serve())
         self._endpoint.state.tasks.add(task)  # At shutdown, the server waits for these tasks.
         task.add_done_callback(self._on_task_done)
@@ -157,6 +178,7 @@ class HttpRequest:
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._endpoint.state.tasks.discard(task)
         self._has_task = False
+        self._scope.pop(ON_UPLOAD, None)  # It refers to this object.
         self._response.end(complete=False)  # This does nothing if the application has completed its response.
         self._release()
 
@@ -206,8 +228,9 @@ class HttpRequest:
 
     def _check_input(self, now: float) -> None:
         seconds = self._owner.port.limits.body_seconds
-        self._input_since = self._input_since or now
-        if now - self._input_since > seconds and not self._paused and NO_BODY_TIMEOUT not in self._scope:
+        is_held_back = self._paused or (self._upload is not None and not self._upload.ready.done())
+        self._input_wait = self._owner.credit.continue_wait(None if is_held_back else self._input_wait, now)
+        if now - self._input_wait.since > seconds and NO_BODY_TIMEOUT not in self._scope:
             detail = f"the request body was not complete after {seconds:g} s"
             self._reject("slow_body", ApiError("request_timeout", detail, retryable=True))
 
@@ -226,6 +249,10 @@ class HttpRequest:
 
     def _release(self) -> None:
         self._take_body()
+        if self._upload is not None:
+            self._owner.credit.remove(self._stream)
+            if not self._upload.ready.done():
+                self._upload.close()
         if self._closed and not self._has_task:
             self._owner.account.add(-self._reserved_bytes)
             self._reserved_bytes = 0

@@ -33,9 +33,8 @@ from oarlock.runtime.sharing.memory import Account
 
 Fields: TypeAlias = Sequence[tuple[bytes, bytes]]
 
-STREAM_WINDOW_BYTES: Final = 1 << 20  # the window of a stream after `set_receiving`
-MIN_INITIAL_WINDOW_BYTES: Final = 16 << 10
-INITIAL_WINDOWS: Final = 8192  # The memory budget holds the initial windows of this many waiting requests.
+STREAM_WINDOW_BYTES: Final = 2 << 20  # With the default limits, this window holds the largest request.
+DEFAULT_WINDOW_BYTES: Final = 65_535  # See RFC 9113, 6.9.2.
 CONNECTION_WINDOW_BYTES: Final = 4 << 20
 UNCHARGED_BYTES: Final = 4096
 MAX_HEADER_FIELDS: Final = 128
@@ -44,6 +43,7 @@ FIELD_OVERHEAD_BYTES: Final = 32  # See RFC 9113, 6.5.2.
 # fails. Larger headers end the session.
 HEADER_TOLERANCE: Final = 4
 MAX_CONTINUATIONS: Final = 8
+MAX_PENDING_SETTINGS: Final = 4
 MAX_PENDING_ACKNOWLEDGMENTS: Final = 1000  # This limit applies to PING and SETTINGS frames together.
 # A client resets a stream for each call that it cancels, and etcd's client exceeds libnghttp2's default of 1,000.
 RESET_BURST: Final = 20_000
@@ -51,13 +51,9 @@ RESETS_PER_SECOND: Final = 5000
 
 _UNLIMITED: Final = 1 << 40
 _SHUTDOWN_PING: Final = b"shutdown"
+_CREDIT_PING: Final = b"uploads?"
 # When grpc-go closes a connection, its GOAWAY frame names one of its own streams. libnghttp2 reports that as an error.
 _GRPC_GO_CLOSES: Final = b"GOAWAY: invalid last_stream_id"
-
-
-def initial_window_bytes(budget_bytes: int) -> int:
-    """Returns how much of a request a client may send before the member has accepted its size."""
-    return min(max(budget_bytes // INITIAL_WINDOWS, MIN_INITIAL_WINDOW_BYTES), STREAM_WINDOW_BYTES)
 
 
 class SessionFailed(Exception):
@@ -79,6 +75,10 @@ class Handler(Protocol):
 
     def on_shutdown_acknowledged(self) -> None: ...
 
+    def on_credit_ping_acknowledged(self) -> None: ...
+
+    def on_window_changed(self) -> None: ...
+
     def on_session_closed(self, reason: str | None) -> None:
         """Reports that the session has ended and has nothing more to send.
 
@@ -94,10 +94,13 @@ class Session:
         self._charged_bytes = 0  # Small responses are charged to the account only if a write leaves them behind.
         self.accepted_bytes = 0  # the output of all streams that has left the queue
         self.queued_bytes = 0  # This session's share of `counts.queued_bytes`.
-        self._last_stream = 0
-        self._accepting = True
+        self.last_stream = 0
+        self._accepting, self._awaits_credit_ping = True, False
         self._client_error = 0  # The error code in the client's own GOAWAY frame.
         self._resets_left, self._resets_counted_at = float(RESET_BURST), time.monotonic()
+        self._window_bytes = STREAM_WINDOW_BYTES if self.can_afford_credit else DEFAULT_WINDOW_BYTES
+        self._sent_window_bytes = self._window_bytes
+        self._unacknowledged_settings = 1
         configuration = ngh2.Configuration(
             max_inbound_header_list_size=HEADER_TOLERANCE * limits.max_head_bytes,
             max_inbound_header_count=HEADER_TOLERANCE * MAX_HEADER_FIELDS,
@@ -111,7 +114,7 @@ class Session:
         self._h2.initiate_connection(
             {
                 Setting.MAX_CONCURRENT_STREAMS: limits.max_connection_streams,
-                Setting.INITIAL_WINDOW_SIZE: initial_window_bytes(account.budget.limit_bytes),
+                Setting.INITIAL_WINDOW_SIZE: self._window_bytes,
                 Setting.MAX_HEADER_LIST_SIZE: limits.max_head_bytes,
                 Setting.NO_RFC7540_PRIORITIES: 1,
             }
@@ -159,7 +162,7 @@ class Session:
             elif kind is RequestReceived:
                 stream = event.stream_id
                 if self._accepting and stream not in closed:
-                    self._last_stream = stream
+                    self.last_stream = stream
                     handler.on_headers(stream, event.headers)
                     if event.end_stream:
                         handler.on_data(stream, b"", True)
@@ -176,6 +179,13 @@ class Session:
             handler.on_data(event.stream_id, b"", True)
         elif isinstance(event, PingAcknowledged) and event.opaque_data == _SHUTDOWN_PING:
             handler.on_shutdown_acknowledged()
+        elif isinstance(event, PingAcknowledged) and event.opaque_data == _CREDIT_PING and self._awaits_credit_ping:
+            self._awaits_credit_ping = False
+            handler.on_credit_ping_acknowledged()
+        elif isinstance(event, ngh2.SettingsAcknowledged):
+            self._unacknowledged_settings -= 1
+            handler.on_window_changed()
+            self.set_initial_window(self._window_bytes)
         elif isinstance(event, ngh2.GoAwayReceived):
             self._client_error = event.error_code
         elif isinstance(event, ConnectionClosed):
@@ -249,6 +259,33 @@ class Session:
         """Stops or resumes the flow control window updates for one stream. Other streams are unaffected."""
         self._attempt(self._h2.set_local_window_size, STREAM_WINDOW_BYTES if receiving else 0, stream_id=stream)
 
+    def set_initial_window(self, size_bytes: int) -> bool:
+        """Sets the window of new streams, and shifts those of existing streams. Returns True if it queued a frame."""
+        self._window_bytes = size_bytes
+        if size_bytes == self._sent_window_bytes or self._unacknowledged_settings >= MAX_PENDING_SETTINGS:
+            return False
+        self._sent_window_bytes = size_bytes
+        self._unacknowledged_settings += 1
+        self._attempt(self._h2.update_settings, {Setting.INITIAL_WINDOW_SIZE: size_bytes})
+        return True
+
+    @property
+    def can_afford_credit(self) -> bool:
+        """True if memory would remain plentiful even if all connections used their whole windows at once.
+
+        Otherwise, a connection's windows grow only with its first large request, as they do in etcd.
+        """
+        return self._account.budget.has_plenty(self._counts.connections * CONNECTION_WINDOW_BYTES)
+
+    @property
+    def may_be_proxy(self) -> bool:
+        """True if the peer's settings limit the server's streams, as HAProxy's do. gRPC libraries send 0 or nothing."""
+        return 0 < self._h2.remote_settings.get(Setting.MAX_CONCURRENT_STREAMS, 0) < 1 << 30
+
+    def ping_for_credit(self) -> None:
+        self._awaits_credit_ping = True
+        self._attempt(self._h2.ping, _CREDIT_PING)
+
     def stop_request(self, stream: int) -> None:
         """Resets a stream with NO_ERROR, which tells the client to stop sending.
 
@@ -281,7 +318,7 @@ class Session:
         """
         if self._accepting:
             self._accepting = False  # libnghttp2 still reports requests until it has sent the frame.
-            self._attempt(self._h2.send_goaway, last_stream_id=self._last_stream)
+            self._attempt(self._h2.send_goaway, last_stream_id=self.last_stream)
 
     def release(self) -> None:
         """Subtracts this session's unsent output from the member's count of queued bytes.

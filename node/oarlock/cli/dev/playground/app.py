@@ -18,8 +18,9 @@ import msgspec
 
 from oarlock.api.console.app import PREFIX, ConsoleApp, PageSettings
 from oarlock.api.counters import HttpCounts
-from oarlock.api.http.asgi import JSON, NO_STORE, BodyBudget, Receive, Scope, Send, read_body, respond, respond_problem
+from oarlock.api.http.asgi import JSON, NO_STORE, Receive, Scope, Send, respond, respond_problem
 from oarlock.api.http.errors import ApiError, Headers
+from oarlock.api.http.request_body import read_body
 from oarlock.api.http.request_headers import is_cross_origin
 from oarlock.cli.dev.members import HOST, MemberProcess, Members
 from oarlock.cli.dev.playground.actions import Action, Actions, is_disruptive
@@ -28,6 +29,7 @@ from oarlock.cli.dev.playground.load import RATE, SECONDS, Load, LoadReport, Wor
 from oarlock.cli.dev.probe_messages import LoadedClass
 from oarlock.client.diagnostics import problem_of
 from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
+from oarlock.runtime.sharing.memory import unlimited_account
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.long_operations import Disconnected
 from oarlock.version import __version__
@@ -75,7 +77,9 @@ class PlaygroundApp:
                 return
             check_origin(scope)
             if path.startswith("/v1/") or path == "/openapi.json":
-                body = await read_body(receive, CEILING_REQUEST_BYTES, BodyBudget(RequestUsage(), HttpCounts()))
+                body = await read_body(
+                    scope, receive, CEILING_REQUEST_BYTES, RequestUsage(unlimited_account()), HttpCounts()
+                )
                 await self._forwarder.forward(scope, body, receive, send)
             else:
                 await self._control(scope)

@@ -11,7 +11,7 @@ from tests.support.raw_http2 import DATA, END_STREAM, RST_STREAM, connect, frame
 
 from oarlock.api.rpc import Call, Code, Method, RpcError
 from oarlock.api.transport.http2.call import MAX_BACKLOG_BYTES
-from oarlock.api.transport.http2.session import initial_window_bytes
+from oarlock.api.transport.http2.session import STREAM_WINDOW_BYTES
 
 
 @pytest.mark.parametrize("size", [0, 1, 5000, 2 << 20])
@@ -174,7 +174,7 @@ async def test_paused_streams_hold_back_their_client_but_not_its_other_calls() -
             recorded.call.pause_requests()
             await client.send(response, message(bytes(10_000)) * 300, end=True)
         await client.synchronize()
-        assert server.counts.reading_bytes == 5 * initial_window_bytes(server.memory.limit_bytes)
+        assert server.counts.reading_bytes == 5 * STREAM_WINDOW_BYTES
         assert (await client.complete(ECHO, message(b"x"))).code is Code.OK
         server.sweep(0, 1000)
         for recorded in server.calls:

@@ -124,7 +124,7 @@ async def test_request_above_the_limit_of_streams_is_rejected_and_closed() -> No
 async def test_bodies_and_the_tasks_of_reset_requests_count_toward_the_memory_budget(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("oarlock.api.transport.http2.session.MIN_INITIAL_WINDOW_BYTES", STREAM_WINDOW_BYTES)
+    monkeypatch.setattr("oarlock.api.transport.http2.session.DEFAULT_WINDOW_BYTES", STREAM_WINDOW_BYTES)
     async with serving(app=(app := Echo()), memory_bytes=20 * REQUEST_BYTES) as server, connect(server.port) as client:
         assert (await client.fetch("PUT", "/held", PART * 10)).status == 429
         for _ in range(20):
