@@ -264,8 +264,9 @@ TIERS = (
     Tier("check", 1.5, ("tools/check.py",), cpu_bound=True, command=check),
     Tier("quick", 2.5, (), command=make_test),
     Tier("unit", 2.5, ("tests/unit", "tests/golden"), options=PARALLEL),
-    Tier("property", 4, ("tests/property",), cpu_bound=True, options=PARALLEL),
+    # The simulation uses one core, so it starts early. The tiers that finish last should use all cores.
     Tier("simulation", 5, ("tests/simulation",), cpu_bound=True, options=("-s",)),
+    Tier("property", 4, ("tests/property",), cpu_bound=True, options=PARALLEL),
     Tier(
         name="integration",
         minutes=8,
