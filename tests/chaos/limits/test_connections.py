@@ -55,7 +55,8 @@ async def test_incomplete_requests_on_all_connections_time_out(tmp_path: Path) -
                 sent_at = time.monotonic()
                 for connection in connections:
                     connection.writer.write(data)
-                assert await statuses(connections) == {408: 4095}
+                # The bodies that wait for admission are rejected earlier, because the admitted ones stall.
+                assert set(await statuses(connections)) == ({408} if part == "headers" else {408, 429})
                 assert time.monotonic() - sent_at >= seconds
                 disconnect(connections)
 

@@ -31,8 +31,7 @@ from oarlock.runtime.settings import NodeSettings
 MIB = 1 << 20
 VALUE = b"x" * MIB
 IN_FLIGHT_BYTES = 64 * MIB  # of a member's writes (rule 32)
-ATTACKERS = 120  # with a value each: more than the bound
-REFUSED = ATTACKERS - IN_FLIGHT_BYTES // MIB  # at least, while no write can be committed
+ATTACKERS = 80  # with a value each: more than the bound
 PATIENCE_SECONDS = 30.0
 READING_BYTES = 64 * MIB  # of requests that are not whole yet
 BUDGET = ["--request-memory-mib", "192"]  # A request counts three times.
@@ -43,23 +42,28 @@ MAX_READS = 40  # that may wait, and ...
 MAX_KEYS = 30  # ... idempotency keys that are remembered, where the real bounds are out of a test's reach
 
 
-async def flood(url: str, responses: dict[str, httpx.Response], refused: asyncio.Event) -> None:
-    """Sends every value at once, notes each answer under its key, and tells when as many came as must be refused."""
+async def metric(made: ProcessCluster, member: str, name: str) -> float:
+    text = (await made.http.get(f"{made.members[member].ops_url}/metrics")).text
+    return next(float(line.split()[1]) for line in text.splitlines() if line.startswith(f"{name} "))
+
+
+async def flood(url: str, responses: dict[str, httpx.Response]) -> None:
+    """Sends every value at once, and stores each response under its key."""
 
     async def put(key: str) -> None:
         responses[key] = await client.put(f"{url}/v1/kv/{key}", content=VALUE)
-        if len(responses) >= REFUSED:
-            refused.set()
 
     limits = httpx.Limits(max_connections=ATTACKERS)
-    async with httpx.AsyncClient(limits=limits, timeout=30, trust_env=False) as client:
+    async with httpx.AsyncClient(limits=limits, timeout=100, trust_env=False) as client:
         await asyncio.gather(*(put(f"flood/{n}") for n in range(ATTACKERS)))
 
 
 @pytest.mark.ci_cases("follower")
 @pytest.mark.slow
 @pytest.mark.parametrize("through", ["leader", "follower"])
-async def test_write_flood_is_rejected_with_429_and_causes_no_election(tmp_path: pathlib.Path, through: str) -> None:
+async def test_write_flood_waits_for_a_paused_quorum_and_causes_no_election(
+    tmp_path: pathlib.Path, through: str
+) -> None:
     options = ["--election-timeout-ms", str(ELECTION_MS), "--heartbeat-ms", "100", *BUDGET]
     async with cluster(tmp_path, "a", "b", "c", options=options) as made:
         leader = await made.leader()
@@ -68,26 +72,24 @@ async def test_write_flood_is_rejected_with_429_and_causes_no_election(tmp_path:
         others = [member for name, member in made.members.items() if name != at]
         small = made.members[at].most_resident_bytes()
         responses: dict[str, httpx.Response] = {}
-        refused = asyncio.Event()
         for member in others:
             pause(member)
         try:
-            attack = asyncio.create_task(flood(made.members[at].client_url, responses, refused))
+            attack = asyncio.create_task(flood(made.members[at].client_url, responses))
             async with asyncio.timeout(ELECTION_MS / 1000):
-                await refused.wait()  # before the others go on: each commit makes room for more
+                while await metric(made, at, "oarlock_request_memory_bytes") < 48 * MIB:  # noqa: ASYNC110
+                    await asyncio.sleep(0.05)  # At a quarter of the budget, the remaining writes wait.
         finally:
             for member in others:
                 resume(member)
         await attack
         codes = Counter(response.status_code for response in responses.values())
-        assert codes[429] > 0, codes
-        assert codes[201] > 0, codes
+        assert codes[201] > ATTACKERS // 2, codes
         assert set(codes) <= {201, 429, 503, 504}, codes  # 504: a slow machine had not written it after 5 s
         for response in responses.values():
             if response.status_code in (429, 503):
                 assert response.json()["outcome"] == "not_applied"
                 assert int(response.headers["retry-after"]) >= 1
-        assert (codes[201] + codes[504]) * MIB <= IN_FLIGHT_BYTES
         held = made.members[at].most_resident_bytes() - small  # the log, two peers' windows and the state hold them too
         assert held < 10 * IN_FLIGHT_BYTES, f"{held >> 20} MiB"
 
@@ -106,7 +108,7 @@ async def flooded(made: ProcessCluster, at: str, writers: list[Writer]) -> Count
     leads as before, and every key has what was acknowledged last, or what came after and was not answered."""
     before = await made.status(await made.leader())
     url, end = httpx.URL(made.members[at].client_url), time.monotonic() + FLOOD_SECONDS
-    async with asyncio.timeout(FLOOD_SECONDS + 30):
+    async with asyncio.timeout(FLOOD_SECONDS + 100):
         await asyncio.gather(*(writer.run(url, end) for writer in writers))
     codes = sum((writer.codes for writer in writers), Counter[int]())
     for name in made.members:
@@ -139,17 +141,16 @@ async def test_a_flood_of_small_writes_costs_no_election(tmp_path: pathlib.Path)
 @pytest.mark.alone
 @pytest.mark.parametrize("through", ["leader", "follower"])
 async def test_a_flood_of_large_writes_costs_no_election(tmp_path: pathlib.Path, through: str) -> None:
-    """At the default time-outs, with everybody well: more than the bound is on its way at once, and 429 says so."""
+    """At the default time-outs, with everybody well: more than the bound is on its way at once, and waits."""
     async with cluster(tmp_path, "a", "b", "c", options=BUDGET) as made:
         leader = await made.leader()
         at = leader if through == "leader" else next(name for name in made.members if name != leader)
         small = {name: member.most_resident_bytes() for name, member in made.members.items()}
-        codes = await flooded(made, at, [Writer(f"large/{n}", MIB) for n in range(MAX_CONNECTIONS)])
+        codes = await flooded(made, at, [Writer(f"large/{n}", MIB) for n in range(ATTACKERS)])
         for name, member in made.members.items():  # also what was refused must leave nothing behind
             held = member.most_resident_bytes() - small[name]
             assert held < 10 * IN_FLIGHT_BYTES, f"{name}: {held >> 20} MiB, {codes}"
-        assert codes[429] > 0, codes
-        assert codes[200] + codes[201] > 0, codes
+        assert codes[200] + codes[201] > ATTACKERS // 2, codes
         assert set(codes) <= {0, 200, 201, 429, 503, 504}, codes
 
 
@@ -172,20 +173,18 @@ async def test_unfinished_request_bodies_share_one_memory_limit(tmp_path: pathli
 
         attacks = [asyncio.create_task(attack(number)) for number in range(3 * READING_BYTES // MIB)]
         try:
-            async with asyncio.timeout(20):
-                refused = itertools.islice(asyncio.as_completed(attacks), len(attacks) - READING_BYTES // MIB)
-                responses = [await response for response in refused]
-            assert all(b" 429 " in response and b"retry-after: 1" in response for response in responses), Counter(
-                responses
-            )
-            metrics = (await made.http.get(f"{made.members['a'].ops_url}/metrics")).text
-            reading = next(line for line in metrics.splitlines() if line.startswith("oarlock_http_reading_bytes "))
-            assert 0.9 * READING_BYTES < float(reading.split()[1]) <= READING_BYTES
+            async with asyncio.timeout(PATIENCE_SECONDS):
+                while await metric(made, "a", "oarlock_http_reading_bytes") < READING_BYTES // 5:  # noqa: ASYNC110
+                    await asyncio.sleep(0.05)
             assert made.members["a"].most_resident_bytes() - small < 4 * READING_BYTES
             assert (await made.http.put(f"{url}/v1/kv/small", content=b"1")).status_code == 201
-            assert (await made.http.put(f"{url}/v1/kv/large", content=VALUE)).status_code == 429
             async with httpx.AsyncClient(transport=httpx.AsyncHTTPTransport(local_address="127.0.0.2")) as other:
                 assert (await other.put(f"{url}/v1/kv/other", content=VALUE)).status_code == 201
+            async with asyncio.timeout(60):  # The waiting requests are rejected, because the admitted ones stall.
+                refused = itertools.islice(asyncio.as_completed(attacks), len(attacks) - READING_BYTES // MIB)
+                responses = [await response for response in refused]
+            assert all(b" 429 " in head and b"retry-after: 1" in head for head in responses), Counter(responses)
+            assert await metric(made, "a", "oarlock_http_reading_bytes") <= READING_BYTES
         finally:
             for task in attacks:
                 task.cancel()

@@ -50,11 +50,11 @@ def budget_for(memory_limit_bytes: int | None) -> int:
 
 
 class CallerMemory:
-    __slots__ = ("__weakref__", "grants", "name", "upload_bytes", "used_bytes")
+    __slots__ = ("__weakref__", "grants", "name", "upload_bytes", "upload_progress_at", "used_bytes")
 
     def __init__(self, name: str) -> None:
         self.name, self.used_bytes, self.grants = name, 0, 0
-        self.upload_bytes = 0  # See `uploads.py`.
+        self.upload_bytes, self.upload_progress_at = 0, 0.0  # See `uploads.py`.
 
 
 class Claim(Protocol):
@@ -138,7 +138,7 @@ class Account:
         accounts, key = self.budget.upload_accounts, (self._number, token_name)
         if (uploads := accounts.get(key)) is None:
             uploads = accounts[key] = Account(self.budget, self.connection_name, self._number)
-        for account in (self, uploads):
+        for account in (self, uploads) if self.connection_name else (uploads,):  # An unnamed account is shared.
             if account.token_name != token_name:
                 account.identify(token_name)
         return uploads

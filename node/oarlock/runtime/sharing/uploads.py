@@ -19,6 +19,7 @@ from typing import Final
 from oarlock.runtime.sharing.memory import FIRST, LIGHT_BYTES, NEEDED, REQUEST_COPIES, SCARCE, Account
 
 TURN_SECONDS: Final = 5.0  # After this time, a slow sender or a long call delays only the uploads of its own caller.
+STALL_SECONDS: Final = 10.0  # An upload is rejected after waiting this long for stalled uploads of its own caller.
 PROGRESS_BYTES: Final = 16 << 10  # The time limit for a request starts again whenever this much of it has arrived.
 
 
@@ -29,7 +30,7 @@ class Upload:
     """
 
     __slots__ = (
-        *("_caller", "_needed_bytes", "_reserved_bytes", "_share_bytes", "_turn"),
+        *("_caller", "_created_at", "_loop", "_needed_bytes", "_reserved_bytes", "_share_bytes", "_turn"),
         *("account", "is_admitted", "ready", "received_bytes"),
     )
 
@@ -39,7 +40,9 @@ class Upload:
         self._turn: asyncio.TimerHandle | None = None
         self._reserved_bytes = self._share_bytes = self.received_bytes = 0
         self.is_admitted = False
-        self.ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._loop = asyncio.get_running_loop()
+        self._created_at = self._loop.time()
+        self.ready: asyncio.Future[None] = self._loop.create_future()
         if (Upload, account) in account.budget.waiting or not self.take():
             account.budget.enqueue((Upload, account), self)
 
@@ -49,16 +52,20 @@ class Upload:
         # All callers together get half of the budget, one caller a quarter, and one connection a sixth.
         has_share = budget.upload_bytes + caller.upload_bytes + account.upload_bytes <= budget.limit_bytes // 2
         is_light = caller.upload_bytes + self._needed_bytes <= REQUEST_COPIES * LIGHT_BYTES
-        if not (has_share or is_light or budget.has_plenty(missing_bytes)):
-            return False
-        can_wait = budget.upload_bytes or caller.upload_bytes
-        if account.reserve(missing_bytes, SCARCE if can_wait else NEEDED):
+        may_start, now = has_share or is_light or budget.has_plenty(missing_bytes), self._loop.time()
+        if caller.upload_bytes:
+            can_wait = now - max(self._created_at, caller.upload_progress_at) < STALL_SECONDS
+        else:
+            can_wait = budget.upload_bytes > 0
+        if may_start and account.reserve(missing_bytes, SCARCE if can_wait else NEEDED):
+            if not caller.upload_bytes:
+                caller.upload_progress_at = now
             budget.waiting_upload_bytes -= self._reserved_bytes
             self.is_admitted, self._reserved_bytes = True, self._needed_bytes
             self._share_bytes = min(self._needed_bytes, budget.limit_bytes // 8)  # One upload must not block others.
             for owner in (budget, caller, account):
                 owner.upload_bytes += self._share_bytes
-            self._turn = self.ready.get_loop().call_later(TURN_SECONDS, self._end_turn)
+            self._turn = self._loop.call_later(TURN_SECONDS, self._end_turn)
         elif can_wait:
             return False
         self.ready.set_result(None)
@@ -69,8 +76,13 @@ class Upload:
         return self.received_bytes % PROGRESS_BYTES + size_bytes >= PROGRESS_BYTES
 
     def receive(self, size_bytes: int) -> bool:
-        """Counts content that has arrived. Returns False, and closes the upload, if the request must be rejected."""
+        """Counts content that has arrived. Returns False if it must be discarded, because the request will fail."""
+        # Content that arrives during the turn proves nothing, because it may only have been buffered on the way.
+        if self.is_admitted and self._turn is None and self.is_progress(size_bytes):
+            self._caller.upload_progress_at = self._loop.time()
         self.received_bytes += size_bytes
+        if self.received_bytes > self._needed_bytes:  # The content that was kept already exceeds the size limit.
+            return False
         if self.ready.done():
             return self.is_admitted
         budget = self.account.budget
@@ -93,6 +105,8 @@ class Upload:
         if not self.is_admitted:
             account.budget.waiting_upload_bytes -= self._reserved_bytes
             account.budget.withdraw((Upload, account), self)
+        elif self._share_bytes and not self._reserved_bytes:  # The request was complete.
+            self._caller.upload_progress_at = self._loop.time()
         if not self.ready.done():
             self.ready.set_result(None)
         self.release_memory()

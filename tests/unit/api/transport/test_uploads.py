@@ -103,6 +103,7 @@ async def running(protocol: str) -> AsyncIterator[Store]:
 @pytest.fixture(autouse=True)
 def timers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(uploads, "TURN_SECONDS", 600)
+    monkeypatch.setattr(uploads, "STALL_SECONDS", 600)
     monkeypatch.setattr(upload_credit, "PING_SECONDS", 0.005)
 
 
@@ -216,6 +217,13 @@ async def test_other_callers_wait_only_for_a_turn(store: Store, client: Client, 
     await exchange_until(client, lambda: "quiet" in store.started)
 
 
+async def test_a_request_waits_only_while_its_callers_uploads_move(store: Store, client: Client, monkeypatch) -> None:
+    *admitted, waiting = await burst(store, client, SHARE + 1)
+    monkeypatch.setattr(uploads, "STALL_SECONDS", 0)
+    assert result(await client.closed(waiting)) == "overloaded"
+    assert await store.finish(client, admitted) == {"ok"}
+
+
 async def test_only_a_request_without_progress_times_out(store: Store, client: Client) -> None:
     step = uploads.PROGRESS_BYTES
 
@@ -242,6 +250,14 @@ async def test_a_compressed_request_waits_with_its_real_size() -> None:
         responses = [await client.call(PUT, body, grpc_encoding="gzip") for _ in range(20)]
         await exchange_until(client, lambda: store.waiting == 20 - SHARE)
         assert await store.finish(client, responses) == {"ok"}
+
+
+async def test_a_body_without_a_length_stays_bounded_while_its_rejection_cannot_be_sent(monkeypatch) -> None:
+    async with running("http") as store, connect(store.server.port) as client:
+        monkeypatch.setitem(globals(), "reject_body", lambda *_: store.finishing.wait())
+        response = await client.request("PUT", "/", bytes(10 * MIB))
+        await exchange_until(client, lambda: not client.h2.queued_body_size())
+        assert len(store.server.connections[0]._calls[response.stream]._body) <= store.server.memory.used_bytes
 
 
 async def test_the_windows_of_httpx_never_shrink() -> None:

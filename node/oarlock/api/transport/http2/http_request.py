@@ -155,6 +155,7 @@ class HttpRequest:
             return
         owner.port.reserve(owner.account, -len(self._body))
         self._upload, self._paused = upload, False
+        upload.ready.add_done_callback(lambda _: upload.is_admitted or self._take_body())
         # httpx fails a request whose window becomes negative, which a narrower initial window can cause.
         is_httpx = dict(self._scope["headers"]).get(b"user-agent", b"").startswith(b"python-httpx/")
         owner.credit.add(self._stream, upload, may_narrow=not is_httpx)

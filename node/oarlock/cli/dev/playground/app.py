@@ -29,7 +29,6 @@ from oarlock.cli.dev.playground.load import RATE, SECONDS, Load, LoadReport, Wor
 from oarlock.cli.dev.probe_messages import LoadedClass
 from oarlock.client.diagnostics import problem_of
 from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
-from oarlock.runtime.sharing.memory import unlimited_account
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.long_operations import Disconnected
 from oarlock.version import __version__
@@ -77,9 +76,7 @@ class PlaygroundApp:
                 return
             check_origin(scope)
             if path.startswith("/v1/") or path == "/openapi.json":
-                body = await read_body(
-                    scope, receive, CEILING_REQUEST_BYTES, RequestUsage(unlimited_account()), HttpCounts()
-                )
+                body = await read_body(scope, receive, CEILING_REQUEST_BYTES, RequestUsage(), HttpCounts())
                 await self._forwarder.forward(scope, body, receive, send)
             else:
                 await self._control(scope)
