@@ -153,4 +153,4 @@ async def serving(
     await until(lambda: not counts.streams)  # Many streams close in steps of the scheduler.
     assert (counts.connections, counts.streams, counts.queued_bytes, server.counts.reading_bytes) == (0, 0, 0, 0)
     assert all(recorded.call.ended for recorded in server.calls)
-    assert (server.memory.used_bytes, server.memory.upload_bytes, server.memory.waiting_upload_bytes) == (0, 0, 0)
+    assert (server.memory.used_bytes, server.memory.turn_bytes, server.memory.waiting_upload_bytes) == (0, 0, 0)

@@ -2,7 +2,8 @@
 
 * When the member stops accepting gRPC connections, it also asks the clients of all open connections to leave. It does
   so before any stream ends, so that a client reopens the stream on another member.
-* A connection that is still open after the drain timeout is closed.
+* A connection that is still open after the drain timeout is closed. Uploads stop waiting for admission well before
+  that, and also without a leader, so that their clients learn that they had no effect.
 """
 
 from __future__ import annotations
@@ -13,7 +14,8 @@ from typing import Final
 
 from oarlock.api.transport.connections import Connection
 from oarlock.base.event_logging import log
-from oarlock.runtime.clients.client_lifecycle import REJECT, Kind
+from oarlock.runtime.clients.client_lifecycle import REJECT, Kind, Phase
+from oarlock.runtime.errors import RequestError, no_leader, stopping
 from oarlock.runtime.node import Node
 
 POLL_SECONDS: Final = 0.01
@@ -25,7 +27,9 @@ class ClientConnections:
     def __init__(self, node: Node, connections: Set[Connection], timeout_seconds: float) -> None:
         self._node, self._connections, self._timeout_seconds = node, connections, timeout_seconds
         self._draining: asyncio.Task[None] | None = None
+        self._drain_started_at = 0.0
         node.clients.on_change.append(self._follow_phase)
+        node.memory.outage = self._outage
 
     async def drain_permanently(self) -> None:
         """Sends all clients away, and waits until they have left. The port must not accept connections any more."""
@@ -45,7 +49,13 @@ class ClientConnections:
         elif self._draining.done():
             self._node.drain.finish()
 
+    def _outage(self) -> RequestError | None:
+        if self._draining is not None and self._node.loop.time() - self._drain_started_at > self._timeout_seconds / 2:
+            return stopping()
+        return no_leader() if self._node.clients.phase() in (Phase.ALONE, Phase.NO_LEADER) else None
+
     def _start(self) -> asyncio.Task[None]:
+        self._drain_started_at = self._node.loop.time()
         connections = set(self._connections)
         for connection in connections:
             connection.drain()

@@ -138,12 +138,13 @@ async def respond_and_close(
 
     Closing a connection with unread data causes a TCP reset, which can make the client lose the response. This function
     therefore sends the response immediately, but delays closing the connection. During that short delay, it discards a
-    limited amount of input. There is no delay if the client expects `100 Continue`, because that client sends no body.
+    limited amount of input. A client that expects `100 Continue` sends no body unless it has had to wait, so its
+    immediate 413 needs no delay.
     """
     head.append((b"content-length", b"%d" % len(body)))
     await send({"type": "http.response.start", "status": status, "headers": head})
     await send({"type": "http.response.body", "body": body, "more_body": True})
-    if not any(name == b"expect" for name, _ in scope["headers"]):
+    if status != 413 or not any(name == b"expect" for name, _ in scope["headers"]):
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(LINGER_SECONDS):
                 await _discard(receive, LINGER_BYTES)

@@ -67,6 +67,8 @@ async def _admit(scope: Scope, usage: RequestUsage, token_name: str, size_bytes:
     usage.memory_seconds += perf_counter() - started_at
     if not upload.is_admitted:
         upload.close()
+        if upload.outage is not None:
+            raise BodyRejected(upload.outage.code, upload.outage.message, retryable=True, wait=True)
         raise no_memory_for_body()
 
 

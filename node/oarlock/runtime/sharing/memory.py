@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict, deque
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from itertools import count
 from typing import Final, Protocol
 from weakref import WeakValueDictionary
@@ -50,11 +50,11 @@ def budget_for(memory_limit_bytes: int | None) -> int:
 
 
 class CallerMemory:
-    __slots__ = ("__weakref__", "grants", "name", "upload_bytes", "upload_progress_at", "used_bytes")
+    __slots__ = ("__weakref__", "grants", "name", "turn_bytes", "upload_bytes", "upload_progress_at", "used_bytes")
 
     def __init__(self, name: str) -> None:
         self.name, self.used_bytes, self.grants = name, 0, 0
-        self.upload_bytes, self.upload_progress_at = 0, 0.0  # See `uploads.py`.
+        self.turn_bytes, self.upload_bytes, self.upload_progress_at = 0, 0, 0.0  # See `uploads.py`.
 
 
 class Claim(Protocol):
@@ -62,16 +62,17 @@ class Claim(Protocol):
 
     ready: asyncio.Future[None]
 
-    def take(self) -> bool: ...
+    def take(self, outage: RequestError | None) -> bool: ...
 
 
 class MemoryBudget:
     def __init__(self, limit_bytes: int) -> None:
         self.limit_bytes = limit_bytes
-        self.used_bytes = self.forced_grants = self.upload_bytes = self.waiting_upload_bytes = 0
+        self.used_bytes = self.forced_grants = self.turn_bytes = self.waiting_upload_bytes = 0
         self.upload_accounts: WeakValueDictionary[tuple[int, str], Account] = WeakValueDictionary()
         self.callers: WeakValueDictionary[str, CallerMemory] = WeakValueDictionary()
         self.waiting: dict[Hashable, OrderedDict[Claim, None]] = {}  # An account has one line for each kind of claim.
+        self.outage: Callable[[], RequestError | None] = lambda: None  # It tells why waiting has become pointless.
         self._numbers = count()
 
     def account(self, name: str) -> Account:
@@ -93,13 +94,13 @@ class MemoryBudget:
 
     def _serve_waiting(self) -> None:
         """Offers memory to each waiting connection in turn. A connection that received some moves to the end."""
-        lines = deque(self.waiting)
+        lines, outage = deque(self.waiting), self.outage()
         while lines:
             line = lines.popleft()
             claims = self.waiting[line]
             if not claims:
                 del self.waiting[line]
-            elif (claim := next(iter(claims))).ready.done() or claim.take():
+            elif (claim := next(iter(claims))).ready.done() or claim.take(outage):
                 del claims[claim]
                 del self.waiting[line]
                 if claims:
@@ -204,7 +205,8 @@ class Grant:
         if account in account.budget.waiting or not self.take():
             account.budget.enqueue(account, self)
 
-    def take(self) -> bool:
+    def take(self, outage: RequestError | None = None) -> bool:
+        """A grant keeps waiting in an outage, because a read that has started needs no leader."""
         account, budget = self.account, self.account.budget
         if not account.reserve(self._size_bytes, FIRST if account.used_bytes <= LIGHT_BYTES else WAITING):
             if account.caller.grants >= MIN_GRANTS or budget.forced_grants >= MIN_FORCED_GRANTS:

@@ -7,7 +7,7 @@ Invariants:
 * While memory is plentiful, every upload is admitted at once.
 * An admitted upload needs no more memory to arrive, so partly received requests never wait for each other.
 * An upload belongs to the caller of its own request, even if a proxy sends several callers' requests on one connection.
-* An upload waits only while another one is in progress. Otherwise, it is admitted or rejected.
+* An upload waits only while another one is in progress, and while the member can serve writes.
 * Uploads and grants wait in different lines, because an admitted request may still need a grant.
 """
 
@@ -16,9 +16,10 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.sharing.memory import FIRST, LIGHT_BYTES, NEEDED, REQUEST_COPIES, SCARCE, Account
 
-TURN_SECONDS: Final = 5.0  # After this time, a slow sender or a long call delays only the uploads of its own caller.
+TURN_SECONDS: Final = 5.0  # After this time, a slow sender or a long call only limits the bursts of its own caller.
 STALL_SECONDS: Final = 10.0  # An upload is rejected after waiting this long for stalled uploads of its own caller.
 PROGRESS_BYTES: Final = 16 << 10  # The time limit for a request starts again whenever this much of it has arrived.
 
@@ -31,7 +32,7 @@ class Upload:
 
     __slots__ = (
         *("_caller", "_created_at", "_loop", "_needed_bytes", "_reserved_bytes", "_share_bytes", "_turn"),
-        *("account", "is_admitted", "ready", "received_bytes"),
+        *("account", "is_admitted", "outage", "ready", "received_bytes"),
     )
 
     def __init__(self, connection: Account, token_name: str, size_bytes: int) -> None:
@@ -40,36 +41,52 @@ class Upload:
         self._turn: asyncio.TimerHandle | None = None
         self._reserved_bytes = self._share_bytes = self.received_bytes = 0
         self.is_admitted = False
+        self.outage: RequestError | None = None  # the reason for a rejection, unless that is a lack of memory
         self._loop = asyncio.get_running_loop()
         self._created_at = self._loop.time()
         self.ready: asyncio.Future[None] = self._loop.create_future()
         if (Upload, account) in account.budget.waiting or not self.take():
             account.budget.enqueue((Upload, account), self)
 
-    def take(self) -> bool:
-        account, budget, caller = self.account, self.account.budget, self._caller
+    def take(self, outage: RequestError | None = None) -> bool:
+        can_wait = outage is None and self._can_wait()
         missing_bytes = self._needed_bytes - self._reserved_bytes
-        # All callers together get half of the budget, one caller a quarter, and one connection a sixth.
-        has_share = budget.upload_bytes + caller.upload_bytes + account.upload_bytes <= budget.limit_bytes // 2
-        is_light = caller.upload_bytes + self._needed_bytes <= REQUEST_COPIES * LIGHT_BYTES
-        may_start, now = has_share or is_light or budget.has_plenty(missing_bytes), self._loop.time()
-        if caller.upload_bytes:
-            can_wait = now - max(self._created_at, caller.upload_progress_at) < STALL_SECONDS
-        else:
-            can_wait = budget.upload_bytes > 0
-        if may_start and account.reserve(missing_bytes, SCARCE if can_wait else NEEDED):
-            if not caller.upload_bytes:
-                caller.upload_progress_at = now
-            budget.waiting_upload_bytes -= self._reserved_bytes
-            self.is_admitted, self._reserved_bytes = True, self._needed_bytes
-            self._share_bytes = min(self._needed_bytes, budget.limit_bytes // 8)  # One upload must not block others.
-            for owner in (budget, caller, account):
-                owner.upload_bytes += self._share_bytes
-            self._turn = self._loop.call_later(TURN_SECONDS, self._end_turn)
+        if self._may_start() and self.account.reserve(missing_bytes, SCARCE if can_wait else NEEDED):
+            self._begin_turn()
         elif can_wait:
             return False
+        self.outage = outage
         self.ready.set_result(None)
         return True
+
+    def _may_start(self) -> bool:
+        """All callers together get half of the budget, one caller a quarter, and one connection a sixth."""
+        account, budget, caller = self.account, self.account.budget, self._caller
+        # Uploads that have outlasted their turn do not stop a caller that sends one request at a time.
+        own_bytes = caller.upload_bytes + account.upload_bytes if caller.turn_bytes else 0
+        return (
+            budget.turn_bytes + own_bytes <= budget.limit_bytes // 2
+            or caller.turn_bytes + self._needed_bytes <= REQUEST_COPIES * LIGHT_BYTES
+            or budget.has_plenty(self._needed_bytes)
+        )
+
+    def _can_wait(self) -> bool:
+        if self._caller.upload_bytes:
+            return self._loop.time() - max(self._created_at, self._caller.upload_progress_at) < STALL_SECONDS
+        return self.account.budget.turn_bytes > 0
+
+    def _begin_turn(self) -> None:
+        budget, caller = self.account.budget, self._caller
+        if not caller.upload_bytes:
+            caller.upload_progress_at = self._loop.time()
+        budget.waiting_upload_bytes -= self._reserved_bytes
+        self.is_admitted, self._reserved_bytes = True, self._needed_bytes
+        self._share_bytes = min(self._needed_bytes, budget.limit_bytes // 8)  # One upload must not block the others.
+        budget.turn_bytes += self._share_bytes
+        caller.turn_bytes += self._share_bytes
+        caller.upload_bytes += self._share_bytes
+        self.account.upload_bytes += self._share_bytes
+        self._turn = self._loop.call_later(TURN_SECONDS, self._end_turn)
 
     def is_progress(self, size_bytes: int) -> bool:
         """Returns True if this much further content restarts the request's time limit."""
@@ -119,4 +136,5 @@ class Upload:
         if self._turn is not None:
             self._turn.cancel()
             self._turn = None
-            self.account.budget.upload_bytes -= self._share_bytes
+            self.account.budget.turn_bytes -= self._share_bytes
+            self._caller.turn_bytes -= self._share_bytes

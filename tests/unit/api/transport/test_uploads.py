@@ -8,13 +8,14 @@ from contextlib import asynccontextmanager
 import ngh2
 import pytest
 from tests.support.grpc_server import ECHO, serving, until
-from tests.support.raw_http2 import Client, Response, connect, message
+from tests.support.raw_http2 import DATA, Client, Response, connect, frame, message
 
 from oarlock.api.http.asgi import reject_body, respond, usage_of
 from oarlock.api.http.errors import BodyRejected
 from oarlock.api.http.request_body import read_body
 from oarlock.api.rpc import Call, Code, Method
 from oarlock.api.transport.http2 import upload_credit
+from oarlock.runtime.errors import no_leader, stopping
 from oarlock.runtime.sharing import uploads
 from oarlock.runtime.sharing.memory import MIN_BUDGET_BYTES, REQUEST_COPIES
 from oarlock.service.long_operations import Disconnected
@@ -80,7 +81,7 @@ def result(response: Response) -> str:
     if response.status == 200 and response.code in (None, Code.OK):
         return "ok"
     assert b"not_applied" in response.body or response.outcome == "not_applied"
-    return "overloaded" if response.status == 429 or response.code is Code.RESOURCE_EXHAUSTED else "timed out"
+    return "overloaded" if response.status == 429 or response.code is Code.RESOURCE_EXHAUSTED else "not applied"
 
 
 async def exchange_until(client: Client, condition) -> None:
@@ -149,7 +150,7 @@ async def test_one_of_many_connections_gets_wide_windows_with_its_first_upload(s
             assert await store.finish(late, [response]) == {"ok"}
 
 
-@pytest.mark.parametrize(("count", "size"), [(60, MIB), (200, 200_000)])
+@pytest.mark.parametrize(("count", "size"), [(60, MIB), (120, 300_000)])
 async def test_a_burst_that_exceeds_the_budget_completes(store: Store, client: Client, count: int, size: int) -> None:
     responses = await burst(store, client, SHARE + 1) + [await store.put(client, size) for _ in range(count)]
     await client.synchronize()
@@ -159,7 +160,7 @@ async def test_a_burst_that_exceeds_the_budget_completes(store: Store, client: C
 
 async def test_a_waiting_burst_stays_with_its_client_and_delays_nobody(store: Store, client: Client) -> None:
     await burst(store, client, 40, token="noisy")
-    assert client.h2.queued_body_size() > 35 * MIB
+    assert client.h2.queued_body_size() > 34 * MIB
     assert (await client.complete(ECHO, message(b"small"))).code is Code.OK
     async with connect(store.server.port) as other:
         await store.put(other, token="noisy")
@@ -209,12 +210,15 @@ async def test_a_proxy_gets_credit_for_one_upload_even_if_none_is_admitted(store
 
 
 @pytest.mark.parametrize("missing", [MIB - 10, 0], ids=["stalled senders", "long calls"])
-async def test_other_callers_wait_only_for_a_turn(store: Store, client: Client, missing: int, monkeypatch) -> None:
+@pytest.mark.parametrize("token", ["slow{}", "quiet"])
+async def test_a_request_waits_only_for_a_turn(
+    store: Store, client: Client, missing: int, token: str, monkeypatch
+) -> None:
     monkeypatch.setattr(uploads, "TURN_SECONDS", 0.05)
     for number in range(6):
-        await store.put(client, missing=missing, token=f"slow{number}")
+        await store.put(client, missing=missing, token=token.format(number))
     await store.put(client, token="quiet")
-    await exchange_until(client, lambda: "quiet" in store.started)
+    await exchange_until(client, lambda: len(store.started) == (1 if missing else 7))
 
 
 async def test_a_request_waits_only_while_its_callers_uploads_move(store: Store, client: Client, monkeypatch) -> None:
@@ -234,14 +238,14 @@ async def test_only_a_request_without_progress_times_out(store: Store, client: C
             store.server.sweep(first_second + 20 * number)
 
     steady, queued, stalled = [await store.put(client, 4 * step, missing=4 * step) for _ in range(3)]
-    await exchange_until(client, lambda: store.server.memory.upload_bytes == 3 * REQUEST_COPIES * 4 * step)
+    await exchange_until(client, lambda: store.server.memory.turn_bytes == 3 * REQUEST_COPIES * 4 * step)
     await send_slowly(steady, step, 0)
     await send_slowly(queued, step, 80)
     later = await store.put(client, 4 * step, missing=4 * step)
-    await exchange_until(client, lambda: store.server.memory.upload_bytes == 4 * REQUEST_COPIES * 4 * step)
+    await exchange_until(client, lambda: store.server.memory.turn_bytes == 4 * REQUEST_COPIES * 4 * step)
     await send_slowly(later, step, 160)
     assert await store.finish(client, [steady, queued, later]) == {"ok"}
-    assert result(stalled) == "timed out"
+    assert result(stalled) == "not applied"
 
 
 async def test_a_compressed_request_waits_with_its_real_size() -> None:
@@ -262,8 +266,30 @@ async def test_a_body_without_a_length_stays_bounded_while_its_rejection_cannot_
 
 async def test_the_windows_of_httpx_never_shrink() -> None:
     async with running("http") as store, connect(store.server.port) as client:
-        await burst(store, client, SHARE + 2, user_agent="python-httpx/0.28.1")
-        assert client.h2.queued_body_size() == 0
+        client.h2.update_settings({ngh2.Setting.MAX_CONCURRENT_STREAMS: 100, ngh2.Setting.MAX_HEADER_LIST_SIZE: 65536})
+        await burst(store, client, SHARE + 2)
+        assert client.h2.remote_settings[ngh2.Setting.INITIAL_WINDOW_SIZE] > MIB
+
+
+async def test_a_frame_may_follow_the_acknowledgment_of_a_narrower_window(store: Store, client: Client) -> None:
+    """Go's net/http sends such frames."""
+    for _ in range(SHARE):
+        await store.put(client)
+    await client.synchronize()
+    waiting = await store.put(client, missing=MIB // 2)
+    await exchange_until(client, lambda: client.h2.remote_settings[ngh2.Setting.INITIAL_WINDOW_SIZE] < MIB)
+    await client.write(frame(DATA, 0, waiting.stream, bytes(16384)))
+    await client.synchronize()
+    assert (client.goaways, waiting.closed) == ([], False)
+
+
+@pytest.mark.parametrize("outage", [no_leader, stopping])
+async def test_an_outage_ends_the_wait(store: Store, client: Client, outage) -> None:
+    responses = await burst(store, client, SHARE + 3)
+    store.server.memory.outage = outage
+    await client.until(lambda: all(response.closed for response in responses[SHARE:]))
+    assert {response.code or response.status for response in responses[SHARE:]} <= {Code.UNAVAILABLE, 503}
+    assert (await store.finish(client, responses), len(store.started)) == ({"ok", "not applied"}, SHARE)
 
 
 @asynccontextmanager
@@ -292,10 +318,21 @@ async def test_a_burst_of_http_1_requests_waits(chunked: bool) -> None:
         assert (set(await puts), store.peak_bytes < BUDGET) == ({b"HTTP/1.1 200 OK\r\n"}, True)
 
 
+async def test_an_http_1_request_stops_waiting_when_its_client_leaves() -> None:
+    async with running("http") as store, connect(store.server.port) as first, connect(store.server.port) as second:
+        await burst(store, first, SHARE + 1)
+        await store.put(second)
+        await exchange_until(second, lambda: len(store.started) == SHARE + 1)
+        async with http1_put(store, b"content-length: 20000") as (reader, writer):
+            writer.write(bytes(20_000))
+            writer.write_eof()
+            assert b" 429 " in await reader.readline()
+
+
 @pytest.mark.parametrize(("step", "rejected"), [(uploads.PROGRESS_BYTES, {}), (1, {"slow_body": 1})])
 async def test_progress_restarts_the_time_limit_in_http_1(step: int, rejected: dict[str, int]) -> None:
     async with running("http") as store, http1_put(store, b"content-length: %d" % MIB) as (_, writer):
-        await until(lambda: store.server.memory.upload_bytes)
+        await until(lambda: store.server.memory.turn_bytes)
         store.server.connections[0].body_since -= 100
         writer.write(bytes(step))
         await until(lambda: store.server.counts.reading_bytes == step)

@@ -195,8 +195,8 @@ def _metadata(headers: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
 
 
 def _status_of(rejection: BodyRejected) -> RpcError:
-    if rejection.code == "overloaded":
-        return etcd_error(Code.RESOURCE_EXHAUSTED, "too many requests")
+    if rejection.retryable:
+        return to_status(RequestError(rejection.code, rejection.detail))
     return etcd_error(Code.INVALID_ARGUMENT, "request is too large")
 
 

@@ -118,7 +118,7 @@ class BoundedProtocol(HttpToolsProtocol):
         self.cache_misses = 0  # The number of consecutive header cache misses.
         self.certificate_name: str | None = None
         self.account = NO_CONNECTION
-        self.upload: Upload | None = None  # The admission of the body that is arriving.
+        self.upload: Upload | None = None  # The admission of the latest request.
         self.deferred = b""  # Input that waits for a step of the scheduler.
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn's own
@@ -245,6 +245,7 @@ class BoundedProtocol(HttpToolsProtocol):
         if self.output.closed:
             return False
         self._parse_deferred()
+        self._stop_waiting()
         last = self._close_after_responses()
         if last is not None:
             return UNTIL_CLOSED not in last.scope and self.scheme != "https"  # asyncio cannot half-close TLS.
@@ -275,6 +276,7 @@ class BoundedProtocol(HttpToolsProtocol):
     def on_message_begin(self) -> None:
         self.idle_connections.pop(self, None)
         super().on_message_begin()
+        self.upload = None
         self.head_since = self.loop.time()
         self.head_bytes = 0
 
@@ -328,10 +330,15 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def _on_upload(self, upload: Upload) -> None:
         """Stops reading while the active request waits. uvicorn resumes when the application reads the body."""
-        if self.active is not None and upload.receive(len(self.active.body)) and self.active.more_body:
+        if self.active is not None and upload.receive(len(self.active.body)) and self.active is self.cycle:
             self.upload = upload
-            if not upload.ready.done():
+            if self.active.more_body and not upload.ready.done():
                 self.flow.pause_reading()
+
+    def _stop_waiting(self) -> None:
+        """Rejects a waiting upload, because a write must not take effect long after its client has given up."""
+        if self.upload is not None and not self.upload.ready.done():
+            self.upload.close()
 
     def _takes_fast_path(self, cycle: RequestResponseCycle) -> bool:
         if self.fast_app is None or cycle.waiting_for_100_continue or (cycle.more_body and cycle is not self.cycle):
@@ -355,7 +362,7 @@ class BoundedProtocol(HttpToolsProtocol):
     def on_message_complete(self) -> None:
         if self.parser.should_upgrade():
             return
-        self.body_since = self.upload = None
+        self.body_since = None
         if self.ended:
             return
         super().on_message_complete()
@@ -417,7 +424,7 @@ class BoundedProtocol(HttpToolsProtocol):
         elif self.body_since is not None and now - self.body_since > limits.body_seconds:
             if self.cycle is not None and NO_BODY_TIMEOUT in self.cycle.scope:
                 return
-            detail = f"the request body was not complete after {limits.body_seconds:g} s"
+            detail = f"the request body made too little progress in {limits.body_seconds:g} s"
             self.end("slow_body", ApiError("request_timeout", detail, retryable=True))
 
     def _reject_large_head(self) -> None:
@@ -473,6 +480,7 @@ class BoundedProtocol(HttpToolsProtocol):
         this method, an earlier pipelined request would write to a closed transport.
         """
         self.pipeline.clear()
+        self._stop_waiting()
         self.incomplete_request = None
         for cycle in (self.active, self.cycle):
             if cycle is not None and not cycle.response_complete:

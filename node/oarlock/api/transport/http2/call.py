@@ -343,7 +343,10 @@ class GrpcCall:
         """Discards the request, and responds at its end, because HAProxy turns an earlier status into `Canceled`."""
         if self._buffer is not None:
             self._buffer.clear()
-        if self._input_ended or upload.received_bytes > PREFIX_BYTES + self._owner.port.max_message_bytes:
+        is_over = self._input_ended or upload.received_bytes > PREFIX_BYTES + self._owner.port.max_message_bytes
+        if upload.outage is not None and (is_over or not self._owner.session.may_be_proxy):
+            self._fail(Code.UNAVAILABLE, _STOPPED if upload.outage.code == "stopping" else "etcdserver: no leader")
+        elif is_over:
             self.reject(overloaded("too_many_request_bytes", streams=self.streams))
 
     def reserve_metadata(self, size: int) -> bool:
@@ -504,7 +507,7 @@ class GrpcCall:
         self.needs_sweep = True
         self._input_wait = self._owner.credit.continue_wait(self._input_wait, now)
         if now - self._input_wait.since > seconds:
-            message = f"oarlock: the request was not complete after {seconds:g} s"
+            message = f"oarlock: the request made too little progress in {seconds:g} s"
             self.reject(Rejected("slow_body", Code.UNAVAILABLE, message))
 
     def _check_output(self, now: float) -> None:

@@ -156,9 +156,7 @@ class HttpRequest:
         owner.port.reserve(owner.account, -len(self._body))
         self._upload, self._paused = upload, False
         upload.ready.add_done_callback(lambda _: upload.is_admitted or self._take_body())
-        # httpx fails a request whose window becomes negative, which a narrower initial window can cause.
-        is_httpx = dict(self._scope["headers"]).get(b"user-agent", b"").startswith(b"python-httpx/")
-        owner.credit.add(self._stream, upload, may_narrow=not is_httpx)
+        owner.credit.add(self._stream, upload, may_narrow=not owner.session.may_be_httpx)
         owner.credit.receive(self._stream, upload, len(self._body), self._input_ended)
 
     def _start_task(self) -> None:
@@ -232,7 +230,7 @@ class HttpRequest:
         is_held_back = self._paused or (self._upload is not None and not self._upload.ready.done())
         self._input_wait = self._owner.credit.continue_wait(None if is_held_back else self._input_wait, now)
         if now - self._input_wait.since > seconds and NO_BODY_TIMEOUT not in self._scope:
-            detail = f"the request body was not complete after {seconds:g} s"
+            detail = f"the request body made too little progress in {seconds:g} s"
             self._reject("slow_body", ApiError("request_timeout", detail, retryable=True))
 
     def _stop_input(self) -> None:

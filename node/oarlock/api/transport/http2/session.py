@@ -10,7 +10,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Final, Protocol, TypeAlias
 
 import ngh2
@@ -101,6 +101,7 @@ class Session:
         self._window_bytes = STREAM_WINDOW_BYTES if self.can_afford_credit else DEFAULT_WINDOW_BYTES
         self._sent_window_bytes = self._window_bytes
         self._unacknowledged_settings = 1
+        self._stopped: set[int] = set()  # See `set_receiving`.
         configuration = ngh2.Configuration(
             max_inbound_header_list_size=HEADER_TOLERANCE * limits.max_head_bytes,
             max_inbound_header_count=HEADER_TOLERANCE * MAX_HEADER_FIELDS,
@@ -171,6 +172,8 @@ class Session:
                     handler.on_data(event.stream_id, event.data, event.end_stream)
             else:
                 self._dispatch_rare(event, handler)
+        if self._stopped:
+            self._stopped.difference_update(event.stream_id for event in events if type(event) is StreamClosed)
 
     def _dispatch_rare(self, event: ngh2.Event, handler: Handler) -> None:
         if isinstance(event, StreamReset):
@@ -184,6 +187,8 @@ class Session:
             handler.on_credit_ping_acknowledged()
         elif isinstance(event, ngh2.SettingsAcknowledged):
             self._unacknowledged_settings -= 1
+            if not self._unacknowledged_settings:
+                self._set_windows(self._stopped, 0)
             handler.on_window_changed()
             self.set_initial_window(self._window_bytes)
         elif isinstance(event, ngh2.GoAwayReceived):
@@ -257,13 +262,29 @@ class Session:
 
     def set_receiving(self, stream: int, receiving: bool) -> None:
         """Stops or resumes the flow control window updates for one stream. Other streams are unaffected."""
-        self._attempt(self._h2.set_local_window_size, STREAM_WINDOW_BYTES if receiving else 0, stream_id=stream)
+        if receiving:
+            self._stopped.discard(stream)
+            self._set_windows((stream,), STREAM_WINDOW_BYTES)
+        else:
+            self._stopped.add(stream)
+            if not self._unacknowledged_settings:
+                self._set_windows((stream,), 0)
+
+    def _set_windows(self, streams: Iterable[int], size_bytes: int) -> None:
+        for stream in streams:
+            self._attempt(self._h2.set_local_window_size, size_bytes, stream_id=stream)
 
     def set_initial_window(self, size_bytes: int) -> bool:
-        """Sets the window of new streams, and shifts those of existing streams. Returns True if it queued a frame."""
+        """Sets the window of new streams, and shifts those of existing streams. Returns True if it queued a frame.
+
+        Go's net/http can send a frame for the previous window after it has acknowledged the new one. A stopped stream
+        would have no room for that frame, which is a connection error. No stream is therefore stopped during a change.
+        """
         self._window_bytes = size_bytes
         if size_bytes == self._sent_window_bytes or self._unacknowledged_settings >= MAX_PENDING_SETTINGS:
             return False
+        if not self._unacknowledged_settings:
+            self._set_windows(self._stopped, self._sent_window_bytes)
         self._sent_window_bytes = size_bytes
         self._unacknowledged_settings += 1
         self._attempt(self._h2.update_settings, {Setting.INITIAL_WINDOW_SIZE: size_bytes})
@@ -281,6 +302,15 @@ class Session:
     def may_be_proxy(self) -> bool:
         """True if the peer's settings limit the server's streams, as HAProxy's do. gRPC libraries send 0 or nothing."""
         return 0 < self._h2.remote_settings.get(Setting.MAX_CONCURRENT_STREAMS, 0) < 1 << 30
+
+    @property
+    def may_be_httpx(self) -> bool:
+        """True if the peer has the settings of httpx, which fails its requests if their windows become negative."""
+        settings = self._h2.remote_settings
+        return (settings.get(Setting.MAX_CONCURRENT_STREAMS), settings.get(Setting.MAX_HEADER_LIST_SIZE)) == (
+            100,
+            1 << 16,
+        )
 
     def ping_for_credit(self) -> None:
         self._awaits_credit_ping = True

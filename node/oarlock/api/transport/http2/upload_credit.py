@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 from oarlock.api.transport.http2.session import STREAM_WINDOW_BYTES, Session
 from oarlock.runtime.sharing.uploads import Upload
 
-NARROW_WINDOW_BYTES: Final = 16 << 10
+NARROW_WINDOW_BYTES: Final = 32 << 10  # A window is renewed at half of its size, so a whole frame always fits.
 PING_SECONDS: Final = 0.15
 SILENT_PINGS: Final = 3
 COUPLED_SECONDS: Final = 60.0  # After this time, the streams are assumed to be independent again.
