@@ -9,6 +9,7 @@ from tests.simulation.infrastructure.process import LIMITS
 from tests.simulation.scripted import running_cluster
 
 from oarlock.etcd_messages import etcdserverpb as pb
+from oarlock.runtime.memory_sizes import tuning_for
 from oarlock.runtime.sharing import write_admission
 from oarlock.runtime.sharing.usage import NO_CONNECTION
 
@@ -99,3 +100,28 @@ def test_a_long_round_trip_does_not_let_a_member_send_more_than_its_part_of_the_
         follower.node.driver.admission.free_seconds = 0
         start_puts(cluster, follower, 12, 1 << 20)
         assert 6 << 20 < follower.node.driver.replica.writes.in_flight_bytes < 9 << 20
+
+
+def test_a_leader_with_little_memory_limits_forwarded_writes_and_keeps_space_for_its_own():
+    """The sizes are those of the smallest memory limit, divided by 256."""
+    names = ("in_flight_bytes", "forwarded_bytes", "uncommitted_bytes", "replication_bytes")
+    sizes = {name: getattr(tuning_for(256 << 20), name) // 256 for name in names}
+    with running_cluster(seed=1, prepare=lambda made: made.members[0].settings.update(sizes)) as cluster:
+        leader, *followers = cluster.members
+        if cluster.leader is not leader:
+            cluster.transfer(leader)
+        assert not errors(cluster, [start_puts(cluster, member, 1)[0] for member in cluster.members], 5)
+        for follower in followers:
+            follower.disk.hung = True
+        calls = [call for follower in followers for call in start_puts(cluster, follower, 20, 4000)]
+        cluster.sleep(0.2)
+        driver = leader.node.driver
+        forwarded_bytes = driver.replica.writes.in_flight_bytes
+        assert sizes["uncommitted_bytes"] < forwarded_bytes <= sizes["forwarded_bytes"]
+        calls += start_puts(cluster, leader, 20, 4000)
+        cluster.sleep(0.1)
+        assert forwarded_bytes < driver.replica.writes.in_flight_bytes <= sizes["in_flight_bytes"]
+        assert driver.core.uncommitted_bytes < forwarded_bytes + 4000
+        for follower in followers:
+            follower.disk.unhang()
+        assert not errors(cluster, calls, 10)

@@ -42,6 +42,7 @@ _MADV_NORMAL, _MADV_RANDOM = 0, 1
 _SYNC_FILE_RANGE_WRITE = 2
 _FALLOC_FL_KEEP_SIZE = 1
 _PR_SET_CHILD_SUBREAPER = 36
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 
 
 # -- Durability -------------------------------------------------------------------------------------------------------
@@ -382,6 +383,17 @@ def _libc_function(name: str) -> Callable[..., int] | None:
     except (ImportError, OSError, AttributeError):
         return None
     return function
+
+
+def return_freed_memory() -> None:
+    """Makes the C allocator return large blocks to the kernel when they are freed. Does nothing without glibc.
+
+    By default, glibc keeps them in the heap of their thread, where neither other threads, child processes nor the page
+    cache can use the memory. The price of returning them is a page fault for each page of a new block.
+    """
+    if (mallopt := _libc_function("mallopt")) is not None:
+        mallopt(_M_MMAP_THRESHOLD, 256 << 10)
+        mallopt(_M_TRIM_THRESHOLD, 2 << 20)
 
 
 def usable_cores(cgroup: Path = Path("/sys/fs/cgroup")) -> int:

@@ -334,6 +334,14 @@ CLUSTER_DEGRADED: Final = Problem(
     "A RaftCluster has less fault tolerance than requested, or a part of its spec is not fulfilled.",
     "Follow the message of the condition Degraded.",
 )
+MEMORY_LIMIT_SMALL: Final = Problem(
+    "memory_limit_small",
+    "warning",
+    "OarlockClusterDegraded",
+    "A member's memory limit is below the supported minimum, so the kernel may kill the member under load.",
+    "Raise spec.resources.limits.memory.",
+    "Raise the memory limit of the container or systemd unit, and restart the member.",
+)
 UNKNOWN_VARIABLE: Final = Problem(
     "unknown_variable",
     "notice",

@@ -1,4 +1,4 @@
-"""Defines the defaults and the ceilings of --max-request-bytes and --max-txn-ops, and the size limit of a key.
+"""Defines the defaults and the ceilings of --max-request-bytes and --max-txn-ops, and related fixed limits.
 
 The options decide only which requests a member admits. Applying, peer frames and imports use the ceilings, so members
 with different options never diverge. Changing a ceiling needs a new cluster version (safety rule 34, mixed versions).
@@ -13,3 +13,5 @@ CEILING_REQUEST_BYTES: Final = 16 << 20
 
 DEFAULT_TXN_OPERATIONS: Final = 128
 CEILING_TXN_OPERATIONS: Final = 16_384
+
+MIN_MEMORY_LIMIT_BYTES: Final = 256 << 20  # With a smaller limit, requests can get a member killed.

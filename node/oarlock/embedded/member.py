@@ -22,6 +22,7 @@ from starlette.responses import Response
 from oarlock.api.framework.app_factory import problem_response
 from oarlock.api.http.asgi import Receive, Scope, Send
 from oarlock.api.http.errors import ApiError
+from oarlock.base.memory_limit import memory_limit_bytes
 from oarlock.cluster.scope import check_scope
 from oarlock.cluster.token import decode_token
 from oarlock.embedded import cluster_admin
@@ -34,6 +35,7 @@ from oarlock.embedded.lifecycle import POLL_SECONDS, Lifecycle
 from oarlock.embedded.live_queries import LiveQueries
 from oarlock.embedded.threaded import ThreadedMember
 from oarlock.errors import Error, Rejected
+from oarlock.runtime.memory_sizes import tuning_for
 from oarlock.runtime.settings import (
     DEFAULT_COMMAND_TIMEOUT_SECONDS,
     DEFAULT_QUERY_TIMEOUT_SECONDS,
@@ -42,6 +44,7 @@ from oarlock.runtime.settings import (
     NodeSettings,
     RetainSnapshots,
 )
+from oarlock.runtime.sharing.memory import budget_for
 from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.calls import accepts_command_keyword
 from oarlock.typed.failed_timers import AsyncFailedTimers
@@ -137,6 +140,7 @@ class Member(Generic[M]):
         if retain_snapshots not in list(RetainSnapshots):
             raise ValueError(f"retain_snapshots must be 'auto', 'always' or 'never', not {retain_snapshots!r}")
         url, join = url.rstrip("/"), [join_url.rstrip("/") for join_url in join]
+        memory_limit = memory_limit_bytes()
         settings = NodeSettings(
             name,
             Path(data_dir),
@@ -151,6 +155,10 @@ class Member(Generic[M]):
             hold_class_version=hold_class_version,
             retain_snapshots=RetainSnapshots(retain_snapshots),
             auto_defragment=auto_defragment,
+            # A large limit is meant for the application, so it does not raise the budget.
+            request_memory_bytes=min(budget_for(memory_limit), budget_for(None)),
+            memory_limit_bytes=memory_limit,
+            tuning=tuning_for(memory_limit),
         )
         typed = TypedMachine(machine, _parse_skip(skip))
         self._lifecycle = Lifecycle(typed, settings, join, bootstrap=bootstrap, timeout=timeout, metrics=metrics)

@@ -119,7 +119,9 @@ class Driver:
             recovered.environment.applied.index,
             recovered.wal.index.first_index,
         )
-        limits = ReplicaLimits().for_execution() if machine.executes_since else ReplicaLimits()
+        tuning = settings.tuning
+        limits = ReplicaLimits(in_flight_bytes=tuning.in_flight_bytes, forwarded_bytes=tuning.forwarded_bytes)
+        limits = limits.for_execution() if machine.executes_since else limits
         self.replica: Replica = Replica(core, self.now(), limits, self._first_request_number())
         replica = self.replica
         self._running_at, self._pause_seconds = self.now(), shortest_pause_seconds(core.options)
@@ -541,6 +543,8 @@ class Driver:
             options=Options(
                 election_timeout_seconds=settings.election_timeout_seconds,
                 heartbeat_seconds=settings.heartbeat_seconds,
+                max_inflight_bytes=settings.tuning.replication_bytes,
+                max_uncommitted_bytes=settings.tuning.uncommitted_bytes,
                 max_delivered_bytes=max(1, settings.tuning.backlog_bytes // 8),
             ),
             hard_state=hard_state,

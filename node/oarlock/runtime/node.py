@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
 
 from oarlock.base.event_logging import log
+from oarlock.cluster.request_limits import MIN_MEMORY_LIMIT_BYTES
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.cluster.scope import scope_of
 from oarlock.cluster.transfer_target import choose_transfer_target
@@ -269,6 +270,13 @@ class Node:
         rule 5 (disk failures and full disks).
         """
         host = host or Host()
+        if settings.memory_limit_bytes is not None and settings.memory_limit_bytes < MIN_MEMORY_LIMIT_BYTES:
+            log.warning(
+                "memory_limit_small",
+                limit_bytes=settings.memory_limit_bytes,
+                effect="the kernel may kill the member under load",
+                remedy=f"raise the memory limit to at least {MIN_MEMORY_LIMIT_BYTES >> 20} MiB",
+            )
         open_directory = functools.partial(DataDirectory.open, new_incarnation=host.token)
         directory = await asyncio.to_thread(open_directory, settings.data_dir, settings.name, host.files)
         node = cls(settings, machine, directory, on_fatal, host)

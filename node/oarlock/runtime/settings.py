@@ -32,7 +32,10 @@ class RetainSnapshots(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Tuning:
-    """Sizes and intervals that users cannot change. Tests scale them down to reach the code paths of large stores."""
+    """Sizes and intervals that users cannot change. Tests scale them down to reach the code paths of large stores.
+
+    `memory_sizes.py` reduces the sizes in memory for a member with a small memory limit.
+    """
 
     retain_below_bytes: int = 256 << 20  # AUTO retains snapshots below this state size, and stops at 1.5 times the size
     snapshot_log_bytes: int = 64 << 20  # the threshold if `snapshot_wal_bytes` is not set
@@ -48,6 +51,13 @@ class Tuning:
     trailing_bytes: int = 16 << 20  # how much of the log stays in memory for lagging peers
     backlog_bytes: int = 64 << 20  # how much of the log stays in memory while it waits to be applied
     log_tail_seconds: float = 600.0  # how long the log stays on disk for lagging peers
+    in_flight_bytes: int = 64 << 20  # the size of the unfinished writes at which this member's own writes wait
+    forwarded_bytes: int = 128 << 20  # the size of the unfinished writes at which the leader returns forwarded writes
+    uncommitted_bytes: int = 64 << 20  # the leader's entries that are not committed, or not on its disk
+    replication_bytes: int = 8 << 20  # the entries that one peer has not acknowledged
+    watch_cache_bytes: int = 16 << 20  # the events that were sent recently
+    watch_match_bytes: int = 32 << 20  # the retained matches of live watches, and separately of those that catch up
+    live_query_bytes: int = 128 << 20  # the arguments and the latest results of all live queries
     # The next two fields implement safety rule 5 (disk failures and full disks).
     low_space_bytes: int = 64 << 20  # the free space below which puts are rejected
     ballast_bytes: int = 8 << 20  # reserved space that is released on a full disk, so that deletes can still be written
@@ -75,6 +85,7 @@ class NodeSettings:
     keep_revisions: int | None = DEFAULT_KEEP_REVISIONS
     admission_seconds: float = DEFAULT_ADMISSION_SECONDS  # a write's longest wait for admission; below its timeout
     request_memory_bytes: int = DEFAULT_REQUEST_MEMORY_BYTES  # the memory budget; see safety rule 53 (fair sharing)
+    memory_limit_bytes: int | None = None  # the limit of the container or systemd unit
     unknown_variables: tuple[tuple[str, str], ...] = ()  # ignored environment variables, and the nearest valid names
     tuning: Tuning = field(default_factory=Tuning)
 

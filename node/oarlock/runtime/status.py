@@ -110,6 +110,7 @@ class NodeStatus:
     failing_periodic_commands: tuple[str, ...] = ()
     known_cluster: KnownCluster | None = None
     unknown_variables: dict[str, str] = field(default_factory=dict)
+    memory_limit_bytes: int | None = None
 
 
 def status_of(node: Node) -> NodeStatus:
@@ -184,6 +185,7 @@ def status_of(node: Node) -> NodeStatus:
         copied_from=node.participation.copied_from,
         known_cluster=node.bootstrap_guard.known_cluster,
         unknown_variables=dict(node.settings.unknown_variables),
+        memory_limit_bytes=node.settings.memory_limit_bytes,
         duplicates=node.transport.duplicates.recent if node.participation.copied_from is None else (),
         held_cluster_version=node.machine.version if driver is not None and driver.replica.version_holders else 0,
         member_class_version=node.machine.class_version,

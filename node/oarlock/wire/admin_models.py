@@ -457,6 +457,7 @@ class StatusResponse(_Response):
     drain: Drain | None = None  # None if the member runs an older version, which cannot be drained.
     known_cluster: KnownClusterModel | None = None  # If this is set, `reason` has the remedy.
     unknown_variables: dict[str, str] = {}  # The ignored `OARLOCK_*` variables, each with the nearest valid name.
+    memory_limit_bytes: int | None = None  # The memory limit of the member's container or systemd unit at its start.
 
     @property
     def has_lost_data(self) -> bool:

@@ -30,6 +30,7 @@ from tests.support.waiting import wait_until
 import oarlock
 from oarlock import Member
 from oarlock.embedded.host_server import WATCH_SECONDS
+from oarlock.runtime.memory_sizes import tuning_for
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 PATIENCE_SECONDS = 60.0
@@ -191,6 +192,16 @@ async def test_data_of_another_state_machine_and_invalid_usage_are_rejected(tmp_
         Member(Bank, name="b", data_dir=tmp_path, url="http://10.0.0.1:8000")
     with pytest.raises(oarlock.Error, match="has not been started"):
         await Member(Bank, name="b", data_dir=tmp_path, url=url).do(Bank.open, "ann", 1)
+
+
+@pytest.mark.parametrize(("limit_mib", "budget_mib"), [(300, 100), (9000, 512)])
+def test_member_follows_the_memory_limit(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, limit_mib: int, budget_mib: int
+) -> None:
+    monkeypatch.setattr("oarlock.embedded.member.memory_limit_bytes", lambda: limit_mib << 20)
+    settings = Member(Bank, name="b", data_dir=tmp_path, url="http://127.0.0.1:8000")._lifecycle.settings
+    assert (settings.memory_limit_bytes, settings.request_memory_bytes) == (limit_mib << 20, budget_mib << 20)
+    assert settings.tuning == tuning_for(limit_mib << 20)
 
 
 async def test_stopped_member_releases_its_directory_and_threads(tmp_path: pathlib.Path) -> None:

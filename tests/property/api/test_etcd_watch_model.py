@@ -7,7 +7,6 @@ correct place to resume. The size limits are reduced, so that small revisions ta
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import itertools
 from collections import Counter
 from pathlib import Path
@@ -17,6 +16,7 @@ import pytest
 from tests.support.etcd_watch import WatchCall, adapter_of, idle, iterations
 from tests.support.in_process_member import install, running_member
 from tests.support.models.etcd_watch import History, StreamChecker
+from tests.support.settings import override
 from tests.support.state_machine_driver import apply
 
 from oarlock.api.etcd import watch_output, watch_responses, watch_stream, watch_subscriber
@@ -45,7 +45,6 @@ def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     for module, name, value in (
         (topics, "PART_CHANGES", 8),
         (topics, "TOPICS_PER_PREFIX", 2),
-        (topics, "RETAINED_BYTES", 20_000),
         (fan_out, "SMALL_BRANCH", 1),
         (fan_out, "CHILDREN_PER_TURN", 2),
         (feeds, "SCAN_BYTES", 3000),
@@ -55,7 +54,6 @@ def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
         (sender, "MERGED_REVISIONS", 8),
         (sender, "MERGED_BYTES", 300),
         (sender, "LAGGING_MATCHES", 5),
-        (watch_events, "CACHE_BYTES", 10_000),
         (watch_events, "SLICE_CHANGES", 5),
         (watch_output, "HELD_BYTES", 700),
         (watch_output, "MAX_CONTROL_BACKLOG", 3),
@@ -222,7 +220,9 @@ class Run:
 
 async def run_seed(directory: Path, seed: int, seen: Counter[str], monkeypatch: pytest.MonkeyPatch) -> None:
     async with running_member(directory / "data") as member:
-        member.node.settings = dataclasses.replace(member.node.settings, watch_progress_seconds=3600)
+        member.node.settings = override(
+            member.node.settings, watch_progress_seconds=3600, watch_match_bytes=20_000, watch_cache_bytes=10_000
+        )
         member.node.scheduler.clock = itertools.count(0.0, (0.0003, 0.0001, 0.00002)[seed % 3]).__next__
         run = Run(member.node, directory, seed, seen)
 

@@ -4,28 +4,37 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 import typer
 
 from oarlock.api.limits import Limits
 from oarlock.cli.app import build_app
 from oarlock.cli.serve.options import ServeConfiguration, read_configuration
+from oarlock.runtime.memory_sizes import tuning_for
 from oarlock.runtime.settings import NodeSettings
 
 TOKEN = "0123456789abcdef0123456789abcdef"
 DEFAULTS = NodeSettings("a", Path("data"), "http://127.0.0.1:2380", "http://127.0.0.1:2379", TOKEN)
 
 
-def configured(directory: Path, options: str = "") -> ServeConfiguration:
+def configured(directory: Path, options: str = "", memory_limit: int | None = None) -> ServeConfiguration:
     (directory / "token").write_text(TOKEN)
     required = ["--name=a", "--data-dir=data", f"--cluster-token-file={directory / 'token'}"]
     command = typer.main.get_command(build_app("serve")).commands["serve"]
-    return read_configuration(command.make_context("serve", [*required, *options.split()]).params)
+    with patch("oarlock.cli.serve.options.memory_limit_bytes", return_value=memory_limit):
+        return read_configuration(command.make_context("serve", [*required, *options.split()]).params)
 
 
 def test_defaults_of_the_options_are_the_defaults_of_the_fields(tmp_path: Path) -> None:
     configuration = configured(tmp_path, "--request-memory-mib=512")
     assert (configuration.settings, configuration.limits) == (DEFAULTS, Limits())
+
+
+def test_buffers_follow_the_memory_limit(tmp_path: Path) -> None:
+    settings = configured(tmp_path, memory_limit=300 << 20).settings
+    assert (settings.memory_limit_bytes, settings.request_memory_bytes) == (300 << 20, 100 << 20)
+    assert settings.tuning == tuning_for(300 << 20) != DEFAULTS.tuning
 
 
 def test_automatic_defragmentation_can_be_turned_off(tmp_path: Path) -> None:

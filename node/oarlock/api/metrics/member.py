@@ -265,7 +265,7 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
         Metric(
             "oarlock_commands_in_flight_bytes",
             "gauge",
-            "Memory used by writes that are waiting for their result. At 64 MiB, further writes of this member's "
+            "Memory used by writes that are waiting for their result. At the limit, further writes of this member's "
             "clients wait for admission.",
             read=lambda scrape: scrape.driver.replica.writes.in_flight_bytes if scrape.driver else 0,
         ),

@@ -15,6 +15,7 @@ from oarlock.api.overview.wording import format_duration
 from oarlock.cluster import problems
 from oarlock.cluster.problems import Severity
 from oarlock.cluster.remedies import WITHOUT_QUORUM, is_negation, replace_command
+from oarlock.cluster.request_limits import MIN_MEMORY_LIMIT_BYTES
 from oarlock.wire.admin_models import State, StatusResponse
 from oarlock.wire.health_rules import Symptom, examine_duplicates, examine_machine, examine_storage, sentence
 from oarlock.wire.overview_models import OverviewEvent, OverviewProblem, OverviewSample
@@ -188,6 +189,10 @@ def _resource_problems(now_ms: int, status: StatusResponse) -> Iterator[Symptom]
     if status.snapshot is not None and status.snapshot.failure:
         detail = sentence(status.snapshot.failure)
         yield Symptom(problems.SNAPSHOT_FAILING, member, f"{name} cannot take or fetch a snapshot", detail)
+    if status.memory_limit_bytes is not None and status.memory_limit_bytes < MIN_MEMORY_LIMIT_BYTES:
+        summary = f"{name} has a memory limit of only {status.memory_limit_bytes >> 20} MiB"
+        detail = f"With less than {MIN_MEMORY_LIMIT_BYTES >> 20} MiB, the kernel may kill the member under load."
+        yield Symptom(problems.MEMORY_LIMIT_SMALL, member, summary, detail)
     expiry_ms = certificate_expiry_ms(status)
     if expiry_ms is not None and (seconds := (expiry_ms - now_ms) / 1000) < CERTIFICATE_WARNING_DAYS * 86_400:
         severity: Severity = "critical" if seconds < CERTIFICATE_CRITICAL_DAYS * 86_400 else "warning"

@@ -76,10 +76,12 @@ def serve(**values: Any) -> None:
 async def _run(configuration: ServeConfiguration, machine: StateMachine, limits: Limits) -> None:
     from oarlock.api.server import Listeners, Servers, TlsPolicies, bind
     from oarlock.base.event_logging import log
+    from oarlock.base.system import return_freed_memory
     from oarlock.peers.client import PeerClient
     from oarlock.runtime.host.command_thread import ExitingCommandThread
     from oarlock.runtime.host.freeze_record import FreezeRecord
     from oarlock.runtime.host.injected_dependencies import Host
+    from oarlock.runtime.memory_sizes import is_scarce
     from oarlock.runtime.node import Node
     from oarlock.storage.errors import StorageError
     from oarlock.version import __version__
@@ -90,6 +92,8 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
         if is_negation(variable, nearest):
             effect += "; the nearest valid name has the opposite meaning"
         log.warning("variable_unknown", variable=variable, nearest=nearest, effect=effect)
+    if is_scarce(settings.memory_limit_bytes):
+        return_freed_memory()
     gc.freeze()  # Otherwise, the collection after the recovery would scan all modules.
     stopping = asyncio.Event()
     loop = asyncio.get_running_loop()

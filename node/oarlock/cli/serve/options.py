@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from oarlock.api.limits import Limits
+from oarlock.base.memory_limit import memory_limit_bytes
 from oarlock.cli.connections import split_endpoints, with_scheme
 from oarlock.cli.inputs import argument_text, ip_argument
 from oarlock.cli.keep_revisions import KEEP_REVISIONS_HELP, parse_keep_revisions
@@ -22,11 +23,11 @@ from oarlock.cli.output import USAGE, CommandError
 from oarlock.cli.process.log_setup import LogFormat, LogLevel
 from oarlock.cli.process.token_reload import read_tokens
 from oarlock.cli.serve.cert_reload import CertificateReloader
-from oarlock.cli.serve.memory_limit import memory_limit_bytes
 from oarlock.cli.serve.option_parameters import from_options
 from oarlock.cli.serve.unknown_variables import unknown_variables
 from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES, DEFAULT_TXN_OPERATIONS
 from oarlock.cluster.scope import check_scope
+from oarlock.runtime.memory_sizes import tuning_for
 from oarlock.runtime.options import Section, declared_options, option
 from oarlock.runtime.settings import DEFAULT_ADMISSION_SECONDS, DEFAULT_KEEP_REVISIONS, NodeSettings
 from oarlock.runtime.sharing.memory import MIN_BUDGET_BYTES, budget_for
@@ -286,6 +287,7 @@ def read_configuration(values: Mapping[str, Any]) -> ServeConfiguration:
     client_url = _checked_url(options.client_url or listen[0].url(modes[0]), "--client-url", modes[0])
     certificates = tls.load(client_url, peer_url)
     token, *further_tokens = read_tokens(options.cluster_token_file, options.accept_token_file or [])
+    memory_limit = memory_limit_bytes()
     settings = from_options(
         NodeSettings,
         values,
@@ -298,7 +300,9 @@ def read_configuration(values: Mapping[str, Any]) -> ServeConfiguration:
         advertise_ip=ip_argument(options.advertise_ip, "--advertise-ip"),
         keep_revisions=parse_keep_revisions(options.keep_revisions),
         admission_seconds=limits.request_seconds * DEFAULT_ADMISSION_SECONDS / Limits().request_seconds,
-        request_memory_bytes=_checked_budget(options.request_memory_mib),
+        request_memory_bytes=_checked_budget(options.request_memory_mib, memory_limit),
+        memory_limit_bytes=memory_limit,
+        tuning=tuning_for(memory_limit),
         pod_uid=argument_text(options.pod_uid, "--pod-uid"),
         scope=_checked_scope(options.scope),
         further_peers=_parse_peers(options.peers or [], modes[1]),
@@ -337,8 +341,7 @@ def _checked_name(name: str | None, data_dir: Path) -> str:
     return name
 
 
-def _checked_budget(request_memory_mib: int | None) -> int:
-    limit = memory_limit_bytes()
+def _checked_budget(request_memory_mib: int | None, limit: int | None) -> int:
     if request_memory_mib is None:
         return budget_for(limit)
     if limit is not None and request_memory_mib << 20 >= limit:

@@ -69,6 +69,7 @@ class Proposals:
         self.finished_batches = 0  # This number grows while the cluster completes this member's writes.
         self._core, self._limits, self._outputs, self._reports = core, limits, outputs, reports
         self._pause, self._queue_leader_request = pause, queue_leader_request
+        self._lowest_limit_bytes = min(limits.in_flight_bytes, limits.forwarded_bytes)
         self.queue: deque[PendingWrite] = deque()
         self.leader_requests: deque[PendingWrite] = deque()
         self._leader_requests_due = False  # whether the batch of leader-only requests is due to be sent
@@ -109,7 +110,7 @@ class Proposals:
             raise DamagedState("this member or its leader cannot apply writes, because its state is damaged")
         size = len(command.payload) + COMMAND_OVERHEAD_BYTES
         total = self.in_flight_bytes + size
-        if total > self._limits.in_flight_bytes and total > self._extended_limit(waiter, is_leader_request):
+        if total > self._lowest_limit_bytes and total > self._limit_for(waiter, is_leader_request):
             raise overloaded(
                 f"{self.in_flight_bytes >> 20} MiB of writes are in flight at this member; retry at a lower rate"
             )
@@ -122,8 +123,10 @@ class Proposals:
         """Returns True if a local write is within the limit on the bytes in flight."""
         return self.in_flight_bytes + len(command.payload) + COMMAND_OVERHEAD_BYTES <= self._limits.in_flight_bytes
 
-    def _extended_limit(self, waiter: Waiter, is_leader_request: bool) -> int:
-        """Forwarded writes have twice the limit, because a member of release 0.4.0 passes a rejection to its client."""
+    def _limit_for(self, waiter: Waiter, is_leader_request: bool) -> int:
+        """Forwarded writes get up to twice the limit, as a member of release 0.4.0 passes a rejection to its client."""
+        if isinstance(waiter, ForwardSlot) and not is_leader_request:
+            return min(2 * self._limits.in_flight_bytes, self._limits.forwarded_bytes)
         is_doubled = isinstance(waiter, ForwardSlot) or (is_leader_request and self._core.role is Role.LEADER)
         extra_bytes = self._limits.leader_request_bytes if is_leader_request else 0
         return self._limits.in_flight_bytes * (2 if is_doubled else 1) + extra_bytes

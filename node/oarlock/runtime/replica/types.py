@@ -51,6 +51,7 @@ class ReplicaLimits:
     leader_request_delay_seconds: float = 0.05
     batch_bytes: int = 1 << 20
     in_flight_bytes: int = 64 << 20
+    forwarded_bytes: int = 128 << 20  # The leader accepts no forwarded write that would put more than this in flight.
     # Extra space for leader-only requests beyond `in_flight_bytes`, so that writes cannot block those requests.
     leader_request_bytes: int = 4 << 20
     waiting_reads: int = 65_536

@@ -34,7 +34,7 @@ but hardly a bulk writer's throughput. A round trip is added, so that a slow dis
 LONE_WINDOW_SECONDS: Final = 0.016  # Larger batches are cheaper, so this window applies while only one caller writes.
 SHARED_SECONDS: Final = 10.0  # how long the small window applies after a write of a different caller
 MAX_ROUND_TRIP_SECONDS: Final = 0.1
-MAX_WINDOW_BYTES: Final = 8 << 20  # The windows of seven members fit into the leader's limit on bytes in flight.
+WINDOW_DIVISOR: Final = 8  # The windows of seven members fit into the leader's limit on bytes in flight.
 LARGEST_SHARE: Final = 0.6  # A write counts as at most this share of the window, so small writes fit beside it.
 STUCK_SECONDS: Final = 1.0  # While nothing is being applied, an older write does not count, because it may be lost.
 SAMPLE_SECONDS: Final = 0.25
@@ -59,6 +59,7 @@ class WriteAdmission:
         self._round_trip_seconds = 0.0
         self._sync_seconds = 0.0  # the log's recent sync time, which shows a disk that becomes slow during a flood
         self._window_seconds = WINDOW_SECONDS
+        self._window_bytes = replica.limits.in_flight_bytes // WINDOW_DIVISOR
         self.seconds_per_byte = SECONDS_PER_BYTE
         self._finished_batches, self._progress_at = 0, -inf
         self.free_seconds = 0.0  # This is a lower bound, because only `admit` notices that writes have finished.
@@ -85,7 +86,7 @@ class WriteAdmission:
         delay_seconds = max(self._round_trip_seconds, self._sync_seconds)
         base_seconds = WINDOW_SECONDS if now - self.caller_changed_at < SHARED_SECONDS else LONE_WINDOW_SECONDS
         self._window_seconds = base_seconds + min(delay_seconds, MAX_ROUND_TRIP_SECONDS)
-        self.seconds_per_byte = max(SECONDS_PER_BYTE, self._window_seconds / MAX_WINDOW_BYTES)
+        self.seconds_per_byte = max(SECONDS_PER_BYTE, self._window_seconds / self._window_bytes)
         since = -inf if self._is_applying() else now - STUCK_SECONDS
         self.free_seconds = self._window_seconds - self._replica.writes.admitted_seconds(since)
 

@@ -34,7 +34,6 @@ from oarlock.typed.rows.span_index import SpanIndex
 from oarlock.typed.user_errors import contained_exits, is_a
 
 MAX_RESULT_BYTES: Final = 8 << 20
-MAX_TOTAL_BYTES: Final = 128 << 20  # the arguments and the latest results of all queries
 TIMED_SECONDS: Final = 1.0  # the interval at which a query that reads the time is evaluated
 EXPENSIVE_SECONDS: Final = 0.01
 # After an expensive evaluation, the next evaluation of that query is delayed by this multiple of the duration.
@@ -82,6 +81,7 @@ class Evaluator:
         self._changes: list[ChangedKeys] = []
         self._environment: Environment | None = None  # the state that the results were computed from
         self._total_bytes = 0
+        self._max_bytes = calls.node.settings.tuning.live_query_bytes
 
     # -- adding and removing ----------------------------------------------------------------------------------------
 
@@ -132,9 +132,9 @@ class Evaluator:
             self._changes, self._environment, self._changed_at = [], None, {}
 
     def _reserve(self, size_bytes: int) -> None:
-        if self._total_bytes + size_bytes > MAX_TOTAL_BYTES:
+        if self._total_bytes + size_bytes > self._max_bytes:
             message = (
-                f"the live queries on this member have reached the limit of {MAX_TOTAL_BYTES >> 20} MiB for their"
+                f"the live queries on this member have reached the limit of {self._max_bytes >> 20} MiB for their"
                 " arguments and results; use another member, or watch queries with smaller results"
             )
             raise ServiceError("overloaded", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)

@@ -18,7 +18,6 @@ T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")
 
 SLICE_CHANGES: Final = 256
-CACHE_BYTES: Final = 16 << 20
 EVENT_BYTES: Final = 768  # the approximate memory of an event or a batch, without its data
 
 
@@ -31,8 +30,8 @@ class HistoryReader:
 
     trees: Trees
 
-    def __init__(self, cold_reads: ColdReads) -> None:
-        self._cold_reads = cold_reads
+    def __init__(self, cold_reads: ColdReads, cache_bytes: int) -> None:
+        self._cold_reads, self._max_cached_bytes = cold_reads, cache_bytes
         self.interrupted: ColdRead | None = None  # The delivery continues when this read's pages have been loaded.
         self._intact_revision = 0
         self._events: dict[tuple[int, int], Event] = {}
@@ -42,7 +41,7 @@ class HistoryReader:
 
     def begin_step(self, trees: Trees) -> None:
         self.trees, self._intact_revision = trees, 0
-        if self.cached_bytes > CACHE_BYTES:
+        if self.cached_bytes > self._max_cached_bytes:
             self.clear_cache()
 
     def clear_cache(self) -> None:

@@ -33,7 +33,7 @@ class LiveFeed(Worker):
     def __init__(self, node: Node, runner: Runner) -> None:
         super().__init__(runner, MATCHING)
         self._node = node
-        self.matcher, self.retention = Matcher(runner.reader, 0), Retention()
+        self.matcher, self.retention = Matcher(runner.reader, 0), Retention(node.settings.tuning.watch_match_bytes)
         self.waiting: deque[tuple[int, Worker]] = deque()  # Each worker starts when the feed reaches its revision.
 
     def work(self) -> Job:
@@ -125,7 +125,7 @@ class CatchUpFeeds:
 
     def __init__(self, node: Node, runner: Runner) -> None:
         self._node, self._runner = node, runner
-        self.retention = Retention()
+        self.retention = Retention(node.settings.tuning.watch_match_bytes)
         self._feeds: dict[Flow, CatchUpFeed] = {}
 
     def distance_class(self, watcher: Watcher) -> int:

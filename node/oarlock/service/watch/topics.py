@@ -25,7 +25,6 @@ from oarlock.service.watch.watchers import Interest, Match, Topic
 PART_CHANGES: Final = 256  # changes that are read together
 PART_LOOKUPS: Final = 32_768  # A part has fewer changes if each must be looked up under many prefix lengths.
 TOPICS_PER_PREFIX: Final = 16  # Further ranges within a prefix share that prefix's topic, and filter its matches.
-RETAINED_BYTES: Final = 32 << 20
 OBJECT_BYTES: Final = 256  # the approximate memory of a match or a change, without keys and values
 
 
@@ -48,7 +47,8 @@ class Segment(Struct):
 class Retention:
     """Limits the memory of matches, by dropping the oldest segments."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_bytes: int) -> None:
+        self._max_bytes = max_bytes
         self.segments: deque[Segment] = deque()
         self.size_bytes = 0
 
@@ -56,10 +56,10 @@ class Retention:
         """Returns True if the caller must `trim` the segments."""
         self.segments.append(segment)
         self.size_bytes += segment.size_bytes
-        return self.size_bytes > RETAINED_BYTES
+        return self.size_bytes > self._max_bytes
 
     def trim(self) -> Iterator[None]:
-        while self.size_bytes > RETAINED_BYTES and len(self.segments) > 1:
+        while self.size_bytes > self._max_bytes and len(self.segments) > 1:
             yield from self.drop_oldest(1)
 
     def drop_oldest(self, count: int) -> Iterator[None]:

@@ -54,7 +54,9 @@ class Runner:
     def __init__(self, node: Node, check: Callable[[], Environment | None]) -> None:
         self._scheduler, self._check = node.scheduler, check
         # Watches have their own budget for page faults, so that the cold reads of other clients cannot starve them.
-        self.reader = HistoryReader(ColdReads(node.host, node.cold_reads.loader))
+        self.reader = HistoryReader(
+            ColdReads(node.host, node.cold_reads.loader), node.settings.tuning.watch_cache_bytes
+        )
         self.jobs = 0
         self._waiting: list[Worker] = []
 

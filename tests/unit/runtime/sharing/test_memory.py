@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from oarlock.cli.serve.memory_limit import memory_limit_bytes
+from oarlock.base.memory_limit import memory_limit_bytes
 from oarlock.runtime.sharing.memory import MIN_GRANTS, Grant, MemoryBudget, budget_for
 
 MIB = 1 << 20

@@ -228,7 +228,7 @@ async def test_limits_reject_only_the_query_that_exceeds_them(
 ) -> None:
     monkeypatch.setattr(hub, "MAX_SUBSCRIPTIONS", 3)
     monkeypatch.setattr(evaluator, "MAX_RESULT_BYTES", 1000)
-    monkeypatch.setattr(evaluator, "MAX_TOTAL_BYTES", 1500)
+    monkeypatch.setattr(board.hub._evaluator, "_max_bytes", 1500)
     a, b, c = (board.watch("text", name=name) for name in "abc")
     with pytest.raises(RequestError, match="limit of 3 live queries"):
         board.watch("players")

@@ -10,6 +10,7 @@ from random import Random
 import pytest
 from tests.support.etcd_watch import idle
 from tests.support.in_process_member import running_member, until
+from tests.support.settings import override
 from tests.unit.service.support import use_short_steps
 
 from oarlock.kv.commands import PutKey, Txn, encode, encode_compact, encode_put
@@ -168,9 +169,10 @@ async def test_revision_is_complete_with_prefixes_of_many_lengths(node, hub):
     assert client.revisions == [1] * 200
 
 
-async def test_slow_watcher_finds_dropped_matches_in_the_history(node, hub, monkeypatch):
+async def test_slow_watcher_finds_dropped_matches_in_the_history(node):
     """The watcher has been idle since before a compaction, which must not end its watch."""
-    monkeypatch.setattr(topics, "RETAINED_BYTES", 3000)
+    node.settings = override(node.settings, watch_match_bytes=3000)
+    hub = WatchHub(node)
     client = Client(hub, node.memory.account("a"))
     watcher, client.paused = client.watch(b"a"), True
     for payload in (*[encode_put(b"b", b"")] * 3, encode_compact(3), *[encode_put(b"a", bytes(500))] * 10):

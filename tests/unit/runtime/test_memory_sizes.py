@@ -1,0 +1,44 @@
+"""A member's buffers follow its memory limit, and a limit that is too small is reported."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from tests.support import in_process_member
+
+from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
+from oarlock.runtime.memory_sizes import tuning_for
+from oarlock.runtime.settings import Tuning
+
+MIB = 1 << 20
+
+
+@pytest.mark.parametrize("limit_bytes", [None, 1 << 30, 64 << 30])
+def test_ample_memory_keeps_the_default_sizes(limit_bytes):
+    assert tuning_for(limit_bytes) == Tuning()
+
+
+@pytest.mark.parametrize("limit_mib", [256, 384, 512, 768, 1023])
+def test_buffers_take_less_than_half_of_the_limit(limit_mib):
+    sizes = tuning_for(limit_mib * MIB)
+    writes = max(sizes.in_flight_bytes, sizes.forwarded_bytes) + sizes.uncommitted_bytes + sizes.backlog_bytes
+    subscriptions = max(sizes.watch_cache_bytes + 2 * sizes.watch_match_bytes, sizes.live_query_bytes)
+    assert writes + subscriptions + 8 * sizes.replication_bytes < limit_mib * MIB / 2
+
+
+def test_the_largest_write_fits_at_any_limit():
+    sizes = tuning_for(MIB)
+    assert min(sizes.in_flight_bytes, sizes.forwarded_bytes) > CEILING_REQUEST_BYTES + MIB
+
+
+@pytest.mark.parametrize(("limit_mib", "is_reported"), [(255, True), (256, False)])
+async def test_a_small_limit_is_reported_and_the_member_serves(tmp_path, monkeypatch, limit_mib, is_reported):
+    settings, warnings = replace(in_process_member.settings(tmp_path), memory_limit_bytes=limit_mib * MIB), []
+    monkeypatch.setattr(in_process_member, "settings", lambda _: settings)
+    monkeypatch.setattr("oarlock.base.event_logging.EventLogger.warning", lambda _, event, **__: warnings.append(event))
+    async with in_process_member.running_member(tmp_path) as member:
+        assert (await member.client.put("/v1/kv/a", content=b"1")).status_code == 201
+        assert (await member.peer.get("/admin/status")).json()["memory_limit_bytes"] == limit_mib * MIB
+        codes = [problem["code"] for problem in (await member.client.get("/v1/overview")).json()["problems"]]
+    assert ("memory_limit_small" in codes, "memory_limit_small" in warnings) == (is_reported, is_reported)
