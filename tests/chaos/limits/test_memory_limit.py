@@ -28,6 +28,7 @@ BUILD = Path(__file__).parents[3] / "build"  # `tmp_path` may be in memory, wher
 VALUE = os.urandom(500_000)
 FLOOD = 80  # This many writers on one member exceed its budget for requests.
 PATIENCE_SECONDS = 300
+PATIENT = ("--election-timeout-ms=5000", "--request-timeout-ms=60000")
 
 
 class LimitedCluster(ProcessCluster):
@@ -57,6 +58,10 @@ class LimitedCluster(ProcessCluster):
         """Puts `count` keys, with `writers` connections to each named member. Failed puts are retried."""
         keys = iter(range(count))
         await asyncio.gather(*(self._put_all(name, keys) for name in names * writers))
+
+    async def flood(self, names: str, writers: int, seconds: float) -> None:
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self.write(names, writers, 1000), seconds)
 
     async def _put_all(self, name: str, keys: Iterator[int]) -> None:
         key = next(keys, None)
@@ -105,17 +110,13 @@ async def test_retried_writes_while_commits_are_delayed(writers: int, larger: st
     """A write that has timed out no longer counts toward the budget, but stays in the member's memory."""
     async with limited("--election-timeout-ms=60000", "--request-timeout-ms=2000", larger=larger) as cluster:
 
-        async def flood(seconds: float) -> None:
-            with suppress(TimeoutError):
-                await asyncio.wait_for(cluster.write("abc", writers, 1000), seconds)
-
         async def delay_commits() -> None:
             for name in "bc":
                 pause(cluster.members[name])
-            await flood(30)
+            await cluster.flood("abc", writers, 30)
             for name in "bc":
                 resume(cluster.members[name])
-            await flood(10)
+            await cluster.flood("abc", writers, 10)
 
         await cluster.survive("writes", cluster.write("a", 2, 40))
         await cluster.survive("delayed commits", delay_commits())
@@ -123,8 +124,8 @@ async def test_retried_writes_while_commits_are_delayed(writers: int, larger: st
 
 
 @pytest.mark.parametrize("larger", ["", "a"], ids=["equal limits", "larger leader"])
-async def test_watchers_catch_up_snapshot_and_restart_with_a_full_budget(larger: str) -> None:
-    async with limited("--election-timeout-ms=5000", "--request-timeout-ms=60000", larger=larger) as cluster:
+async def test_watchers_and_catch_up_with_a_full_budget(larger: str) -> None:
+    async with limited(*PATIENT, larger=larger) as cluster:
         follower = cluster.members["c"]
         watchers = [await cluster.connect(name) for name in "abc" * 20]
         for watcher in watchers:
@@ -138,15 +139,23 @@ async def test_watchers_catch_up_snapshot_and_restart_with_a_full_budget(larger:
         resume(follower)
         await cluster.survive("catch-up", cluster.write("abc", FLOOD, 240), cluster.caught_up("c"))
 
+
+async def test_snapshot_transfer_and_restart_with_a_full_budget() -> None:
+    async with limited(*PATIENT) as cluster:
+        await cluster.survive("writes", cluster.write("a", 16, 160))
+        (await cluster.http.post(f"{cluster.members['a'].peer_url}/admin/snapshot")).raise_for_status()
+        follower = cluster.members["c"]
         follower.kill()
         follower.wipe()
         follower.start()
         joining = cluster.reconfigure(*"abc", seconds=PATIENCE_SECONDS)
-        await cluster.survive("snapshot transfer", joining, cluster.write("ab", FLOOD, 240))
+        await cluster.survive("snapshot transfer", joining, cluster.flood("ab", FLOOD, 20))
         metrics = (await cluster.http.get(f"{follower.ops_url}/metrics")).text
         assert metric(metrics, "oarlock_snapshot_installed_total") >= 1
 
         for member in cluster.members.values():
             member.kill()
             member.start()
-        await cluster.survive("restart", cluster.ready(*"abc", seconds=PATIENCE_SECONDS), cluster.write("abc", 16, 48))
+        await cluster.survive(
+            "restart", cluster.ready(*"abc", seconds=PATIENCE_SECONDS), cluster.write("abc", FLOOD, 240)
+        )
