@@ -13,6 +13,7 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar, overload
 import httpx
 
 from oarlock.client.aio_leases import Lease, Lock, Term
+from oarlock.client.aio_queue import CallQueue
 from oarlock.client.aio_steps import cancellable, perform
 from oarlock.client.calls import TIMEOUT_SECONDS, Calls, FenceSource
 from oarlock.client.certificate import tls_context
@@ -43,6 +44,10 @@ class AsyncClient:
 
     This class has the same methods as `Client`. Each process and event loop gets its own connections.
 
+    Up to 32 calls run concurrently, and further calls wait in a queue. Leases, locks, elections, watches and `waiting`
+    bypass the queue. A call's timeout starts when it leaves the queue. During an outage, a queued call fails within
+    twice the timeout. If it was never sent, its error has the code `unreachable` and the outcome `not_applied`.
+
     The constructor takes these arguments:
 
     * `endpoints`: the members' client URLs, as separate arguments, in a list, or separated by commas. The default
@@ -72,6 +77,7 @@ class AsyncClient:
         headers, context = default_headers(token), tls_context(ca_file, cert_file, key_file)
         self._pools = Pools(lambda: httpx.AsyncClient(headers=headers, verify=context, trust_env=False))
         self._background: set[asyncio.Task[Any]] = set()  # releases and abandoned attempts, for which `close` waits
+        self._queues: dict[asyncio.AbstractEventLoop, CallQueue] = {}  # only for loops with running calls
 
     async def __aenter__(self) -> Self:
         return self
@@ -84,7 +90,7 @@ class AsyncClient:
     async def close(self) -> None:
         """Waits up to 3 seconds for locks and leases that are being released, and then closes the connections.
 
-        A lease or a lock that is still held is no longer renewed, so it expires. Any further call raises
+        A lease or a lock that is still held is no longer renewed, so it expires. Any queued or further call raises
         `RuntimeError`.
         """
         loop = asyncio.get_running_loop()
@@ -120,7 +126,7 @@ class AsyncClient:
         `with` block of a `Lease`, `Lock` or `Term` before you pass it. Otherwise, the call raises `ValueError` (for
         `lease`) or `TypeError` (for `fence`).
         """
-        return await self.run(self._calls.put(key, value, lease_id(lease), ttl, if_revision, fence_of(fence)))
+        return await self._run_queued(self._calls.put(key, value, lease_id(lease), ttl, if_revision, fence_of(fence)))
 
     async def get(self, key: str, *, revision: int | None = None) -> Item | None:
         """Reads a key, and returns None if it does not exist. The read is linearizable.
@@ -128,7 +134,7 @@ class AsyncClient:
         With `revision`, returns the key as it was at that revision, or raises `Compacted` if the revision has been
         compacted.
         """
-        return await self.run(self._calls.get(key, revision))
+        return await self._run_queued(self._calls.get(key, revision))
 
     async def delete(self, key: str, *, if_revision: int | None = None, fence: FenceSource | None = None) -> bool:
         """Deletes a key. Returns True if it was deleted, and False if it did not exist.
@@ -136,7 +142,7 @@ class AsyncClient:
         With `if_revision`, raises `Conflict` unless the key was last modified at that revision. `fence` takes a held
         `Lock` or `Term`. If that lock or leadership is no longer held, the call raises `Lost`.
         """
-        return await self.run(self._calls.delete(key, if_revision, fence_of(fence)))
+        return await self._run_queued(self._calls.delete(key, if_revision, fence_of(fence)))
 
     async def delete_prefix(self, prefix: str, *, fence: FenceSource | None = None) -> int:
         """Atomically deletes all keys that start with `prefix`, and returns how many were deleted.
@@ -144,7 +150,7 @@ class AsyncClient:
         An empty prefix deletes every key. `fence` takes a held `Lock` or `Term`. If that lock or leadership is no
         longer held, the call raises `Lost`.
         """
-        return await self.run(self._calls.delete_below(prefix, fence_of(fence)))
+        return await self._run_queued(self._calls.delete_below(prefix, fence_of(fence)))
 
     async def list(self, prefix: str = "", *, revision: int | None = None) -> list[Item]:
         """Returns all keys that start with `prefix`, with their values, in the byte order of the keys.
@@ -152,7 +158,7 @@ class AsyncClient:
         All items are read at `revision`, which defaults to the current revision. The client's timeout applies to each
         page of up to 1,000 keys. Raises `Compacted` if the revision is compacted before the last page has been read.
         """
-        return (await self.run(self._calls.listing(prefix, revision))).items
+        return (await self._run_queued(self._calls.listing(prefix, revision))).items
 
     async def watch(
         self,
@@ -263,7 +269,7 @@ class AsyncClient:
                 transaction = Transaction(self)
                 result = await work(transaction, *arguments, **named)
                 draft = transaction.draft
-                if not draft.written or (await self.run(self._calls.transact(draft.body())))["succeeded"]:
+                if not draft.written or (await self._run_queued(self._calls.transact(draft.body())))["succeeded"]:
                     return result
 
         return committed
@@ -303,7 +309,7 @@ class AsyncClient:
 
     async def leader(self, name: str) -> str | None:
         """Returns the value that the leader of the election `name` has published, or None if there is no leader."""
-        return await self.run(self._calls.leader(name))
+        return await self._run_queued(self._calls.leader(name))
 
     # -- state machines ---------------------------------------------------------------------------------------------
 
@@ -326,7 +332,7 @@ class AsyncClient:
         * `Error` with the code `no_such_command` or `invalid_argument` if the cluster's version of the class has no
           such command, or rejects the arguments.
         """
-        return await self.run(self._calls.do(command, named, arguments))
+        return await self._run_queued(self._calls.do(command, named, arguments))
 
     def waiting(self, seconds: float) -> AsyncWaiting:
         """Returns an object whose `do` method waits for up to `seconds` while the command raises `NotYet`.
@@ -352,7 +358,7 @@ class AsyncClient:
         `query` is a `@query` method or its name. The arguments, the result and the errors work as in `do`. If the class
         has no such query, the error code is `no_such_query`.
         """
-        return await self.run(self._calls.query(query, named, arguments))
+        return await self._run_queued(self._calls.query(query, named, arguments))
 
     async def run(self, steps: Steps[T]) -> T:
         """Runs a client call that is written as a generator of requests and pauses, and returns the call's result.
@@ -360,6 +366,17 @@ class AsyncClient:
         This method is for internal use.
         """
         return await perform(steps, self._pools, self._background, self._pools.check_open)
+
+    async def _run_queued(self, steps: Steps[T]) -> T:
+        self._pools.check_open()
+        loop = asyncio.get_running_loop()
+        queue = self._queues[loop] = self._queues.get(loop) or CallQueue(self._calls.timeout)
+        try:
+            async with queue.slot():
+                return await self.run(queue.observe(steps))
+        finally:
+            if not queue.running and self._queues.get(loop) is queue:
+                del self._queues[loop]
 
     async def _run_even_if_closed(self, steps: Steps[T]) -> T:
         return await perform(steps, self._pools, self._background, lambda: None)
@@ -388,7 +405,7 @@ class Transaction:
         draft = self.draft
         if not draft.known(key):
             steps = self._client._calls.get_with_revision(key, draft.revision)
-            draft.read[key], draft.revision = await self._client.run(steps)
+            draft.read[key], draft.revision = await self._client._run_queued(steps)
         text = draft.text(key)
         return default if text is None else text
 

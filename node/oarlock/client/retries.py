@@ -95,6 +95,11 @@ class AttemptResult(NamedTuple):
     result: httpx.Response | httpx.HTTPError
 
     @property
+    def was_definitive(self) -> bool:
+        """True once the `Retrier` has accepted this result as a member's final response to the request."""
+        return isinstance(self.result, httpx.Response) and "definitive" in self.result.extensions
+
+    @property
     def ends_wait(self) -> bool:
         """True if this attempt belongs to a `Client.waiting(...).do(...)` call, and the command has succeeded.
 
@@ -223,6 +228,7 @@ class _Call:
             error = unreachable(url, result)
         elif self._is_final(url, result):
             self._endpoints.responded(url, result.headers)
+            result.extensions["definitive"] = True
             if self._write and result.status_code in _BEFORE_THE_LOG:
                 self._update_write()
                 raise self.with_outcome(error_of(result))

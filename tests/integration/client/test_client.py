@@ -71,6 +71,14 @@ async def test_lock_survives_a_hanging_member_and_can_be_reused(tmp_path: Path) 
                 assert not lock.lost
 
 
+@pytest.mark.long
+async def test_a_gather_of_ten_thousand_calls_succeeds_and_keeps_its_lock(tmp_path: Path) -> None:
+    async with cluster(tmp_path, "m1") as running, AsyncClient(running.members["m1"].client_url) as store:
+        async with store.lock("job") as lock:
+            revisions = await asyncio.gather(*(store.put(f"k/{number}", "v", fence=lock) for number in range(10_000)))
+        assert len(set(revisions)) == len(await store.list("k/")) == 10_000
+
+
 async def test_client_runs_commands_and_queries_of_a_custom_state_machine(tmp_path: Path) -> None:
     async with cluster(tmp_path, "m1", options=("--machine", BANK)) as running:
         async with AsyncClient(running.members["m1"].client_url) as store:
