@@ -19,11 +19,13 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from functools import partial
 from hashlib import sha256
+from math import inf
 from time import perf_counter
 from typing import Any, Final, Generic, TypeVar, cast
 
 import bcrypt
 
+from oarlock.base.event_logging import log
 from oarlock.machine.auth.tokens import MAX_NAME_BYTES, MAX_TOKENS, NO_SECRET, Token, digest_of, token_text
 from oarlock.runtime.sharing.fair_queue import FairQueue
 from oarlock.runtime.sharing.memory import out_of_memory
@@ -39,6 +41,8 @@ MAX_WAITING: Final = 4096
 LIGHT_WAITING: Final = 4  # A source or a connection with fewer waiting passwords is light.
 WAITING_BYTES: Final = 8192  # the tasks and the futures of a waiting request
 MAX_THREADS: Final = 8
+LOG_PERIOD_SECONDS: Final = 60.0
+MAX_LOGGED_USERS: Final = 60  # in one period
 _SETTINGS_BYTES: Final = len("$2b$10$")
 
 
@@ -67,6 +71,30 @@ class _Job(Generic[T]):
     compute: Callable[[], T]
     waiters: set[asyncio.Future[None]] = field(default_factory=set)
     outcome: asyncio.Future[T] | None = None
+    on_end: Callable[[_Job[T]], None] | None = None  # This is also called if the job was skipped.
+
+
+class FailureLog:
+    """Logs each user's first wrong password in a period, so that a flood for one user does not hide the others.
+
+    All unknown names count as one user. They are never logged, because a client may have sent its password as the name.
+    """
+
+    def __init__(self) -> None:
+        self._logged: set[str | None] = set()
+        self._period_ends_at = -inf
+        self._not_logged = 0
+
+    def record(self, user: Token | None, source: str, now: float) -> None:
+        if now >= self._period_ends_at:
+            self._logged, self._period_ends_at = set(), now + LOG_PERIOD_SECONDS
+        name = None if user is None else user.name
+        if name in self._logged or len(self._logged) >= MAX_LOGGED_USERS:
+            self._not_logged += 1
+            return
+        log.warning("login_failed", user=name, source=source, not_logged=self._not_logged)
+        self._logged.add(name)
+        self._not_logged = 0
 
 
 class Passwords:
@@ -76,7 +104,8 @@ class Passwords:
     user names of a connection. A flood of wrong passwords therefore delays another client by only a few hashes.
 
     etcd's Go client logs in again for each stream, so the latest successful login of each user is cached. Identical
-    logins share the user's latest pending check.
+    logins share the user's latest pending check. A check outlives its client, so a retry keeps the position in the
+    queue, or finds the cached result. Both are tied to the stored hash, so neither survives a password change.
     """
 
     def __init__(self, threads: int) -> None:
@@ -87,6 +116,7 @@ class Passwords:
         self._key = secrets.token_bytes(32)
         self._logins: dict[str, tuple[bytes, str]] = {}  # the fingerprint of the password and the token, by user name
         self._pending: dict[str, tuple[bytes, _Job[str | None]]] = {}
+        self._failures = FailureLog()
 
     async def hash(self, password: bytes, usage: RequestUsage, disconnect: WaitForDisconnect) -> bytes:
         if len(password) > MAX_PASSWORD_BYTES:
@@ -106,17 +136,22 @@ class Passwords:
         job = _take_shortcut(self._pending, name, fingerprint)
         if job is None:
             job = self._submit(partial(session_token, user, password), usage, name)
+            job.on_end = partial(self._end_check, name, user, fingerprint, usage.account.connection_name)
             self._pending[name] = fingerprint, job
-        try:
-            token = await self._wait(job, usage, disconnect)
-        finally:
-            if not job.waiters and name in self._pending and self._pending[name][1] is job:
-                del self._pending[name]
-        if token is not None:
-            self._logins[name] = fingerprint, token
-            if len(self._logins) > MAX_TOKENS:
-                del self._logins[next(iter(self._logins))]
-        return token
+        return await self._wait(job, usage, disconnect)
+
+    def _end_check(self, name: str, user: Token | None, fingerprint: bytes, source: str, job: _Job[str | None]) -> None:
+        """Caches a success or logs a failure, even if the client has given up."""
+        if name in self._pending and self._pending[name][1] is job:
+            del self._pending[name]
+        if job.outcome is None or job.outcome.exception() is not None:
+            return
+        if (token := job.outcome.result()) is None:
+            self._failures.record(user, source, perf_counter())
+            return
+        self._logins[name] = fingerprint, token
+        if len(self._logins) > MAX_TOKENS:
+            del self._logins[next(iter(self._logins))]
 
     def _submit(self, compute: Callable[[], T], usage: RequestUsage, name: str) -> _Job[T]:
         source, connection = usage.account.connection_name, usage.account
@@ -159,6 +194,8 @@ class Passwords:
                     await asyncio.wait([job.outcome])
                     for waiter in job.waiters:
                         waiter.set_result(None)
+                if job.on_end is not None:
+                    job.on_end(job)
                 await asyncio.sleep(0)
         finally:
             self._workers.remove(cast("asyncio.Task[None]", asyncio.current_task()))

@@ -79,6 +79,21 @@ def test_a_session_token_works_everywhere_until_the_password_changes(tmp_path: P
     assert [secret for secret in (PASSWORD, "a new password", token[5:]) if secret.encode() in logs + stored] == []
 
 
+def test_a_failed_login_is_logged_without_secrets(single: tuple[SharedCluster, EtcdClient]) -> None:
+    shared, admin = single
+    name, log = 'check"out %s', shared.cluster.members["a"].log
+    admin.call("UserAdd", name=name, password=PASSWORD)
+    for attempted in ("misplaced-secret", name):
+        assert status_of(admin.call, "Authenticate", name=attempted, password="outdated-secret") == WRONG_PASSWORD
+
+    def logged() -> set[tuple[str | None, str]]:
+        events = [json.loads(line) for line in log.read_text().splitlines() if "login_failed" in line]
+        return {(event["user"], event["source"]) for event in events}
+
+    wait_until(lambda: logged() >= {(None, "127.0.0.1"), (name, "127.0.0.1")}, logged, ignore=(ValueError,))
+    assert "-secret" not in log.read_text()
+
+
 def start_of(path: Path) -> bytes:
     """The files are preallocated, and this test writes far less than a mebibyte."""
     with path.open("rb") as file:

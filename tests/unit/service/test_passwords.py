@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from unittest.mock import Mock
 
 import bcrypt
 import pytest
 from msgspec.structs import replace
+from tests.support.waiting import async_wait_until
 
 from oarlock.base.system import usable_cores
 from oarlock.machine.auth.tokens import digest_of
@@ -16,7 +18,7 @@ from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service import passwords
 from oarlock.service.long_operations import Disconnected
-from oarlock.service.passwords import Passwords, hashing_threads, session_token
+from oarlock.service.passwords import FailureLog, Passwords, hashing_threads, session_token
 
 SALT, OTHER_SALT = b"$2a$04$" + b"e" * 22, b"$2a$04$" + b"u" * 22
 USER = new_user("wéb", bcrypt.hashpw(b"secret", SALT))
@@ -118,6 +120,65 @@ async def test_a_password_is_checked_only_while_a_client_waits_for_it(hashed, mo
     assert {type(error) for error in await asyncio.gather(*leaving, return_exceptions=True)} == {Disconnected}
     released.set()
     assert (await first, bool(await staying), hashed) == (None, True, [b"secret"] * 2)
+
+
+@pytest.fixture
+def warnings(monkeypatch: pytest.MonkeyPatch) -> list[tuple[object, ...]]:
+    lines = []
+    monkeypatch.setattr(passwords, "log", Mock(warning=lambda _, **fields: lines.append(tuple(fields.values()))))
+    return lines
+
+
+async def abandon_check(checker: Passwords, password: bytes, monkeypatch) -> threading.Event:
+    """Gives a login up during its check. The check continues when the returned event is set."""
+    started, released, gone = threading.Event(), threading.Event(), asyncio.Event()
+
+    def blocked(*arguments):
+        started.set()
+        released.wait(20)
+        return session_token(*arguments)
+
+    monkeypatch.setattr(passwords, "session_token", blocked)
+    login = asyncio.create_task(verify(checker, USER, password, connection("source"), gone))
+    await async_wait_until(started.is_set)
+    gone.set()
+    with pytest.raises(Disconnected):
+        await login
+    return released
+
+
+@pytest.mark.parametrize("has_finished", [False, True])
+@pytest.mark.parametrize("has_changed", [False, True])
+async def test_a_retry_uses_an_abandoned_check_unless_the_password_changed(
+    hashed, monkeypatch, has_finished, has_changed
+) -> None:
+    checker = Passwords(1)
+    changed = replace(USER, password_hash=await checker.hash(b"new", connection(), asyncio.Event().wait))
+    (await abandon_check(checker, b"secret", monkeypatch)).set()
+    if has_finished:
+        await asyncio.gather(*checker._workers)
+    if has_changed:
+        assert [await verify(checker, changed, b"secret") for _ in range(2)] == [None, None]
+    else:
+        assert await verify(checker, USER, b"secret")
+        assert hashed.count(b"secret") == 2
+    assert checker._pending == {}
+
+
+async def test_a_guess_is_logged_even_if_its_client_has_left(monkeypatch, warnings) -> None:
+    checker = Passwords(1)
+    (await abandon_check(checker, b"guess", monkeypatch)).set()
+    await asyncio.gather(*checker._workers)
+    assert warnings == [(USER.name, "source", 0)]
+
+
+def test_failures_are_logged_at_a_limited_rate(monkeypatch, warnings) -> None:
+    monkeypatch.setattr(passwords, "MAX_LOGGED_USERS", 3)
+    failures = FailureLog()
+    for name in "aaa??bcde":
+        failures.record(None if name == "?" else new_user(name, None), "s", 0.0)
+    failures.record(new_user("a", None), "s", passwords.LOG_PERIOD_SECONDS)
+    assert warnings == [("a", "s", 0), (None, "s", 2), ("b", "s", 1), ("a", "s", 3)]
 
 
 async def test_waiting_logins_count_toward_the_memory_budget(hashed: list[bytes]) -> None:
