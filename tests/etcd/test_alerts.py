@@ -77,7 +77,8 @@ async def test_types_and_labels_are_those_of_a_real_etcd(tmp_path: Path) -> None
         await asyncio.to_thread(put, running.members["m1"].client_url)
         ours = exported(running.members["m1"].ops_url)
     assert ours.keys() == METRICS
-    del ours["etcd_network_peer_sent_failures_total"]  # A single etcd has no peers, so it omits this metric.
+    for name in ("sent_failures", "sent_bytes", "received_bytes"):  # A single etcd has no peers, so it omits these.
+        del ours[f"etcd_network_peer_{name}_total"]
     assert ours == {name: theirs[name] for name in ours}
 
 

@@ -87,7 +87,7 @@ async def running_member(
         client(ClientApp(node, limits, counts)) as for_clients,
         client(peer_app, {"authorization": f"Bearer {TOKEN}"}) as peer,
         client(peer_app) as stranger,
-        client(OpsApp(node, counts)) as ops,
+        client(OpsApp(node, limits, counts)) as ops,
     ):
         try:
             await until(node, lambda: node.status().state != "Replaying")

@@ -7,6 +7,7 @@ safety rule 33 (bounded resources).
 from __future__ import annotations
 
 import time
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from oarlock.base.metric_declarations import Section, metric_field
@@ -97,6 +98,7 @@ class HttpCounts:
     )
     rejected: dict[str, dict[str, int]] = field(default_factory=dict)  # Rejected connections, by port and by reason.
     rpcs: dict[tuple[str, int], int] = field(default_factory=dict)  # Calls of etcd's API, by path and status code.
+    open_streams: Callable[[], Iterable[str]] = tuple  # Yields the path of each stream that is not in `rpcs` yet.
     grpc_transport: GrpcTransportCounts = field(default_factory=GrpcTransportCounts)
     started: float = field(default_factory=time.time)  # The Unix time at which all counts were zero.
 

@@ -1,6 +1,6 @@
 """Serves the health probes and the metrics on the metrics port (2381).
 
-No probe has side effects or contacts another member.
+etcd's probes work as on the client port. No probe below `/healthz` has side effects or contacts another member.
 
 * The startup probe succeeds once the ports are open and the identity is loaded. It does not wait for the log replay.
 * The readiness probe succeeds for a voter that participates in the cluster. It also succeeds for a voter that has lost
@@ -14,11 +14,14 @@ from __future__ import annotations
 from time import perf_counter
 
 from oarlock.api.counters import OTHER, HttpCounts
+from oarlock.api.etcd.gateway.probes import HEALTH_PATHS, Probes
 from oarlock.api.http.asgi import NO_STORE, Receive, Scope, Send, respond, respond_problem
 from oarlock.api.http.errors import ApiError, Headers
+from oarlock.api.limits import Limits
 from oarlock.api.metrics.prometheus import CONTENT_TYPE, Exposition
 from oarlock.runtime.node import Node
 from oarlock.runtime.status import state_of
+from oarlock.service.consensus import Consensus
 
 READY_SECONDS = 0.25  # How long the result of the readiness probe is cached.
 
@@ -26,10 +29,11 @@ _TEXT = (b"content-type", b"text/plain; charset=utf-8")
 
 
 class OpsApp:
-    def __init__(self, node: Node, counts: HttpCounts) -> None:
+    def __init__(self, node: Node, limits: Limits, counts: HttpCounts) -> None:
         self._node = node
         self._counts = counts
         self._exposition = Exposition(node, counts)
+        self._etcd_probes = Probes(Consensus(node, limits.request_seconds), counts)
         self._ready: tuple[int, bytes] = (503, b"")
         self._ready_until = 0.0
 
@@ -44,6 +48,9 @@ class OpsApp:
             await respond_problem(send, error, [])
             self._counts.add(OTHER, 405, perf_counter() - started)
             return
+        if path in HEALTH_PATHS:
+            await self._etcd_probes(scope, receive, send)
+            return
         if path == "/metrics":
             status, body = 200, self._exposition.render()
             headers.append((b"content-type", CONTENT_TYPE))
@@ -54,7 +61,10 @@ class OpsApp:
             status, body = self._readiness(started)
             headers.append(_TEXT)
         else:
-            detail = "this port serves only /healthz/startup, /healthz/ready, /healthz/live and /metrics"
+            detail = (
+                "this port serves only /healthz/startup, /healthz/ready, /healthz/live and /metrics,"
+                " and etcd's /health, /livez and /readyz"
+            )
             await respond_problem(send, ApiError("no_such_route", detail), [])
             self._counts.add(OTHER, 404, perf_counter() - started)
             return

@@ -145,7 +145,7 @@ class Servers:
         servers = [
             (server("client", client, limits, tls_policies.client, detector), listeners.client),
             (server("peer", peer_app, peer, tls_policies.peer), listeners.peer),
-            (server("ops", OpsApp(node, counts), ops, tls_policies.ops), listeners.ops),
+            (server("ops", OpsApp(node, limits, counts), ops, tls_policies.ops), listeners.ops),
         ]
         return await cls(servers, ClientConnections(node, servers[0][0].connections, limits.drain_seconds))._serve()
 

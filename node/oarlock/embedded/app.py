@@ -30,7 +30,7 @@ class EmbeddedApp:
         if metrics:
             from oarlock.api.ops_port import OpsApp
 
-            self._optional["metrics"] = OpsApp(node, counts)
+            self._optional["metrics"] = OpsApp(node, limits, counts)
         if node.settings.console:
             self._optional |= _console_apps(node, limits, counts)
 

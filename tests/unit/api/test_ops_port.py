@@ -258,3 +258,14 @@ async def test_the_role_metric_shows_a_pre_candidate(tmp_path: Path, monkeypatch
             patch.setattr(member.node.driver.core._state, "role", Role.PRE_CANDIDATE)
             text = Exposition(member.node, member.counts).render()
         assert b'oarlock_raft_role{role="pre-candidate"} 1.0' in text
+
+
+@pytest.mark.parametrize("bootstrap", [True, False])
+async def test_etcd_probes_respond_as_on_the_client_port(tmp_path: Path, bootstrap: bool) -> None:
+    async with running_member(tmp_path, bootstrap=bootstrap) as member:
+        alive = ("/livez", "/livez/serializable_read", "/readyz/non_learner")
+        for path in (*alive, "/health", "/health?serializable=true", "/readyz?verbose", "/readyz/linearizable_read"):
+            response = await member.ops.get(path)
+            assert response.status_code == (200 if bootstrap or path in alive else 503), path
+            assert response.text == (await member.client.get(path)).text
+        assert [(await member.ops.get(path)).status_code for path in ("/version", "/readyz/other")] == [404, 404]

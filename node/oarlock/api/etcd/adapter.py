@@ -55,6 +55,7 @@ class EtcdAdapter:
         self._callers = Callers(consensus)
         self._first_revision = FirstRevision(consensus)
         self._streams = OpenStreams(self.node)
+        counts.open_streams = self._streams.paths
         self._tasks: set[asyncio.Task[None]] = set()
         procedures = all_procedures(consensus, store, self.headers, limits, self._first_revision)
         self.methods: dict[str, Method] = {procedure.path: self._method(procedure) for procedure in procedures}
@@ -260,6 +261,9 @@ class OpenStreams:
     def discard(self, rpc: Rpc) -> None:
         self._opened_at.pop(rpc, None)
         self._requiring_leader.pop(rpc, None)
+
+    def paths(self) -> list[str]:
+        return [rpc.procedure.path for rpc in self._opened_at if not rpc.done()]
 
     def _on_tick(self) -> None:
         clients = self._node.clients

@@ -3,7 +3,8 @@
 * A metric is exported only if Oarlock measures the same quantity as etcd, because a wrong value would be misleading.
   An etcd alert never fires if it depends on a metric that is not exported. docs/reference/etcd.md lists those
   alerts.
-* The types, label names and label values are etcd's. The histograms keep Oarlock's buckets.
+* The types, label names and label values are etcd's. The histograms keep Oarlock's buckets, and the peer traffic has
+  no labels, because it is not counted for each peer.
 """
 
 from __future__ import annotations
@@ -44,6 +45,20 @@ def _state_bytes(driver: Driver) -> int:
     """Returns the same size as etcd's Status call."""
     pages = driver.environment.page_usage()
     return pages.copy + pages.spare
+
+
+def _started_calls(scrape: Scrape) -> dict[tuple[str, ...], int]:
+    started = scrape.open_streams.copy()
+    for (path, _), count in scrape.counts.rpcs.items():
+        started[path] += count
+    return {_METHOD_LABELS[path]: count for path, count in started.items()}
+
+
+def _handled_calls(scrape: Scrape) -> dict[tuple[str, ...], int]:
+    """etcd's dashboard subtracts these calls from the started calls, so each started method needs a series."""
+    paths = {*scrape.open_streams, *(path for path, _ in scrape.counts.rpcs if _METHOD_LABELS[path][0] != "unary")}
+    handled = {(path, int(Code.OK)): 0 for path in paths} | scrape.counts.rpcs
+    return {(*_METHOD_LABELS[path], _code_name(Code(code))): count for (path, code), count in handled.items()}
 
 
 ETCD_METRICS: Sequence[Metric[Scrape]] = (
@@ -87,6 +102,22 @@ ETCD_METRICS: Sequence[Metric[Scrape]] = (
         },
     ),
     Metric(
+        "etcd_network_peer_sent_bytes_total",
+        "counter",
+        "Bytes sent to all peers, including snapshots. Unlike in etcd, there is no label `To`.",
+        read=lambda scrape: (
+            scrape.node.transport.counters.bytes_sent + scrape.node.transport.counters.snapshot_bytes_sent
+        ),
+    ),
+    Metric(
+        "etcd_network_peer_received_bytes_total",
+        "counter",
+        "Bytes received from all peers, including snapshots. Unlike in etcd, there is no label `From`.",
+        read=lambda scrape: (
+            scrape.node.transport.counters.bytes_received + scrape.node.transport.counters.snapshot_bytes_received
+        ),
+    ),
+    Metric(
         "etcd_disk_wal_fsync_duration_seconds",
         "histogram",
         "The same as `oarlock_wal_fsync_seconds`, which measures the write to the log as well as the sync.",
@@ -107,14 +138,19 @@ ETCD_METRICS: Sequence[Metric[Scrape]] = (
         ),
     ),
     Metric(
+        "grpc_server_started_total",
+        "counter",
+        "Calls of etcd's API. A stream is counted when it opens, and a unary call only when it ends.",
+        labels=("grpc_type", "grpc_service", "grpc_method"),
+        read=_started_calls,
+    ),
+    Metric(
         "grpc_server_handled_total",
         "counter",
         "Calls of etcd's API, with the labels `grpc_type`, `grpc_service`, `grpc_method` and `grpc_code`. A series "
         "appears only after the first call with those label values.",
         labels=("grpc_type", "grpc_service", "grpc_method", "grpc_code"),
-        read=lambda scrape: {
-            (*_METHOD_LABELS[path], _code_name(Code(code))): count for (path, code), count in scrape.counts.rpcs.items()
-        },
+        read=_handled_calls,
     ),
     Metric(
         "grpc_server_handling_seconds",

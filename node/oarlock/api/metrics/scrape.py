@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
+from functools import cached_property
 
 from oarlock.api.counters import HttpCounts
 from oarlock.runtime.node import Node
@@ -23,3 +25,8 @@ class Scrape:
         # These two attributes are the driver if it has not halted and if it is the leader, and otherwise None.
         self.running = self.driver if self.driver is not None and not self.driver.halted else None
         self.leader = self.driver if self.status.role == Role.LEADER else None
+
+    @cached_property
+    def open_streams(self) -> Counter[str]:
+        """The number of open streams of etcd's API, by path."""
+        return Counter(self.counts.open_streams())

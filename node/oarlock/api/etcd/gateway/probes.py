@@ -1,6 +1,8 @@
 """Serves etcd's `/version`, `/health`, `/livez` and `/readyz` on the client port. They need no token.
 
-Unlike the probes of the metrics port, `/health` and `/readyz` confirm with the leader that the member can serve a
+As in etcd, the metrics port serves them too, except for `/version`.
+
+Unlike the probes below `/healthz`, `/health` and `/readyz` confirm with the leader that the member can serve a
 linearizable read. Anybody can call these endpoints, so their responses reveal only error codes and member states.
 """
 
@@ -31,9 +33,10 @@ _CHECKS: Final = {
 }
 """The checks of each endpoint, with etcd's names. Each check also has its own path below the endpoint."""
 
-PATHS: Final = frozenset(
-    ("/version", "/health", *_CHECKS, *(f"{path}/{check}" for path, checks in _CHECKS.items() for check in checks))
+HEALTH_PATHS: Final = frozenset(
+    ("/health", *_CHECKS, *(f"{path}/{check}" for path, checks in _CHECKS.items() for check in checks))
 )
+PATHS: Final = HEALTH_PATHS | {"/version"}
 
 _TEXT: Final = (b"content-type", b"text/plain; charset=utf-8")
 _VERSIONS: Final = {
