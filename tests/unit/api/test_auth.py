@@ -330,3 +330,17 @@ async def test_enabled_authentication_is_enforced_immediately_after_a_restart(tm
         response = await member.client.get("/v1/kv/a?consistency=stale")
         assert response.status_code in (401, 503)
         assert member.node.directory.identity.access_at == member.node.auth.switched_at > 0
+
+
+async def test_a_retry_with_a_rotated_token_is_applied_once(tmp_path: Path) -> None:
+    """This is why all tokens share their idempotency keys (safety rule 30, idempotency records)."""
+    async with running_member(tmp_path) as member:
+        (await member.peer.post("/admin/access", json={"enabled": True})).raise_for_status()
+        leases = set()
+        for name in ("old", "new"):
+            token = (await member.peer.post("/admin/tokens", json={"name": name, "write": ["a/"]})).json()["token"]
+            headers = {"authorization": f"Bearer {token}", "idempotency-key": "start-1"}
+            response = await member.client.post("/v1/leases", json={"ttl_seconds": 60}, headers=headers)
+            leases.add(response.json()["lease"])
+            (await member.peer.delete(f"/admin/tokens/{name}")).raise_for_status()
+        assert len(leases) == 1
