@@ -44,7 +44,7 @@ class AsyncClient:
 
     This class has the same methods as `Client`. Each process and event loop gets its own connections.
 
-    Up to 32 calls run concurrently, and further calls wait in a queue. Leases, locks, elections, watches and `waiting`
+    Up to 16 calls run concurrently, and further calls wait in a queue. Leases, locks, elections, watches and `waiting`
     bypass the queue. A call's timeout starts when it leaves the queue. During an outage, a queued call fails within
     twice the timeout. If it was never sent, its error has the code `unreachable` and the outcome `not_applied`.
 
@@ -373,7 +373,8 @@ class AsyncClient:
         queue = self._queues[loop] = self._queues.get(loop) or CallQueue(self._calls.timeout)
         try:
             async with queue.slot():
-                return await self.run(queue.observe(steps))
+                with contextlib.closing(queue.observe(steps)) as observed:
+                    return await self.run(observed)
         finally:
             if not queue.running and self._queues.get(loop) is queue:
                 del self._queues[loop]

@@ -6,6 +6,8 @@ a limit, every attempt of a large burst would fail, and so would every retry.
 * Leases, locks, elections, watches and waiting commands bypass the queue, because they are urgent or last long.
 * A call's generator starts only when the call leaves the queue. Its timeout and the lifetime of its idempotency key
   start then too, so a burst of any size succeeds. A call that is canceled in the queue has sent nothing.
+* An overdue attempt stays open beside its retry, so it takes a further slot until its call ends. Otherwise, the retries
+  of a client that lacks CPU time would slow it down, and cause yet more retries.
 * A call fails unsent if the running calls got no definitive response during the last timeout of its wait. The running
   calls end within their own timeout, so an outage ends every call within two timeouts, and the queue needs no timer.
 """
@@ -20,19 +22,19 @@ from collections.abc import AsyncIterator
 from typing import TypeVar
 
 from oarlock.client.responses import is_temporary
-from oarlock.client.retries import Steps
+from oarlock.client.retries import AttemptStep, Steps
 from oarlock.errors import Error
 
 T = TypeVar("T")
 
-MAX_RUNNING = 32
+MAX_RUNNING = 16
 
 
 class CallQueue:
     """The short calls of one client on one event loop."""
 
     def __init__(self, timeout_seconds: float) -> None:
-        self.running = 0
+        self.running = 0  # the running calls and their overdue attempts
         self._timeout_seconds = timeout_seconds
         # An asyncio.Semaphore would block the event loop for quadratic time if many waiters were canceled.
         self._waiting: deque[asyncio.Future[None]] = deque()
@@ -56,10 +58,14 @@ class CallQueue:
 
     def observe(self, steps: Steps[T]) -> Steps[T]:
         """Performs `steps`, and records each definitive response, such as one page of a long list."""
+        overdue = 0
         try:
             step = next(steps)
             while True:
                 reply = yield step
+                if reply is None and isinstance(step, AttemptStep):
+                    overdue += 1
+                    self.running += 1
                 try:
                     step = steps.send(reply)
                 finally:
@@ -72,6 +78,9 @@ class CallQueue:
             if is_temporary(error):
                 self._failure = error.message
             raise
+        finally:
+            for _ in range(overdue):
+                self._release()
 
     async def _wait(self) -> None:
         admitted = asyncio.get_running_loop().create_future()
@@ -84,7 +93,7 @@ class CallQueue:
             raise
 
     def _release(self) -> None:
-        while self._waiting:
+        while self._waiting and self.running <= MAX_RUNNING:
             admitted = self._waiting.popleft()
             if not admitted.cancelled() and not admitted.get_loop().is_closed():
                 admitted.set_result(None)

@@ -94,6 +94,20 @@ def test_a_rejection_counts_as_progress(run):
     assert {error.code for error in results} == {"forbidden"}
 
 
+def test_overdue_attempts_take_slots_until_their_calls_end(run):
+    async def scenario(member):
+        puts = await member.start_puts(MAX_RUNNING // 2)
+        await asyncio.sleep(2)
+        queued = asyncio.create_task(member.client.put("k", "v"))
+        await asyncio.sleep(0.1)
+        assert not queued.done()
+        for put in puts:
+            put.cancel()
+        assert (await queued, member.client._queues) == (1, {})
+
+    run(scenario(Member(1000)))
+
+
 def refuse(_):
     raise httpx.ConnectError("refused")
 
@@ -104,7 +118,7 @@ def without_leader(request):
 
 @pytest.mark.parametrize(
     ("call", "seconds", "respond", "cause"),
-    [("put", 0.5, refuse, "refused"), ("put", 1000, None, "timed out"), ("query", 3, without_leader, "")],
+    [("put", 0.5, refuse, "did not respond"), ("put", 1000, None, "timed out"), ("query", 3, without_leader, "")],
 )
 def test_an_outage_ends_all_calls_within_two_timeouts(run, call, seconds, respond, cause):
     errors, elapsed = run(burst(Member(seconds, respond), call, 10))
