@@ -483,6 +483,8 @@ class BoundedProtocol(HttpToolsProtocol):
         self._stop_waiting()
         self.incomplete_request = None
         for cycle in (self.active, self.cycle):
+            if cycle is not None:
+                cycle.body = bytearray()  # A reference cycle keeps the request until the next garbage collection.
             if cycle is not None and not cycle.response_complete:
                 cycle.disconnected = True
                 cycle.message_event.set()
