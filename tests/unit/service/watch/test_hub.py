@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from tests.support.etcd_watch import iterations
 from tests.support.in_process_member import RunningMember, install, running_member, until
+from tests.support.waiting import async_wait_until
 from tests.unit.service.support import settled, use_short_steps, watch, write
 
 from oarlock.api.kv import watch_stream
@@ -70,7 +71,7 @@ async def test_paused_watcher_receives_every_event_after_resuming(member: Runnin
     await write(member, *[encode_put(b"a", b"%d" % n) for n in range(600)])
     assert client.revisions == []
     client.resume()
-    await settled()
+    await async_wait_until(lambda: len(client.revisions) >= 600)
     assert client.revisions == list(range(1, 601))
 
 
