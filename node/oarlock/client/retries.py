@@ -36,6 +36,7 @@ ATTEMPT_SECONDS = 2.0
 timeout, so that attempts do not pile up.
 """
 ATTEMPT_GROWTH = 1.5
+UPLOAD_BYTES_PER_SECOND = 100_000  # A large request may be waiting for admission, and a copy would prolong that wait.
 LONGEST_SECONDS = 24 * 3600.0  # the limit for any single wait, because the timeout may be infinite
 LATE_SECONDS = 0.05  # extra time after the deadline, in which open attempts can report whether they were sent at all
 LAST_ATTEMPT_SECONDS = 0.5  # if a write was certainly not applied, a retry starts only if this much time is left
@@ -162,6 +163,8 @@ class Retrier:
         # Retry sooner if there is only one URL. It may be a load balancer that keeps picking an unresponsive member.
         if len(self.endpoints.urls) == 1:
             attempt_seconds = min(attempt_seconds, ATTEMPT_SECONDS / 2)
+        if not callable(content):
+            attempt_seconds = max(attempt_seconds, min(len(content) / UPLOAD_BYTES_PER_SECOND, timeout / 2))
         call, pause = _Call(self.endpoints, write, attempt_seconds), FIRST_PAUSE_SECONDS
         reply: AttemptResult | None = None
         while True:

@@ -1,4 +1,4 @@
-"""Tests that the client repeats a query only if the member is unresponsive."""
+"""Tests that the client does not repeat an expensive request while the member may be working on it."""
 
 from __future__ import annotations
 
@@ -43,3 +43,9 @@ def test_query_moves_on_from_a_silent_or_leaderless_member(is_silent: bool) -> N
             steps.send(reply(probe))  # A late response to the probe is not the query's result.
         with pytest.raises(StopIteration, match="7"):
             steps.send(reply(second, result=7))
+
+
+def test_large_write_waits_longer_before_it_is_repeated() -> None:
+    with Client(URLS[0], timeout=10) as client:
+        small, large = (next(client._calls.put("k", bytes(size), None, None, None, None)) for size in (10, 1_000_000))
+        assert small.seconds <= 1 < 2.5 <= large.seconds <= 5
