@@ -92,7 +92,7 @@ class FailureLog:
         if name in self._logged or len(self._logged) >= MAX_LOGGED_USERS:
             self._not_logged += 1
             return
-        log.warning("login_failed", user=name, source=source, not_logged=self._not_logged)
+        log.warning("login_failed", user=name, source=source, omitted_for_all_users=self._not_logged)
         self._logged.add(name)
         self._not_logged = 0
 
