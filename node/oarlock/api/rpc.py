@@ -130,3 +130,4 @@ class Method(NamedTuple):
     server_streams: bool
     start: Callable[[Call, bytes], None]
     token_name: Callable[[Mapping[bytes, bytes], str | None], str] = lambda metadata, certificate_name: ""
+    expands: bool = False  # True if a parsed request can be many times as large as its message

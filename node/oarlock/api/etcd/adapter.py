@@ -64,7 +64,8 @@ class EtcdAdapter:
         _, service, name = procedure.path.split("/")
         method = POOL.FindServiceByName(service).methods_by_name[name]
         start = partial(self._start, procedure, method.client_streaming or method.server_streaming)
-        return Method(procedure.path, method.client_streaming, method.server_streaming, start, self._callers.token_name)
+        token_name, expands = self._callers.token_name, procedure.request_type is pb.TxnRequest
+        return Method(procedure.path, method.client_streaming, method.server_streaming, start, token_name, expands)
 
     def _start(self, procedure: Procedure, streams: bool, call: Call, message: bytes) -> None:
         rpc = call.listener = Rpc(self, procedure, call, streams=streams)

@@ -62,8 +62,10 @@ class Upload:
     def _may_start(self) -> bool:
         """All callers together get half of the budget, one caller a quarter, and one connection a sixth."""
         account, budget, caller = self.account, self.account.budget, self._caller
+        # The work that the admitted uploads cause can take much more memory than they do.
+        caller_bytes = max(caller.upload_bytes, caller.used_bytes - budget.waiting_upload_bytes)
         # Uploads that have outlasted their turn do not stop a caller that sends one request at a time.
-        own_bytes = caller.upload_bytes + account.upload_bytes if caller.turn_bytes else 0
+        own_bytes = caller_bytes + account.upload_bytes if caller.turn_bytes else 0
         return (
             budget.turn_bytes + own_bytes <= budget.limit_bytes // 2
             or caller.turn_bytes + self._needed_bytes <= REQUEST_COPIES * LIGHT_BYTES

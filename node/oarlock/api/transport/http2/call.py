@@ -41,6 +41,7 @@ from oarlock.runtime.sharing.usage import LARGE_BYTES
 
 MAX_BACKLOG_BYTES: Final = 256 << 10  # A call with this much queued output has no room.
 MAX_COPIED_BYTES: Final = 32 << 10  # Copying a larger message costs more than queuing its prefix separately.
+MAX_EXPANDING_BYTES: Final = 1 << 20  # The rest of a larger request is mostly values, which parsing does not enlarge.
 PROGRESS_BYTES: Final = 16 << 10  # A stream counts as stalled until its client has accepted this much more output.
 
 _FAILURES = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED, Code.INTERNAL)
@@ -324,6 +325,8 @@ class GrpcCall:
             self.reject(overloaded("too_many_request_bytes", streams=self.streams))
 
     def _begin_upload(self, size_bytes: int) -> Upload:
+        if self._method.expands:  # Otherwise, a burst would be admitted, and then be rejected after parsing.
+            size_bytes += 4 * min(size_bytes, MAX_EXPANDING_BYTES)
         upload = Upload(self.account, self._method.token_name(self.metadata, self.certificate_name), size_bytes)
         self.account = upload.account
         self._owner.credit.add(self._stream, upload)

@@ -292,11 +292,11 @@ class Session:
 
     @property
     def can_afford_credit(self) -> bool:
-        """True if memory would remain plentiful even if all connections used their whole windows at once.
+        """True if the whole windows of all connections together are only a small part of the plentiful memory.
 
         Otherwise, a connection's windows grow only with its first large request, as they do in etcd.
         """
-        return self._account.budget.has_plenty(self._counts.connections * CONNECTION_WINDOW_BYTES)
+        return self._account.budget.has_plenty(8 * max(0, self._counts.connections - 1) * CONNECTION_WINDOW_BYTES)
 
     @property
     def may_be_proxy(self) -> bool:

@@ -52,8 +52,6 @@ class UploadCredit:
     def add(self, stream: int, upload: Upload, *, may_narrow: bool = True) -> None:
         """Controls a stream's credit until `remove` is called."""
         if upload.ready.done() or self._loop.time() < self._coupled_until:
-            if not self._held and upload.account.budget.has_plenty(0):
-                self._set_window(STREAM_WINDOW_BYTES)
             self._give(stream)
             return
         self._held[stream] = None
@@ -72,6 +70,8 @@ class UploadCredit:
             self._progressing = stream
         if end:
             self.remove(stream)
+            if not self._held and not upload.account.budget.waiting and upload.account.budget.has_plenty(0):
+                self._set_window(STREAM_WINDOW_BYTES)
         return upload.receive(size_bytes)
 
     def remove(self, stream: int) -> None:
