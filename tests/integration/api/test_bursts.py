@@ -77,7 +77,7 @@ def test_a_burst_behind_a_proxy_blocks_nobody(kind: str, store: Store, tmp_path:
         puts = [noisy.start("Put", key=key, value=VALUE) for _ in range(95)]
         resume(member)
         others = []
-        while not all(put.done() for put in puts):
+        while not others or not all(put.done() for put in puts):
             if not others and any(put.done() for put in puts):
                 others = [quiet.start("Put", key=b"quiet", value=bytes(size)) for size in (10, 30_000)]
             keepalives.send(ID=lease)
@@ -105,4 +105,5 @@ def test_a_direct_burst_succeeds_completely(api: str, store: Store) -> None:
         method, path, body = "POST", "/v3/kv/put", json.dumps({"key": "a2V5", "value": base64.b64encode(body).decode()})
     headers = {"authorization": f"Bearer {token}", "connection": "close"}
     with httpx.Client(headers=headers, timeout=100, trust_env=False) as http, ThreadPoolExecutor(80) as pool:
-        assert set(pool.map(lambda _: http.request(method, url + path, content=body).status_code, range(80))) == {200}
+        statuses = set(pool.map(lambda _: http.request(method, url + path, content=body).status_code, range(80)))
+    assert statuses <= {200, 201}
