@@ -283,6 +283,23 @@ async def test_a_frame_may_follow_the_acknowledgment_of_a_narrower_window(store:
     assert (client.goaways, waiting.closed) == ([], False)
 
 
+async def test_a_window_may_narrow_while_its_update_is_unsent(store: Store, client: Client) -> None:
+    for _ in range(SHARE):
+        await store.put(client)
+    await client.synchronize()
+    (connection,) = store.server.connections
+    connection.output.stalled_since = 0.0
+    body = message(bytes(3 * MIB // 2))
+    waiting = await client.call(PUT, body[:-1], end=False)
+    await until(lambda: store.server.memory.waiting_upload_bytes == len(body) - 1)
+    client.h2.receive_data(connection.session.take_output(15))  # Only the SETTINGS frame gets through.
+    await client.write()
+    await until(lambda: not connection.session.is_changing_window)
+    connection.output.stalled_since = None
+    await client.send(waiting, body[-1:], end=True)
+    assert await store.finish(client, [waiting]) == {"ok"}
+
+
 @pytest.mark.parametrize("outage", [no_leader, stopping])
 async def test_an_outage_ends_the_wait(store: Store, client: Client, outage) -> None:
     responses = await burst(store, client, SHARE + 3)

@@ -149,6 +149,8 @@ class GrpcConnection(asyncio.Protocol):
             self.session.receive(data, self)
         except SessionFailed as failure:
             self._abort(failure.reason)
+        if self.session.is_changing_window:  # No WINDOW_UPDATE should be unsent when the acknowledgment arrives.
+            self.flush()
         self.port.call_soon(self.flush)
 
     def pause_writing(self) -> None:
@@ -263,6 +265,7 @@ class GrpcConnection(asyncio.Protocol):
         self.credit.on_ping_acknowledged()
 
     def on_window_changed(self) -> None:
+        self.session.reopen_windows(self._calls)
         self.credit.on_window_changed()
 
     def on_session_closed(self, reason: str | None) -> None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Any, Final, Protocol, TypeAlias
 
 import ngh2
@@ -100,7 +101,7 @@ class Session:
         self._resets_left, self._resets_counted_at = float(RESET_BURST), time.monotonic()
         self._window_bytes = STREAM_WINDOW_BYTES if self.can_afford_credit else DEFAULT_WINDOW_BYTES
         self._sent_window_bytes = self._window_bytes
-        self._unacknowledged_settings = 1
+        self._unacknowledged_settings, self.is_changing_window = 1, False
         self._stopped: set[int] = set()  # See `set_receiving`.
         configuration = ngh2.Configuration(
             max_inbound_header_list_size=HEADER_TOLERANCE * limits.max_head_bytes,
@@ -187,9 +188,10 @@ class Session:
             handler.on_credit_ping_acknowledged()
         elif isinstance(event, ngh2.SettingsAcknowledged):
             self._unacknowledged_settings -= 1
-            if not self._unacknowledged_settings:
-                self._set_windows(self._stopped, 0)
             handler.on_window_changed()
+            if not self._unacknowledged_settings:
+                self.is_changing_window = False
+                self._set_windows(self._stopped, 0)
             self.set_initial_window(self._window_bytes)
         elif isinstance(event, ngh2.GoAwayReceived):
             self._client_error = event.error_code
@@ -270,6 +272,17 @@ class Session:
             if not self._unacknowledged_settings:
                 self._set_windows((stream,), 0)
 
+    def reopen_windows(self, streams: Iterable[int]) -> None:
+        """Gives credit to the streams that a change of the initial window has left without any.
+
+        libnghttp2 does that itself, except for a stream with an unsent WINDOW_UPDATE. When it sends that frame, it
+        mistakes the negative window for the client's error, and closes the connection.
+        """
+        for stream in streams:
+            with suppress(NGH2Error):
+                if self._h2.stream_local_window_size(stream) <= 0:
+                    self._h2.set_local_window_size(2 * STREAM_WINDOW_BYTES, stream_id=stream)
+
     def _set_windows(self, streams: Iterable[int], size_bytes: int) -> None:
         for stream in streams:
             self._attempt(self._h2.set_local_window_size, size_bytes, stream_id=stream)
@@ -285,7 +298,7 @@ class Session:
             return False
         if not self._unacknowledged_settings:
             self._set_windows(self._stopped, self._sent_window_bytes)
-        self._sent_window_bytes = size_bytes
+        self._sent_window_bytes, self.is_changing_window = size_bytes, True
         self._unacknowledged_settings += 1
         self._attempt(self._h2.update_settings, {Setting.INITIAL_WINDOW_SIZE: size_bytes})
         return True
