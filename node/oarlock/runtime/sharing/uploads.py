@@ -1,13 +1,14 @@
 """Admits large requests, whichever protocol carries them (safety rule 53, fair sharing).
 
 An upload announces its size, and is admitted when the member has reserved the memory for all of it. Until then, its
-transport tries to leave the content with the client. Whatever arrives anyway counts toward the budget.
+transport tries to leave the content with the client. Whatever arrives anyway counts toward the budget. The first
+seconds after its admission are the upload's turn, during which it can make other callers wait.
 
 Invariants:
 * While memory is plentiful, every upload is admitted at once.
 * An admitted upload needs no more memory to arrive, so partly received requests never wait for each other.
 * An upload belongs to the caller of its own request, even if a proxy sends several callers' requests on one connection.
-* An upload waits only while another one is in progress, and while the member can serve writes.
+* An upload waits only while other uploads are in progress, and while the member can serve writes.
 * Uploads and grants wait in different lines, because an admitted request may still need a grant.
 """
 

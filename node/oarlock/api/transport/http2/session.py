@@ -53,6 +53,7 @@ RESETS_PER_SECOND: Final = 5000
 _UNLIMITED: Final = 1 << 40
 _SHUTDOWN_PING: Final = b"shutdown"
 _CREDIT_PING: Final = b"uploads?"
+_HTTPX_SETTINGS: Final = {Setting.MAX_CONCURRENT_STREAMS: 100, Setting.MAX_HEADER_LIST_SIZE: 65_536}
 # When grpc-go closes a connection, its GOAWAY frame names one of its own streams. libnghttp2 reports that as an error.
 _GRPC_GO_CLOSES: Final = b"GOAWAY: invalid last_stream_id"
 
@@ -305,7 +306,7 @@ class Session:
 
     @property
     def can_afford_credit(self) -> bool:
-        """True if the whole windows of all connections together are only a small part of the plentiful memory.
+        """True if the member has so few connections that all of them could fill their windows at once.
 
         Otherwise, a connection's windows grow only with its first large request, as they do in etcd.
         """
@@ -319,11 +320,7 @@ class Session:
     @property
     def may_be_httpx(self) -> bool:
         """True if the peer has the settings of httpx, which fails its requests if their windows become negative."""
-        settings = self._h2.remote_settings
-        return (settings.get(Setting.MAX_CONCURRENT_STREAMS), settings.get(Setting.MAX_HEADER_LIST_SIZE)) == (
-            100,
-            1 << 16,
-        )
+        return _HTTPX_SETTINGS.items() <= self._h2.remote_settings.items()
 
     def ping_for_credit(self) -> None:
         self._awaits_credit_ping = True
