@@ -26,7 +26,7 @@ from tests.e2e.shell import Shell
 from tests.operator.kubectl.support import AVAILABLE, SPEC, entry, put
 from tools import helm
 
-from oarlock.stores.interface import StoreError
+from oarlock.object_store.interface import StoreError
 from oarlock_kubectl.kubectl import Kubectl
 from oarlock_operator import names
 from oarlock_operator.api.spec import Spec

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from oarlock.archive.names import TIME, BaseName, ChunkName, Name, Receipt, parse_annotation, parse_name
 from oarlock.base.times import format_time
-from oarlock.stores.interface import PARTIAL
+from oarlock.object_store.interface import PARTIAL
 
 WRONG_TIME_MS = 60_000
 MIN_OBJECT_BYTES = 16  # No Zstandard frame with a base or a chunk is shorter.

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 
 from oarlock.archive.catalog import Catalog, build_catalog
-from oarlock.stores.interface import BackupStore, ObjectExists, StoreError
+from oarlock.object_store.interface import BackupStore, ObjectExists, StoreError
 
 
 def locate(store: BackupStore, path: str) -> tuple[BackupStore, str]:

@@ -18,7 +18,7 @@ from pathlib import Path
 import httpx
 import structlog
 
-from oarlock.stores.interface import StoreError
+from oarlock.object_store.interface import StoreError
 
 from .. import logs, names
 from ..admin_client import MemberClient, MemberError

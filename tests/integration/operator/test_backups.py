@@ -15,7 +15,7 @@ from tests.s3 import server
 from tests.support.etcd_snapshot_files import etcd_snapshot, put
 from tests.support.process_cluster import MemberProcess, ProcessCluster, free_ports
 
-from oarlock.stores.interface import BackupStore, StoreError
+from oarlock.object_store.interface import BackupStore, StoreError
 from oarlock_operator.admin_client import MemberClient, MemberError
 from oarlock_operator.api.backup import Destination
 from oarlock_operator.backups.job_protocol import MANIFEST, BackupManifest, BootstrapParameters, JobOrder

@@ -18,9 +18,9 @@ from tests.s3 import server
 from tests.s3.proxy import Rule, proxying
 from tests.support.process_cluster import free_ports
 
-from oarlock.stores.bucket import PAGE_KEYS
-from oarlock.stores.interface import PART_BYTES, BackupStore, ChecksumsRejected, ObjectExists, StoreError
-from oarlock.stores.s3_client import BucketSettings, create_s3_client
+from oarlock.object_store.bucket import PAGE_KEYS
+from oarlock.object_store.interface import PART_BYTES, BackupStore, ChecksumsRejected, ObjectExists, StoreError
+from oarlock.object_store.s3_client import BucketSettings, create_s3_client
 from oarlock_operator.api.destination import Destination, S3Destination
 from oarlock_operator.backups.job_protocol import MANIFEST, BackupManifest, BackupOwner, JobOrder
 from oarlock_operator.backups.worker import listing, stored_backups

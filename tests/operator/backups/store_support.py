@@ -12,7 +12,7 @@ from typing import Any
 
 from tests.support.backup_files import intact_backup
 
-from oarlock.stores.interface import BackupStore
+from oarlock.object_store.interface import BackupStore
 from oarlock.wire.admin_models import PeerModel, Role, State, StatusResponse
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.api.backup import Destination

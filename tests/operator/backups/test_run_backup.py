@@ -11,8 +11,8 @@ import pytest
 from tests.operator.backups.store_support import DESTINATION, Members, taken
 from tests.support.backup_files import damaged_backup, intact_backup, newer_backup
 
-from oarlock.stores.folder import Folder
-from oarlock.stores.interface import BackupStore
+from oarlock.object_store.folder import Folder
+from oarlock.object_store.interface import BackupStore
 from oarlock.wire.admin_models import StatusResponse
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError

@@ -124,7 +124,7 @@ async def test_a_final_backup_succeeds_after_several_failures() -> None:
 async def test_a_backup_of_several_parts_is_read_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, divisor: int, less: int
 ) -> None:
-    monkeypatch.setattr("oarlock.stores.folder.PART_BYTES", len(intact_backup()) // divisor - less)
+    monkeypatch.setattr("oarlock.object_store.folder.PART_BYTES", len(intact_backup()) // divisor - less)
     folder = stores.open_store(DESTINATION, "d", {}, str(tmp_path))
     first = await taken(Members(), folder)
     assert b"".join([chunk async for chunk in folder.read(first.file, first.size_bytes)]) == intact_backup()

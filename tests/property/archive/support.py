@@ -15,9 +15,9 @@ from oarlock.archive.writing.pack_base import pack_base
 from oarlock.kv import KvMachine, list_page
 from oarlock.machine.command import decode_batch
 from oarlock.machine.integrity.verify import opened_state
+from oarlock.object_store.folder import Folder
 from oarlock.peers.log_page import EntryId
 from oarlock.raft.types import EntryKind
-from oarlock.stores.folder import Folder
 
 
 class Recording(Driver):

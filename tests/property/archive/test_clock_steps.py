@@ -27,7 +27,7 @@ from oarlock.archive.reading.extract import extract
 from oarlock.archive.reading.reader import Reporter, open_archive
 from oarlock.archive.reading.targets import Target
 from oarlock.archive.reading.time_search import find_time
-from oarlock.stores.folder import Folder
+from oarlock.object_store.folder import Folder
 
 SEEDS = (178, 191, 98, *range(10))  # The first three have failed.
 SHARED = EVERY_CLOCK[1:]

@@ -22,8 +22,8 @@ from oarlock.archive.errors import ArchiveError
 from oarlock.archive.names import BASE_REQUEST, OWNER, TIME
 from oarlock.archive.objects import load_catalog
 from oarlock.archive.reading.targets import LATEST
-from oarlock.stores.folder import Folder
-from oarlock.stores.interface import StoreError
+from oarlock.object_store.folder import Folder
+from oarlock.object_store.interface import StoreError
 
 HOUR = 3600
 MISSING_SECONDS, DAMAGE_SECONDS = HOUR + 2 * POLL, 25 * HOUR + 2 * POLL  # the times that the manual states

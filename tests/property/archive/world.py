@@ -29,8 +29,8 @@ from oarlock.base import system
 from oarlock.base.times import unix_ms
 from oarlock.kv import KvMachine, encode_put
 from oarlock.machine import Command
+from oarlock.object_store.folder import Folder
 from oarlock.peers.log_page import EntryId, LogPage
-from oarlock.stores.folder import Folder
 
 POLL = 1200
 LOG_SECONDS = 10 * POLL  # how long the member keeps an entry

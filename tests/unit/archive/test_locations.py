@@ -3,8 +3,8 @@ import tempfile
 import pytest
 
 from oarlock.archive.scratch import scratch_directory
-from oarlock.stores.interface import StoreError
-from oarlock.stores.urls import open_url
+from oarlock.object_store.interface import StoreError
+from oarlock.object_store.urls import open_url
 
 KEYS = {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "key", "AWS_ENDPOINT_URL": "http://127.0.0.1:1"}
 

@@ -15,7 +15,7 @@ from oarlock.archive.writing.members import Download, Members
 from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.archive.writing.state import ArchiverState, now_ms
 from oarlock.errors import CallError
-from oarlock.stores.folder import Folder
+from oarlock.object_store.folder import Folder
 
 DAY_MS = 86_400_000
 DIGEST = compress(io.BytesIO(b"content that nobody replays"), _stored := io.BytesIO())

@@ -16,9 +16,9 @@ from oarlock.archive.encryption import decrypt, encrypt
 from oarlock.archive.objects import create_object
 from oarlock.archive.writing.ownership import claim
 from oarlock.base import system
-from oarlock.stores.folder import Folder
-from oarlock.stores.interface import ObjectExists, StoreError
-from oarlock.stores.urls import open_url
+from oarlock.object_store.folder import Folder
+from oarlock.object_store.interface import ObjectExists, StoreError
+from oarlock.object_store.urls import open_url
 
 IDENTITY = pyrage.x25519.Identity.generate()
 KEYS = [str(IDENTITY.to_public())]

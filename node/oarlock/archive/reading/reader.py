@@ -17,7 +17,7 @@ from oarlock.archive.errors import ArchiveError, Unusable
 from oarlock.archive.formats import Chunk, decompress, unpack_chunk
 from oarlock.archive.names import BaseName, ChunkName
 from oarlock.archive.objects import load_catalog, read_object, read_text
-from oarlock.stores.interface import BackupStore, StoreError
+from oarlock.object_store.interface import BackupStore, StoreError
 
 PREFETCHED_CHUNKS = 8
 

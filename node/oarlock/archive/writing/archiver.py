@@ -20,7 +20,7 @@ from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.archive.writing.spool import Spool
 from oarlock.archive.writing.state import ArchiverState
 from oarlock.base.event_logging import log
-from oarlock.stores.interface import BackupStore, StoreError
+from oarlock.object_store.interface import BackupStore, StoreError
 
 STOP_SECONDS = 20.0  # less than the grace period of a Pod
 UPLOAD_SECONDS = 10.0

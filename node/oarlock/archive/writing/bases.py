@@ -15,8 +15,8 @@ from oarlock.archive.writing.members import Members
 from oarlock.archive.writing.read_back import compute_digest
 from oarlock.base import child_process
 from oarlock.errors import CallError
-from oarlock.stores.folder import Folder
-from oarlock.stores.interface import BackupStore, StoreError
+from oarlock.object_store.folder import Folder
+from oarlock.object_store.interface import BackupStore, StoreError
 
 _PACK_MODULE = f"{__package__}.pack_base"  # Importing it would load the state machines into the archiver.
 _PACK_NICENESS = 5

@@ -29,7 +29,7 @@ from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.archive.writing.state import ArchiverState, now_ms
 from oarlock.base.event_logging import log
 from oarlock.errors import CallError
-from oarlock.stores.interface import BackupStore, StoreError
+from oarlock.object_store.interface import BackupStore, StoreError
 
 ROUND_SECONDS = 3600.0  # the longest pause between rounds, and between attempts to take a base
 RETRY_SECONDS = 2.0

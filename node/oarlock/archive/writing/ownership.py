@@ -10,7 +10,7 @@ from oarlock.archive.catalog import Catalog
 from oarlock.archive.names import OWNER
 from oarlock.archive.objects import create_object, load_catalog, read_text
 from oarlock.archive.writing.state import now_ms
-from oarlock.stores.interface import BackupStore
+from oarlock.object_store.interface import BackupStore
 
 QUIET_SECONDS = 180  # With the default interval, an archiver writes a chunk at least once a minute.
 

@@ -17,7 +17,7 @@ from oarlock.archive.formats import ContentDigest
 from oarlock.archive.names import DIGEST_CHARACTERS, Name, mark_path
 from oarlock.archive.objects import create_object, delete_object
 from oarlock.base.event_logging import log
-from oarlock.stores.interface import BackupStore, StoreError
+from oarlock.object_store.interface import BackupStore, StoreError
 
 HOURS = 24
 MAX_FAILURES = 3  # After this many objects in one call, the store itself is probably unavailable.

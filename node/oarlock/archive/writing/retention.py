@@ -14,7 +14,7 @@ from oarlock.archive.catalog import Catalog, Timeline
 from oarlock.archive.names import TIME, BaseName, ChunkName, Name, compact_time, mark_path
 from oarlock.archive.objects import delete_object
 from oarlock.archive.writing.settings import ArchiverSettings
-from oarlock.stores.interface import BackupStore
+from oarlock.object_store.interface import BackupStore
 
 CONCURRENT_DELETES = 16
 ABANDONED_MS = 86_400_000  # the age at which an unfinished file or a timeline belongs to no running archiver

@@ -22,8 +22,8 @@ from oarlock.cli.backup.download_target import exit_on_signals
 from oarlock.cli.inputs import read_up_to
 from oarlock.cli.output import USAGE, CommandError, print_note
 from oarlock.cli.progress import progress_notes
-from oarlock.stores.interface import BackupStore, StoreError
-from oarlock.stores.urls import open_url
+from oarlock.object_store.interface import BackupStore, StoreError
+from oarlock.object_store.urls import open_url
 
 if TYPE_CHECKING:
     from oarlock.archive.reading.reader import Reader

@@ -15,7 +15,7 @@ from oarlock.cli.backup.archive_access import ArchiveArgument, open_store
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import OutputOption, TimeoutOption
 from oarlock.cli.output import UNKNOWN, CommandError, Output, print_change, print_note
-from oarlock.stores.interface import BackupStore, StoreError
+from oarlock.object_store.interface import BackupStore, StoreError
 
 T = TypeVar("T")
 POLL_SECONDS = 1.0

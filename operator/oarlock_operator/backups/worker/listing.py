@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Any
 
-from oarlock.stores.interface import PARTIAL, BackupStore, StoreError
+from oarlock.object_store.interface import PARTIAL, BackupStore, StoreError
 
 from ..job_protocol import MANIFEST
 from ..listing_format import CatalogEntry

@@ -21,7 +21,7 @@ from datetime import datetime
 
 import structlog
 
-from oarlock.stores.interface import BackupStore, ChecksumsRejected, ObjectExists, StoreError
+from oarlock.object_store.interface import BackupStore, ChecksumsRejected, ObjectExists, StoreError
 from oarlock.wire.admin_models import Role, State, StatusResponse
 
 from ...admin_client import MemberClient, MemberError

@@ -13,7 +13,7 @@ import json
 import tempfile
 from pathlib import Path
 
-from oarlock.stores.interface import BackupStore, StoreError
+from oarlock.object_store.interface import BackupStore, StoreError
 from oarlock.wire.admin_models import BootstrapResponse
 
 from ... import names

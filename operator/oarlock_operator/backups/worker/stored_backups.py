@@ -14,7 +14,7 @@ import secrets
 
 from pydantic import ValidationError
 
-from oarlock.stores.interface import BackupStore, StoreError
+from oarlock.object_store.interface import BackupStore, StoreError
 
 from ..job_protocol import MANIFEST, NOT_OWNER, BackupManifest, BackupOwner, JobOrder, JobOutcome
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from oarlock.stores.bucket import Bucket
-from oarlock.stores.folder import Folder
-from oarlock.stores.interface import (
+from oarlock.object_store.bucket import Bucket
+from oarlock.object_store.folder import Folder
+from oarlock.object_store.interface import (
     BackupStore,
     NoCredentials,
     StoreError,
 )
-from oarlock.stores.s3_client import BucketSettings
+from oarlock.object_store.s3_client import BucketSettings
 
 from ...api.destination import Destination, S3Destination
 from ..job_protocol import CLAIM, S3_SECRET

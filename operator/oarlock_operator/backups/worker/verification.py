@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import IO
 
 from oarlock.base import child_process
-from oarlock.stores.folder import Folder
-from oarlock.stores.interface import BackupStore
+from oarlock.object_store.folder import Folder
+from oarlock.object_store.interface import BackupStore
 
 from ..job_protocol import EPHEMERAL_VARIABLE, SCRATCH_VARIABLE, BackupManifest
 from .stored_backups import AttemptFailed

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from urllib.parse import parse_qsl
 
-from oarlock.stores.folder import Folder
-from oarlock.stores.interface import BackupStore, StoreError
+from oarlock.object_store.folder import Folder
+from oarlock.object_store.interface import BackupStore, StoreError
 
 _PART = r"[A-Za-z0-9_-][A-Za-z0-9._-]*"
 _S3_URL = re.compile(rf"s3://(?P<bucket>[a-z0-9][a-z0-9.-]*)(?P<prefix>(/{_PART})*)/?(\?(?P<query>.*))?")
@@ -52,8 +52,8 @@ def _open_bucket(
     bucket: str, prefix: str, parameters: Mapping[str, str], environment: Mapping[str, str]
 ) -> BackupStore:
     try:
-        from oarlock.stores.bucket import Bucket
-        from oarlock.stores.s3_client import BucketSettings
+        from oarlock.object_store.bucket import Bucket
+        from oarlock.object_store.s3_client import BucketSettings
     except ModuleNotFoundError:
         raise StoreError("S3 needs the package obstore: install Oarlock with the extra `archive`") from None
     ca_file = environment.get("AWS_CA_BUNDLE")

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from oarlock.base import system
-from oarlock.stores.interface import (
+from oarlock.object_store.interface import (
     PART_BYTES,
     PARTIAL,
     ObjectExists,

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 from obstore.exceptions import BaseError
 from obstore.store import S3Store
 
-from oarlock.stores.interface import NoCredentials, StoreError
+from oarlock.object_store.interface import NoCredentials, StoreError
 
 if TYPE_CHECKING:
     from obstore.store import ClientConfig

@@ -16,9 +16,9 @@ from tests.s3.proxy import proxying
 from tests.support.process_cluster import free_ports
 
 from oarlock.archive.objects import create_object, read_object
-from oarlock.stores import s3_client
-from oarlock.stores.interface import PART_BYTES, ChecksumsRejected, ObjectExists, StoreError
-from oarlock.stores.urls import open_url
+from oarlock.object_store import s3_client
+from oarlock.object_store.interface import PART_BYTES, ChecksumsRejected, ObjectExists, StoreError
+from oarlock.object_store.urls import open_url
 
 NUMBERS = itertools.count()
 NOT_IMPLEMENTED = 501, "NotImplemented", "A header you provided implies functionality that is not implemented"

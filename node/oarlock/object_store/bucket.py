@@ -15,13 +15,13 @@ import obstore
 from obstore.exceptions import AlreadyExistsError, BaseError
 from obstore.store import S3Store
 
-from oarlock.stores.interface import (
+from oarlock.object_store.interface import (
     PART_BYTES,
     ChecksumsRejected,
     ObjectExists,
     StoreError,
 )
-from oarlock.stores.s3_client import BucketSettings, create_s3_client
+from oarlock.object_store.s3_client import BucketSettings, create_s3_client
 
 MAX_PARTS = 9_000  # S3 allows at most 10,000.
 PAGE_KEYS = 1000  # the number of keys in a full page of an S3 listing
