@@ -9,7 +9,7 @@ import pytest
 from tests.support.overview_observations import DOWN, STORAGE, node_id, observe, overview, peer
 from tests.support.raft.reference_quorum import Shape, shapes, subsets
 
-from oarlock.admin.catching_up import wait_for_remaining_voters
+from oarlock.admin_client.catching_up import wait_for_remaining_voters
 from oarlock.api.overview.observation import Observation
 from oarlock.errors import CallError
 from oarlock.wire.admin_models import StatusResponse

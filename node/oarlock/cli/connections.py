@@ -17,7 +17,7 @@ from oarlock.tls import CA_VARIABLE, CERT_VARIABLE, TlsError
 if TYPE_CHECKING:  # Each command imports only the client that it needs, which shortens its startup time.
     import httpx
 
-    from oarlock.admin.client import AdminClient
+    from oarlock.admin_client.client import AdminClient
     from oarlock.client.command_client import CommandClient
 
 _HOST_AND_PORT = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[\w.-]+):[0-9]+")
@@ -47,7 +47,7 @@ def connect_admin(
     peers: Sequence[str], token_file: Path, timeout_seconds: float, *, one_cluster: bool = True
 ) -> AdminClient:
     """Returns an admin client. A command that examines each member's cluster itself passes `one_cluster=False`."""
-    from oarlock.admin.client import AdminClient, http_client
+    from oarlock.admin_client.client import AdminClient, http_client
 
     urls, http = split_endpoints(peers), http_client(read_token(token_file))
     if one_cluster:

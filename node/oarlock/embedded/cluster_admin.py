@@ -9,9 +9,9 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from oarlock.admin.catching_up import wait_for_remaining_voters
-from oarlock.admin.client import AdminClient
-from oarlock.admin.membership_edits import remove_member
+from oarlock.admin_client.catching_up import wait_for_remaining_voters
+from oarlock.admin_client.client import AdminClient
+from oarlock.admin_client.membership_edits import remove_member
 from oarlock.embedded.discovery import administer
 from oarlock.embedded.lifecycle import public_error
 from oarlock.errors import CallError, Error, Outcome

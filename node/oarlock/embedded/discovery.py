@@ -22,9 +22,9 @@ from threading import Event
 
 import httpx
 
-from oarlock.admin.client import AdminClient, http_client
-from oarlock.admin.first_member import check_no_known_cluster, member_to_bootstrap
-from oarlock.admin.membership_edits import add_learners, member_of, update_urls
+from oarlock.admin_client.client import AdminClient, http_client
+from oarlock.admin_client.first_member import check_no_known_cluster, member_to_bootstrap
+from oarlock.admin_client.membership_edits import add_learners, member_of, update_urls
 from oarlock.base.event_logging import log
 from oarlock.cluster.scope import address_of, scopes_differ
 from oarlock.errors import CallError, WrongEndpoint

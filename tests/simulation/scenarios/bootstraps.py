@@ -18,7 +18,7 @@ from fastapi import FastAPI
 from tests.simulation.infrastructure.process import LIMITS, Process
 from tests.simulation.scripted import ScriptedCluster, running_cluster
 
-from oarlock.admin.client import POLL_SECONDS, AdminClient
+from oarlock.admin_client.client import POLL_SECONDS, AdminClient
 from oarlock.api.admin.routes import admin_app
 from oarlock.api.counters import HttpCounts
 from oarlock.api.limits import Limits

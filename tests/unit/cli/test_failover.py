@@ -6,7 +6,7 @@ import httpx
 import pytest
 from tests.unit.cli.support import URLS, Members, done, mocked, problem, status_response
 
-from oarlock.admin.client import AdminClient
+from oarlock.admin_client.client import AdminClient
 from oarlock.cli.output import UNKNOWN, exit_code
 from oarlock.client import command_client
 from oarlock.errors import CallError, WrongEndpoint

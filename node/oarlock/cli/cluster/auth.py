@@ -14,7 +14,7 @@ from urllib.parse import quote
 import typer
 from pydantic import TypeAdapter, ValidationError
 
-from oarlock.admin.client import AdminClient, after_change
+from oarlock.admin_client.client import AdminClient, after_change
 from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.connections import connect, connect_admin
 from oarlock.cli.inputs import argument_text

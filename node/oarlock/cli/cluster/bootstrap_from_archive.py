@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from oarlock.admin.client import AdminClient
+from oarlock.admin_client.client import AdminClient
 from oarlock.archive.names import OWNER
 from oarlock.archive.reading.targets import LATEST, Target, find_segment, only_timeline
 from oarlock.archive.scratch import scratch_directory

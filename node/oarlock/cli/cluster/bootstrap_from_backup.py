@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 import httpx
 
-from oarlock.admin.client import AdminClient
+from oarlock.admin_client.client import AdminClient
 from oarlock.cli.backup.backup_file import LARGE_BYTES, BackupFile
 from oarlock.cli.backup.revision_options import revision_notes
 from oarlock.cli.output import UNKNOWN, CommandError, print_note

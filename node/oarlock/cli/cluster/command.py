@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
-from oarlock.admin.client import AdminClient
+from oarlock.admin_client.client import AdminClient
 from oarlock.cli.backup.archive_access import (
     IdentityOption,
     LatestOption,

@@ -14,9 +14,9 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from oarlock.admin.client import AdminClient, after_change
-from oarlock.admin.first_member import check_no_known_cluster, member_to_bootstrap
-from oarlock.admin.membership_edits import member_of
+from oarlock.admin_client.client import AdminClient, after_change
+from oarlock.admin_client.first_member import check_no_known_cluster, member_to_bootstrap
+from oarlock.admin_client.membership_edits import member_of
 from oarlock.cli.cluster.bootstrap_from_backup import EMBEDDED_ADVICE, NOT_EMPTY_CODES, is_embedded
 from oarlock.cli.cluster.member import add_member
 from oarlock.cli.cluster.running_cluster import check_no_running_cluster

@@ -14,15 +14,15 @@ from typing import Annotated
 
 import typer
 
-from oarlock.admin.catching_up import (
+from oarlock.admin_client.catching_up import (
     check_still_caught_up,
     leader_checks_promotion,
     wait_for_catch_up,
     wait_for_remaining_voters,
 )
-from oarlock.admin.client import AdminClient, after_change
-from oarlock.admin.draining import drained
-from oarlock.admin.membership_edits import (
+from oarlock.admin_client.client import AdminClient, after_change
+from oarlock.admin_client.draining import drained
+from oarlock.admin_client.membership_edits import (
     add_learners,
     check_address,
     check_id,

@@ -14,8 +14,8 @@ import httpx
 import typer
 from pydantic import ValidationError
 
-from oarlock.admin.client import AdminClient, after_change
-from oarlock.admin.membership_edits import add_learners, member_of
+from oarlock.admin_client.client import AdminClient, after_change
+from oarlock.admin_client.membership_edits import add_learners, member_of
 from oarlock.cli.backup.revision_options import BumpRevisionOption, MinRevisionOption
 from oarlock.cli.connections import connect_admin
 from oarlock.cli.inputs import stdin_is_terminal

@@ -9,7 +9,7 @@ import contextlib
 import time
 from collections.abc import Mapping
 
-from oarlock.admin.client import AdminClient
+from oarlock.admin_client.client import AdminClient
 from oarlock.cli.output import CommandError
 from oarlock.cluster.quorum_size import spare_voters
 from oarlock.errors import CallError

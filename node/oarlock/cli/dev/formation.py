@@ -6,9 +6,9 @@ import secrets
 import time
 from functools import partial
 
-from oarlock.admin.client import AdminClient, http_client
-from oarlock.admin.first_member import check_no_known_cluster
-from oarlock.admin.membership_edits import add_learners, member_of, update_urls
+from oarlock.admin_client.client import AdminClient, http_client
+from oarlock.admin_client.first_member import check_no_known_cluster
+from oarlock.admin_client.membership_edits import add_learners, member_of, update_urls
 from oarlock.cli.dev.members import POLL_SECONDS, START_SECONDS, MemberProcess, Members
 from oarlock.cli.output import CommandError, print_note
 from oarlock.cli.process.token_reload import read_token

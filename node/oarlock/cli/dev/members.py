@@ -20,7 +20,7 @@ from typing import BinaryIO
 
 import httpx
 
-from oarlock.admin.client import http_client
+from oarlock.admin_client.client import http_client
 from oarlock.base.child_process import Child
 from oarlock.cli.dev.terminal import show
 from oarlock.cli.output import USAGE, CommandError

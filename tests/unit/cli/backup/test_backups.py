@@ -12,7 +12,7 @@ from tests.support.backup_files import damaged_backup
 from tests.unit.cli.support import run
 from tests.unit.machine.support import OLD
 
-from oarlock.admin import client
+from oarlock.admin_client import client
 from oarlock.cli.backup import backup_file
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE
 

@@ -9,8 +9,8 @@ import httpx
 import pytest
 from tests.unit.cli.support import ONE, THREE, TWO, _status, now
 
-from oarlock.admin.catching_up import check_still_caught_up, wait_for_catch_up, wait_for_remaining_voters
-from oarlock.admin.client import AdminClient
+from oarlock.admin_client.catching_up import check_still_caught_up, wait_for_catch_up, wait_for_remaining_voters
+from oarlock.admin_client.client import AdminClient
 from oarlock.cli.output import error_json
 from oarlock.errors import CallError
 

@@ -24,7 +24,7 @@ def run(monkeypatch, tmp_path):
             return responses[request.url.host]
 
         client = httpx.Client(transport=httpx.MockTransport(respond))
-        monkeypatch.setattr("oarlock.admin.client.http_client", lambda _: client)
+        monkeypatch.setattr("oarlock.admin_client.client.http_client", lambda _: client)
         peers = ",".join(f"http://{name}" for name in responses)
         return CliRunner().invoke(build_app(), [*arguments, "-p", peers, "--token-file", str(tmp_path / "token")])
 

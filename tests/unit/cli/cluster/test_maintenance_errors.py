@@ -23,7 +23,7 @@ def test_defragment_distinguishes_an_old_member_from_a_wrong_port(
     token = tmp_path / "token"
     token.write_text("secret")
     client = httpx.Client(transport=httpx.MockTransport(respond))
-    monkeypatch.setattr("oarlock.admin.client.http_client", lambda _: client)
+    monkeypatch.setattr("oarlock.admin_client.client.http_client", lambda _: client)
     result = CliRunner().invoke(build_app(), ["member", "defragment", "http://a", "--token-file", str(token)])
     assert result.exit_code == FAILED
     assert text in result.stderr

@@ -10,9 +10,9 @@ import httpx
 import pytest
 from tests.unit.cli.support import FOUR, ONE, THREE, TWO, _status, member, now, status_response
 
-from oarlock.admin import client as admin_client
-from oarlock.admin.client import AdminClient, after_change
-from oarlock.admin.membership_edits import add_learners, promote_learner, remove_member, swap_member
+from oarlock.admin_client import client as admin_client
+from oarlock.admin_client.client import AdminClient, after_change
+from oarlock.admin_client.membership_edits import add_learners, promote_learner, remove_member, swap_member
 from oarlock.cli.output import UNKNOWN, CommandError, exit_code
 from oarlock.client import diagnostics
 from oarlock.errors import CallError

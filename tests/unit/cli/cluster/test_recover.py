@@ -9,7 +9,7 @@ import httpx
 import pytest
 from tests.property.recovery_support import CLUSTER, Model, member, three
 
-from oarlock.admin.client import AdminClient
+from oarlock.admin_client.client import AdminClient
 from oarlock.cli.cluster import recover as cluster_recover
 from oarlock.cluster.revision_jump import RevisionJump
 from oarlock.errors import CallError

@@ -8,7 +8,7 @@ import httpx
 import pytest
 from tests.unit.cli.support import ONE, THREE, TWO, now
 
-from oarlock.admin.client import AdminClient
+from oarlock.admin_client.client import AdminClient
 from oarlock.cli.cluster import running_cluster
 from oarlock.cli.output import CommandError
 from oarlock.errors import CallError

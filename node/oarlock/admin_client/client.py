@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 import httpx
 from pydantic import BaseModel, ValidationError
 
-from oarlock.admin.membership_edits import Edit
+from oarlock.admin_client.membership_edits import Edit
 from oarlock.client.diagnostics import (
     CONNECT_SECONDS,
     NOT_APPLIED_SENTENCE,

@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
-from oarlock.admin.client import SEARCH_SECONDS, AdminClient
+from oarlock.admin_client.client import SEARCH_SECONDS, AdminClient
 from oarlock.cluster.transfer_target import choose_transfer_target
 from oarlock.errors import CallError
 from oarlock.wire.admin_models import Drain, DrainResponse, StatusResponse, TransferResponse

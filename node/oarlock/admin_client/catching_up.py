@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from typing import Final
 
-from oarlock.admin.client import NON_VOTING_STATES, SEARCH_SECONDS, SILENT_SECONDS, AdminClient
+from oarlock.admin_client.client import NON_VOTING_STATES, SEARCH_SECONDS, SILENT_SECONDS, AdminClient
 from oarlock.cluster.quorum_size import spare_voters
 from oarlock.cluster.remedies import replace_command
 from oarlock.errors import CallError
