@@ -22,7 +22,7 @@ import httpx
 from pydantic import BaseModel, ValidationError
 
 from oarlock.cluster.copy_time import copy_seconds
-from oarlock.recovery.steps import AdminCall
+from oarlock.quorum_recovery.steps import AdminCall
 from oarlock.tls import TlsError, client_context, load_pair, pem
 from oarlock.tls.ca import issue
 from oarlock.wire import admin_models, auth_models

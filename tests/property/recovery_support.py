@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from oarlock.recovery.steps import AdminCall, AdminFailure, AdminReply
+from oarlock.quorum_recovery.steps import AdminCall, AdminFailure, AdminReply
 from oarlock.wire.admin_models import (
     ConfigurationModel,
     FreezeRequest,

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 import pytest
 from tests.property.recovery_support import configuration, member
 
-from oarlock.recovery.decision import decide_recovery
+from oarlock.quorum_recovery.decision import decide_recovery
 from oarlock.wire.admin_models import ConfigurationModel, FrozenResponse
 
 NAMES = "abcd"

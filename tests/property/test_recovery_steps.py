@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from tests.property.recovery_support import CLUSTER, member, three
 
-from oarlock.recovery.steps import AdminCall, AdminFailure, AdminReply, RecoverySteps, cancel, freeze, recover
+from oarlock.quorum_recovery.steps import AdminCall, AdminFailure, AdminReply, RecoverySteps, cancel, freeze, recover
 from oarlock.wire.admin_models import (
     FreezeRequest,
     RecoverRequest,

@@ -1,4 +1,4 @@
-"""Sends the requests of a quorum recovery to the members. `oarlock.recovery.steps` defines the steps.
+"""Sends the requests of a quorum recovery to the members. `oarlock.quorum_recovery.steps` defines the steps.
 
 Invariants:
 
@@ -17,8 +17,8 @@ from urllib.parse import urlsplit
 
 from oarlock.cluster.remedies import NO_INTACT_MEMBER
 from oarlock.cluster.revision_jump import MAX_REVISION, RevisionJump
-from oarlock.recovery.decision import RecoveryDecision, members_of
-from oarlock.recovery.steps import (
+from oarlock.quorum_recovery.decision import RecoveryDecision, members_of
+from oarlock.quorum_recovery.steps import (
     AdminCall,
     AdminFailure,
     AdminReply,

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 
 from oarlock.cluster.quorum_size import quorum
 from oarlock.cluster.scope import scope_of
-from oarlock.recovery.decision import members_of
+from oarlock.quorum_recovery.decision import members_of
 from oarlock.tls import certificate_infos, matches_host
 from oarlock.wire.admin_models import ConfigurationModel, StatusResponse
 

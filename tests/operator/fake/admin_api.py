@@ -13,7 +13,7 @@ from tests.operator.fake.raft import Disk, Group
 
 from oarlock.cluster.quorum_size import quorum
 from oarlock.cluster.token import token_id
-from oarlock.recovery.steps import AdminCall
+from oarlock.quorum_recovery.steps import AdminCall
 from oarlock.wire import admin_models
 from oarlock.wire.admin_models import Drain, MemberModel, Role, State
 from oarlock_operator import names

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from tests.operator.builders import CLUSTER_ID, UID, configuration, member_status, world
 
-from oarlock.recovery.decision import clusters_of
+from oarlock.quorum_recovery.decision import clusters_of
 from oarlock_operator import names
 from oarlock_operator.api.status import RecoveryStatus
 from oarlock_operator.diagnosis.diagnose import diagnose

@@ -3,7 +3,7 @@ off between any two calls (rule 37).
 
 Rules of this module: people know what they can see. They give the addresses of all members, and call an id gone only if
 it is on no disk any more and whoever is in its place answers; they begin anew only if no other cluster is left. All
-else, and that is the steps of `oarlock.recovery.steps`, is the product's.
+else, and that is the steps of `oarlock.quorum_recovery.steps`, is the product's.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from tests.simulation.infrastructure.scheduler import Loop, Violated, World
 
 from oarlock.api.admin.status import frozen_response, member_status
 from oarlock.kv.commands import encode_put
-from oarlock.recovery.decision import clusters_of
-from oarlock.recovery.steps import (
+from oarlock.quorum_recovery.decision import clusters_of
+from oarlock.quorum_recovery.steps import (
     AdminCall,
     AdminFailure,
     AdminReply,

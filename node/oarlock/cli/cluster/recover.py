@@ -1,7 +1,7 @@
 """Implements `oarlock cluster recover`, which uses one member's data to rebuild a cluster after a loss of quorum.
 
-See safety rule 37 (quorum recovery). The decisions are made in `oarlock.recovery.decision`, not here. The command
-asks for confirmation before the one irreversible step, and it can be interrupted at any point and run again.
+See safety rule 37 (quorum recovery). The decisions are made in `oarlock.quorum_recovery.decision`, not here. The
+command asks for confirmation before the one irreversible step, and it can be interrupted at any point and run again.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from oarlock.client.diagnostics import connect_failed, foreign_server, no_respon
 from oarlock.cluster.remedies import NO_INTACT_MEMBER
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.errors import CallError
-from oarlock.recovery.decision import RecoveryDecision, clusters_of, members_of, possibly_active
-from oarlock.recovery.steps import (
+from oarlock.quorum_recovery.decision import RecoveryDecision, clusters_of, members_of, possibly_active
+from oarlock.quorum_recovery.steps import (
     AdminCall,
     AdminFailure,
     AdminReply,

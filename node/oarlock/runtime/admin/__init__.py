@@ -2,7 +2,7 @@
 
 The admin API reaches most of these functions through methods of `Node`. `change_configuration` and `transfer` go
 through the running Raft core. `reset`, `freeze` and `recover_cluster` must also work without a quorum, so they act on
-this member alone. `oarlock.recovery` decides which members to freeze, and which member starts the new cluster.
+this member alone. `oarlock.quorum_recovery` decides which members to freeze, and which member starts the new cluster.
 
 Invariants:
 * Operations that stop or restart the driver hold the lock `admin.lifecycle`, so they cannot overlap each other or a

@@ -54,7 +54,7 @@ async def recover_cluster(
     """Creates a new cluster from this member's data. Repeating a request returns the same result.
 
     The request is rejected if the member was frozen under a different request ID, or if any of the data is unreadable.
-    The new cluster starts from the data of one member, called the survivor. `oarlock.recovery.decision` chooses
+    The new cluster starts from the data of one member, called the survivor. `oarlock.quorum_recovery.decision` chooses
     the survivor.
     """
     async with node.admin.lifecycle:

@@ -13,7 +13,7 @@ from oarlock.admin_client.client import AdminClient
 from oarlock.cli.cluster import recover as cluster_recover
 from oarlock.cluster.revision_jump import RevisionJump
 from oarlock.errors import CallError
-from oarlock.recovery.steps import AdminCall, AdminFailure
+from oarlock.quorum_recovery.steps import AdminCall, AdminFailure
 from oarlock.wire.admin_models import FreezeRequest, RecoverRequest, UnfreezeRequest
 
 BODIES = {"freeze": FreezeRequest, "unfreeze": UnfreezeRequest, "recover": RecoverRequest}

@@ -24,7 +24,7 @@ from pydantic import BaseModel
 
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.cluster.scope import may_follow
-from oarlock.recovery.decision import RecoveryDecision, decide_recovery, members_of
+from oarlock.quorum_recovery.decision import RecoveryDecision, decide_recovery, members_of
 from oarlock.wire.admin_models import (
     BarrierResponse,
     FreezeRequest,
