@@ -1,16 +1,17 @@
-"""Oarlock relies on undocumented names of uvicorn and of the kubernetes package. These tests fail if one disappears.
+"""Oarlock relies on undocumented names of uvicorn, kubernetes, httpx and Python. These tests fail if one disappears.
 
 Most of these changes would raise no error: an override would never be called, or an assignment would have no effect.
-Run this file before you raise the upper bound of uvicorn in pyproject.toml.
+Run this file before you raise the upper bound of one of these packages in pyproject.toml.
 """
 
 from __future__ import annotations
 
 import ast
 import asyncio
-import importlib
+import importlib.util
 import inspect
 import json
+import subprocess
 import sys
 import tomllib
 from pathlib import Path
@@ -93,9 +94,12 @@ def test_attribute_of_uvicorn_exists(cls: type, name: str) -> None:
     assert hasattr(cls, name) or name in attributes(inspect.getsource(cls), ast.Store)
 
 
-@pytest.mark.parametrize(("name", "too_new"), [("httpx", "1.0.dev6"), ("httpx", "1.0"), ("uvicorn", "0.999")])
+@pytest.mark.parametrize(
+    ("name", "too_new"), [("httpx", "1.0.dev6"), ("httpx", "1.0"), ("uvicorn", "0.999"), ("kubernetes", "999")]
+)
 def test_untested_versions_are_excluded(name: str, too_new: str) -> None:
-    dependencies = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    dependencies = project["dependencies"] + project["optional-dependencies"]["operator"]
     (requirement,) = [one for one in map(Requirement, dependencies) if one.name == name]
     assert not requirement.specifier.contains(too_new, prereleases=True)
 
@@ -117,3 +121,32 @@ async def test_kubeconfig_loader_takes_credentials_from_its_private_user(tmp_pat
     await kubeconfig._load_kubeconfig(str(tmp_path / "kubeconfig"), configuration)
     assert configuration.api_key["BearerToken"] == "Bearer from-plugin"
     assert (tmp_path / "runs").read_text() == "x"
+
+
+def output_of(program: str) -> str:
+    return subprocess.check_output([sys.executable, "-c", inspect.cleandoc(program)], text=True, timeout=60).strip()
+
+
+def test_private_exit_hook_of_threading_runs_while_thread_pools_still_work() -> None:
+    """An embedded member stops in this hook, and needs its thread pools to do so."""
+    program = """
+        import threading
+        from concurrent.futures import ThreadPoolExecutor
+        pool = ThreadPoolExecutor()
+        threading._register_atexit(lambda: pool.submit(print, "stopped").result())
+    """
+    assert output_of(program) == "stopped"
+
+
+@pytest.mark.slow
+def test_httpx_works_without_its_private_command_line_module() -> None:
+    """The `oarlock` command blocks `httpx._main`, so that it starts without the slow imports of that module."""
+    assert importlib.util.find_spec("httpx._main") is not None
+    program = """
+        import sys
+        sys.modules["httpx._main"] = None
+        import httpx
+        client = httpx.Client(transport=httpx.MockTransport(lambda request: httpx.Response(204)))
+        print(client.get("http://127.0.0.1").status_code, *{"click", "pygments", "rich"} & sys.modules.keys())
+    """
+    assert output_of(program) == "204"
