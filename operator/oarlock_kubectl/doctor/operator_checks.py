@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
+from oarlock.base.release_version import parse_release_version
 from oarlock_kubectl.doctor.finding import Finding, format_kubectl_raft
 from oarlock_kubectl.observed_state import ObservedCluster, explain_pod_absence
 from oarlock_operator import names
@@ -81,13 +82,13 @@ def _find_watched_namespaces(deployment: ReadOnlyManifest) -> set[str]:
 
 def check_definition(observed: ObservedCluster) -> Iterator[Finding]:
     """Reports a CRD that is older than the operator. Kubernetes drops any field that such a CRD does not define."""
-    installed = _parse_version(observed.surroundings.definition)
+    installed = _read_version(observed.surroundings.definition)
     newest = max(
         (workload for workload in observed.surroundings.operators if workload["kind"] == "Deployment"),
-        key=_parse_version,
+        key=_read_version,
         default=None,
     )
-    running = _parse_version(newest)
+    running = _read_version(newest)
     if newest is not None and installed and installed < running:
         old, new = (".".join(map(str, version)) for version in (installed, running))
         yield Finding(
@@ -106,11 +107,10 @@ def _format_upgrade_command(deployment: ReadOnlyManifest) -> str:
     return f"helm upgrade {release} charts/oarlock-operator -n {meta['namespace']} --reset-then-reuse-values"
 
 
-def _parse_version(manifest: ReadOnlyManifest | None) -> tuple[int, ...]:
+def _read_version(manifest: ReadOnlyManifest | None) -> tuple[int, ...]:
     """Returns the version in the object's label, or an empty tuple if the label is missing or invalid."""
     label = ((manifest or {}).get("metadata", {}).get("labels") or {}).get(VERSION_LABEL, "")
-    parts = label.split("-")[0].split(".")
-    return tuple(map(int, parts)) if all(part.isdecimal() for part in parts) else ()
+    return parse_release_version(label).numbers
 
 
 def check_pause(observed: ObservedCluster) -> Iterator[Finding]:

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import datetime
 
+from oarlock.base.release_version import parse_release_version
 from oarlock.cluster import problems
 from oarlock.wire.admin_models import ConfigurationModel
 from oarlock.wire.machine_summary import summarize_machine
@@ -247,11 +248,7 @@ def _describe_catch_up(node_id: str, diagnosis: Diagnosis) -> CatchUp:
 def _find_lowest_version(members: Iterable[MemberStatus], before: str) -> str:
     """A voter that does not respond may still run the version `before`, so the result cannot rise without it."""
     versions = [member.version or before for member in members if member.suffrage == "Voter"]
-    return min(filter(None, versions), key=_version_key, default=before)
-
-
-def _version_key(version: str) -> tuple[int, ...]:
-    return tuple(int(part) for part in version.split(".") if part.isdigit())
+    return min(filter(None, versions), key=parse_release_version, default=before)
 
 
 def _find_kept_image_message(status: Status) -> str:

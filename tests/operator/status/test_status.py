@@ -189,6 +189,12 @@ def test_status_reports_the_lowest_version_among_the_voters() -> None:
     assert status_of(world(statuses=newer)).version == "0.9.1"
 
 
+def test_release_candidate_is_a_lower_version_than_its_release() -> None:
+    versions = enumerate(["0.6.1", "0.6.1-rc.2", "0.6.1"])
+    statuses = {o: member_status(o, configuration(range(3)), 0, version=v) for o, v in versions}
+    assert status_of(world(statuses=statuses)).version == "0.6.1-rc.2"
+
+
 @pytest.mark.parametrize(("before", "responding", "expected"), [("4", "5", "4"), ("5", "4", "4"), ("", "5", "5")])
 def test_version_does_not_rise_while_a_voter_is_down(before: str, responding: str, expected: str) -> None:
     others = {ordinal: member_status(ordinal, configuration(range(3)), 0, version=responding) for ordinal in (0, 2)}

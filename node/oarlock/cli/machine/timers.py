@@ -8,6 +8,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
+from oarlock.base.release_version import parse_release_version
 from oarlock.cli.command_base import Group, OutputCommand
 from oarlock.cli.connections import connect
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
@@ -146,7 +147,8 @@ def _request(client: CommandClient, path: str, *, write: bool) -> _Page:
         if error.unknown or "oarlock-member" not in (status := client.read("/v1/status")).headers:
             raise
         message = "the member does not serve failed timers: they exist only for a custom state machine (--machine)"
-        if status.status_code == 200 and (version := status.json()["version"]).startswith(("0.1.", "0.2.", "0.3.")):
+        version = status.json()["version"] if status.status_code == 200 else ""
+        if (0, 1) <= parse_release_version(version).numbers < (0, 4):
             message = f"the member runs Oarlock {version}, which does not keep failed timers; upgrade it first"
         raise CommandError(message, reason="no_such_route") from None
     if response.status_code != 200:
