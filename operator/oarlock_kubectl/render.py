@@ -255,8 +255,6 @@ def summarize_members(observed: ObservedCluster) -> list[dict[str, Any]]:
     now = observed.configuration
     if now is None:
         return []
-    voters = {member.id for member in now.voters}
-    leaving = [member for member in now.outgoing if member.id not in voters]
     leader = observed.leader.node_id if observed.leader else None
     return [
         {
@@ -267,7 +265,7 @@ def summarize_members(observed: ObservedCluster) -> list[dict[str, Any]]:
             "peer_url": member.peer_url,
             "client_url": member.client_url,
         }
-        for what, group in (("voter", now.voters), ("leaving", leaving), ("learner", now.learners))
+        for what, group in (("voter", now.voters), ("leaving", now.leaving_voters), ("learner", now.learners))
         for member in group
     ]
 

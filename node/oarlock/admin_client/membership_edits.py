@@ -42,10 +42,11 @@ def check_id(current: ConfigurationModel, node_id: str, kind: str = "member") ->
 
     If `node_id` is a member's name or URL, the error suggests that member's node ID.
     """
-    present = (*current.voters, *current.learners, *current.outgoing)
-    if node_id in current.tombstones or any(m.id == node_id for m in present):
+    if node_id in current.tombstones or node_id in current.member_ids:
         return
-    matching_ids = [m.id for m in present if node_id.rstrip("/") in (m.id.rpartition("-")[0], m.peer_url, m.client_url)]
+    matching_ids = [
+        m.id for m in current.members if node_id.rstrip("/") in (m.id.rpartition("-")[0], m.peer_url, m.client_url)
+    ]
     if matching_ids:
         raise CallError(
             f"{node_id} is not a node ID: that member's node ID is {' or '.join(matching_ids)}", reason="unknown_member"

@@ -62,7 +62,7 @@ def decide_recovery(
     if len({response.cluster_id for response in frozen}) > 1:
         raise ValueError("the frozen members belong to different clusters")
     frozen_ids = {response.node_id for response in frozen}
-    members = {m.id: m for configuration in possibly_active(frozen) for m in members_of(configuration)}
+    members = {m.id: m for configuration in possibly_active(frozen) for m in configuration.member_records}
     readable = [response for response in frozen if response.failure is None and response.last_index > 0]
     addresses = {m.peer_url for m in members.values()}
     return RecoveryDecision(
@@ -110,11 +110,6 @@ def clusters_of(statuses: Sequence[StatusResponse]) -> Clusters:
     cluster_ids = dict.fromkeys(status.cluster_id for status in statuses if status.cluster_id)
     successors = {predecessor: cluster for cluster, predecessor in predecessors.items() if predecessor in cluster_ids}
     return Clusters(tuple(cluster for cluster in cluster_ids if cluster not in successors.values()), successors)
-
-
-def members_of(configuration: ConfigurationModel) -> tuple[MemberModel, ...]:
-    """Returns all members of a configuration, including the outgoing voters of a joint configuration."""
-    return (*configuration.voters, *configuration.learners, *configuration.outgoing)
 
 
 def _log_recency(response: FrozenResponse) -> tuple[int, int, str]:

@@ -24,7 +24,7 @@ from pydantic import BaseModel
 
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.cluster.scope import may_follow
-from oarlock.quorum_recovery.decision import RecoveryDecision, decide_recovery, members_of
+from oarlock.quorum_recovery.decision import RecoveryDecision, decide_recovery
 from oarlock.wire.admin_models import (
     BarrierResponse,
     FreezeRequest,
@@ -108,7 +108,7 @@ def freeze(request_id: str, cluster_id: str, urls: Iterable[str]) -> RecoverySte
                 frozen[url] = reply
                 if not is_second_round:
                     peer_urls = [
-                        m.peer_url for configuration in reply.configurations for m in members_of(configuration)
+                        m.peer_url for configuration in reply.configurations for m in configuration.member_records
                     ]
                     queue += [peer_url for peer_url in peer_urls if may_follow(url, peer_url)]
             else:

@@ -86,8 +86,8 @@ def _track_leaving_peers(state: RaftState) -> None:
     if latest.index <= state.commit:
         return
     before, after = previous.configuration, latest.configuration
-    kept = [member.id for group in (after.voters, after.learners, after.outgoing) for member in group]
-    for member in (*before.voters, *before.learners, *before.outgoing):
+    kept = after.member_ids
+    for member in before.members:
         if member.id not in kept and member.id not in state.peers and member.id != state.id:
             state.add_peer(member.id).leaving = latest.index
 

@@ -235,11 +235,7 @@ class RaftState:
 
     def members(self) -> dict[NodeId, Member]:
         """Returns the members of the latest configuration, in order and without duplicates."""
-        configuration = self.configurations.latest.configuration
-        found: dict[NodeId, Member] = {}
-        for member in (*configuration.voters, *configuration.learners, *configuration.outgoing):
-            found.setdefault(member.id, member)
-        return found
+        return {member.id: member for member in self.configurations.latest.configuration.members}
 
     def participants(self) -> dict[NodeId, Member]:
         """Returns the members that this member may still need to contact.
@@ -251,8 +247,7 @@ class RaftState:
         found = self.members()
         committed = self.configurations.at(self.commit).index
         for placed in self.configurations.newest_first():
-            groups = placed.configuration
-            for member in (*groups.voters, *groups.learners, *groups.outgoing):
+            for member in placed.configuration.members:
                 if placed.index >= committed or member.id in self.peers:
                     found.setdefault(member.id, member)
         return found

@@ -86,6 +86,34 @@ class Configuration(Struct, frozen=True, array_like=True):
     tombstones: tuple[NodeId, ...] = ()
     min_voters: int = 0
 
+    @property
+    def all_voters(self) -> tuple[Member, ...]:
+        """The new voters, and then the remaining old voters. A majority of this tuple is not a joint quorum."""
+        return self._with_outgoing(self.voters) if self.outgoing else self.voters
+
+    @property
+    def members(self) -> tuple[Member, ...]:
+        """The new voters, the learners, and then the remaining old voters. Each appears once, with its newest URLs."""
+        return self._with_outgoing(self.voters + self.learners) if self.outgoing else self.voters + self.learners
+
+    @property
+    def voter_ids(self) -> tuple[NodeId, ...]:
+        """The IDs of `all_voters`, which include the old voters."""
+        return tuple([member.id for member in self.all_voters])
+
+    @property
+    def member_ids(self) -> tuple[NodeId, ...]:
+        return tuple([member.id for member in self.members])
+
+    @property
+    def member_records(self) -> tuple[Member, ...]:
+        """Like `members`, but with duplicates, because `outgoing` can have the previous URLs of a member."""
+        return (*self.voters, *self.learners, *self.outgoing)
+
+    def _with_outgoing(self, members: tuple[Member, ...]) -> tuple[Member, ...]:
+        ids = {member.id for member in members}
+        return (*members, *(member for member in self.outgoing if member.id not in ids))
+
 
 class PlacedConfiguration(Struct, frozen=True, array_like=True):
     """A configuration with the index and term of its log entry.

@@ -266,6 +266,39 @@ class ConfigurationModel(_Response):
     tombstones: list[str] = []
     min_voters: int = 0
 
+    @property
+    def all_voters(self) -> tuple[MemberModel, ...]:
+        """The new voters, and then the remaining old voters. A majority of this tuple is not a joint quorum."""
+        return self._with_outgoing(tuple(self.voters))
+
+    @property
+    def members(self) -> tuple[MemberModel, ...]:
+        """The new voters, the learners, and then the remaining old voters. Each appears once, with its newest URLs."""
+        return self._with_outgoing((*self.voters, *self.learners))
+
+    @property
+    def voter_ids(self) -> tuple[str, ...]:
+        """The IDs of `all_voters`, which include the old voters."""
+        return tuple([member.id for member in self.all_voters])
+
+    @property
+    def member_ids(self) -> tuple[str, ...]:
+        return tuple([member.id for member in self.members])
+
+    @property
+    def member_records(self) -> tuple[MemberModel, ...]:
+        """Like `members`, but with duplicates, because `outgoing` can have the previous URLs of a member."""
+        return (*self.voters, *self.learners, *self.outgoing)
+
+    @property
+    def leaving_voters(self) -> tuple[MemberModel, ...]:
+        """The old voters that a joint configuration removes or demotes."""
+        return self.all_voters[len(self.voters) :]
+
+    def _with_outgoing(self, members: tuple[MemberModel, ...]) -> tuple[MemberModel, ...]:
+        ids = {member.id for member in members}
+        return (*members, *(member for member in self.outgoing if member.id not in ids))
+
 
 class FrozenResponse(_Response):
     """A summary of a frozen member's log. A quorum recovery compares the summaries to choose whose data to use."""
@@ -468,10 +501,5 @@ class StatusResponse(_Response):
 
         A member is omitted if its URL belongs to a different installation (safety rule 38, copy isolation).
         """
-        configuration = self.configuration
-        members = (
-            (*configuration.voters, *configuration.learners, *configuration.outgoing)
-            if configuration is not None
-            else ()
-        )
+        members = self.configuration.member_records if self.configuration is not None else ()
         return [(m.id, m.peer_url) for m in members if may_follow(self.peer_url, m.peer_url)]

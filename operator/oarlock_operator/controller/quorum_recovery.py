@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 
 from oarlock.cluster.remedies import NO_INTACT_MEMBER
 from oarlock.cluster.revision_jump import MAX_REVISION, RevisionJump
-from oarlock.quorum_recovery.decision import RecoveryDecision, members_of
+from oarlock.quorum_recovery.decision import RecoveryDecision
 from oarlock.quorum_recovery.steps import (
     AdminCall,
     AdminFailure,
@@ -82,7 +82,7 @@ async def recover_cluster(action: Recover, world: ObservedState, kube: Kube, mem
     configurations = [
         configuration for response in step_results.frozen.values() for configuration in response.configurations
     ]
-    ids = {member.id for configuration in configurations for member in members_of(configuration)}
+    ids = {member.id for configuration in configurations for member in configuration.members}
     decision = step_results.decide(frozenset(id_ for id_ in ids if is_permanently_gone(world, id_)))
     refused = {
         url: failure
@@ -139,7 +139,7 @@ async def unfreeze_members(action: Unfreeze, world: ObservedState, members: Memb
         m.id
         for observation in world.observations
         if observation.status and observation.status.configuration
-        for m in members_of(observation.status.configuration)
+        for m in observation.status.configuration.members
     }
     gone = frozenset(id_ for id_ in member_ids if is_permanently_gone(world, id_))
     request_id = f"{action.request_id}.{secrets.token_hex(8)}"

@@ -14,7 +14,6 @@ from collections.abc import Iterator
 
 from oarlock.cluster.quorum_size import quorum
 from oarlock.cluster.scope import scope_of
-from oarlock.quorum_recovery.decision import members_of
 from oarlock.tls import certificate_infos, matches_host
 from oarlock.wire.admin_models import ConfigurationModel, StatusResponse
 
@@ -73,7 +72,7 @@ def _scopes_of_data(status: StatusResponse) -> Iterator[str]:
     therefore also checks the member's peer URL in its Raft configuration, which still names the original cluster.
     """
     yield status.copied_from or ""
-    for member in members_of(status.configuration) if status.configuration is not None else ():
+    for member in status.configuration.member_records if status.configuration is not None else ():
         if member.id == status.node_id:
             yield scope_of(member.peer_url)
 

@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping, Set
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from oarlock.wire.admin_models import ConfigurationModel, MemberModel, Role, State, StatusResponse
+from oarlock.wire.admin_models import ConfigurationModel, Role, State, StatusResponse
 from oarlock.wire.serving import explain_unable_to_serve, is_intact
 
 from ..state.disk_evidence import DiskLoss, is_quorum_lost
@@ -143,7 +143,7 @@ def list_diverged(diagnosis: Diagnosis) -> list[str]:
     if leader is None or leader.status is None or configuration is None:
         return []
     peers = leader.status.peers
-    member_ids = {member.id for member in iter_members(configuration)} - diagnosis.lost
+    member_ids = set(configuration.member_ids) - diagnosis.lost
     return sorted(id_ for id_ in member_ids if id_ in peers and peers[id_].diverged)
 
 
@@ -189,15 +189,6 @@ def list_blocked_claims(world: ObservedState, diagnosis: Diagnosis) -> list[str]
     return [volume.name for volume in world.volumes if volume.terminating and volume.ordinal < diagnosis.replicas]
 
 
-def iter_members(configuration: ConfigurationModel) -> Iterator[MemberModel]:
-    """Yields all voters, learners and outgoing voters, without duplicates."""
-    yielded_ids: set[str] = set()
-    for member in (*configuration.voters, *configuration.learners, *configuration.outgoing):
-        if member.id not in yielded_ids:
-            yielded_ids.add(member.id)
-            yield member
-
-
 def _find_leader(world: ObservedState, cluster_id: str) -> MemberObservation | None:
     if world.barrier is None or not cluster_id:
         return None
@@ -226,7 +217,7 @@ def _find_configuration(
 
 
 def _find_losses(world: ObservedState, configuration: ConfigurationModel) -> dict[str, DiskLoss]:
-    disk_losses = {member.id: find_disk_loss(world, member.id) for member in iter_members(configuration)}
+    disk_losses = {member.id: find_disk_loss(world, member.id) for member in configuration.members}
     return {id_: disk_loss for id_, disk_loss in disk_losses.items() if disk_loss is not None}
 
 
@@ -333,5 +324,5 @@ def _compute_replicas(
 
 
 def _count_needed_pods(world: ObservedState, configuration: ConfigurationModel, dead: frozenset[str]) -> int:
-    ordinals = [world.ordinal(member.id) for member in iter_members(configuration) if member.id not in dead]
+    ordinals = [world.ordinal(member.id) for member in configuration.members if member.id not in dead]
     return 1 + max((ordinal for ordinal in ordinals if ordinal is not None), default=-1)

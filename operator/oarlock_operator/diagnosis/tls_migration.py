@@ -58,8 +58,7 @@ def _is_mountable(world: ObservedState) -> bool:
 
 def collect_schemes(configuration: ConfigurationModel) -> set[str]:
     """Returns the schemes of the members' peer URLs."""
-    members = (*configuration.voters, *configuration.learners, *configuration.outgoing)
-    return {member.peer_url.partition(":")[0] for member in members}
+    return {member.peer_url.partition(":")[0] for member in configuration.member_records}
 
 
 def _find_newest_configuration(world: ObservedState) -> ConfigurationModel | None:

@@ -24,7 +24,7 @@ from oarlock.wire.admin_models import State
 from .. import names
 from ..api.base import Manifest
 from ..diagnosis import copies
-from ..diagnosis.diagnose import ClusterHealth, Diagnosis, iter_members
+from ..diagnosis.diagnose import ClusterHealth, Diagnosis
 from ..diagnosis.hibernation import is_resuming, list_ordinals, replicas_before
 from ..diagnosis.storage_class import has_different_class
 from ..resources import admin_secret, network_policy, pdb, pvc, recorded_defaults, services, statefulset
@@ -436,7 +436,7 @@ def _find_member_on(world: ObservedState, diagnosis: Diagnosis, volume: Volume) 
     observation = world.member_at(volume.ordinal)
     if not diagnosis.confirmed or diagnosis.configuration is None or observation is None or observation.status is None:
         return ""
-    member = any(member.id == observation.status.node_id for member in iter_members(diagnosis.configuration))
+    member = observation.status.node_id in diagnosis.configuration.member_ids
     return observation.status.node_id if member and observation.status.volume_uid == volume.uid else ""
 
 

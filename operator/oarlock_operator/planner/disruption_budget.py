@@ -56,8 +56,7 @@ def _count_misleading_pods(world: ObservedState, diagnosis: Diagnosis, voters: f
     """
     assert diagnosis.configuration is not None
     leader = diagnosis.leader.status if diagnosis.leader is not None else None
-    configured = (*diagnosis.configuration.voters, *diagnosis.configuration.outgoing)
-    voter_ordinals = {world.ordinal(member.id) for member in configured}
+    voter_ordinals = {world.ordinal(member.id) for member in diagnosis.configuration.all_voters}
 
     def may_be_counted(pod: Pod) -> bool:
         is_starting = pod.ordinal in voter_ordinals and world.now - pod.running_since <= RESTART_SECONDS

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from .. import names
 from ..api.status import OperationStatus, OperationType
-from ..diagnosis.diagnose import Diagnosis, iter_members
+from ..diagnosis.diagnose import Diagnosis
 from ..diagnosis.storage_class import is_changing_class
 from ..state.observed import ObservedState, Pod
 from . import action_descriptions
@@ -105,7 +105,7 @@ def _find_transfer_goal(diagnosis: Diagnosis, leader: Pod) -> Goal | None:
 
 
 def _find_change_goal(diagnosis: Diagnosis, change: Configure) -> Goal:
-    before = {member.id for member in iter_members(diagnosis.configuration)} if diagnosis.configuration else set()
+    before = set(diagnosis.configuration.member_ids) if diagnosis.configuration else set()
     after = {member.id for member in (*change.voters, *change.learners)}
     gone = before - after
     if before == after:

@@ -64,7 +64,7 @@ class Observation:
 
     @cached_property
     def voters(self) -> frozenset[str]:
-        return frozenset(member.id for member in (*self.configuration.voters, *self.configuration.outgoing))
+        return frozenset(self.configuration.voter_ids)
 
     @cached_property
     def leader(self) -> str | None:

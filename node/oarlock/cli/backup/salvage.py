@@ -291,7 +291,7 @@ class _Salvage:
 
     def _report_member(self, attempt: _Attempt) -> None:
         configuration, losses = self._configuration, attempt.losses
-        if len({*configuration.voters, *configuration.learners, *configuration.outgoing}) > 1:
+        if len(configuration.members) > 1:
             losses.add(Loss.CLUSTER, "the cluster has other members, which may have acknowledged later writes")
             if (first := max(self._log.committed + 1, attempt.entries.start)) <= attempt.applied:
                 losses.add(

@@ -90,8 +90,7 @@ def list_members(
 
 
 def _groups(configuration: ConfigurationModel) -> list[tuple[str, list[MemberModel]]]:
-    voters = {m.id for m in configuration.voters}
-    leaving = [m for m in configuration.outgoing if m.id not in voters]
+    leaving = configuration.leaving_voters
     return [("voter", [*configuration.voters]), ("leaving", [*leaving]), ("learner", [*configuration.learners])]
 
 

@@ -26,7 +26,7 @@ from oarlock.client.diagnostics import connect_failed, foreign_server, no_respon
 from oarlock.cluster.remedies import NO_INTACT_MEMBER
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.errors import CallError
-from oarlock.quorum_recovery.decision import RecoveryDecision, clusters_of, members_of, possibly_active
+from oarlock.quorum_recovery.decision import RecoveryDecision, clusters_of, possibly_active
 from oarlock.quorum_recovery.steps import (
     AdminCall,
     AdminFailure,
@@ -301,7 +301,7 @@ def _print_decision(results: StepResults, decision: RecoveryDecision, gone: Coll
     for url, item in results.frozen.items():
         last = f"{item.last_term}.{item.last_index}" if item.failure is None else "unreadable"
         rows.append((item.node_id, "frozen", last, url))
-    configured = {m.id: m for c in possibly_active(results.frozen.values()) for m in members_of(c)}
+    configured = {m.id: m for c in possibly_active(results.frozen.values()) for m in c.member_records}
     reachable = {item.node_id for item in results.frozen.values()}
     for member in configured.values():
         if member.id not in reachable:
@@ -341,7 +341,7 @@ def _describe_obstacle(results: StepResults, decision: RecoveryDecision) -> str:
 def _notes(replies: StatusReplies, gone: Collection[str]) -> list[str]:
     """Returns the warnings that the user should read before confirming."""
     statuses = [item for item in replies.values() if isinstance(item, StatusResponse)]
-    configured = {m.id for item in statuses if item.configuration is not None for m in members_of(item.configuration)}
+    configured = {m.id for item in statuses if item.configuration is not None for m in item.configuration.members}
     notes = [
         f"warning: --gone {item} matches no member; give one full node ID" for item in gone if item not in configured
     ]
@@ -364,7 +364,10 @@ def _find_missing_members(replies: StatusReplies, lost: str, gone: Collection[st
     reachable = {url: reply for url, reply in replies.items() if isinstance(reply, StatusResponse)}
     lost_statuses = [reply for reply in reachable.values() if reply.cluster_id == lost]
     configured = {
-        m.id: m for reply in lost_statuses if reply.configuration is not None for m in members_of(reply.configuration)
+        m.id: m
+        for reply in lost_statuses
+        if reply.configuration is not None
+        for m in reply.configuration.member_records
     }
     accounted = {*gone, *(reply.node_id for reply in lost_statuses)}
     reason = {

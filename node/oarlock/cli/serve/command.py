@@ -143,8 +143,7 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
         def has_peers() -> bool:
             if (driver := node.driver) is None:
                 return bool(node.cluster_id)
-            known = driver.core.placed.configuration
-            return any(one.id != node.node_id for one in (*known.voters, *known.learners, *known.outgoing))
+            return any(member.id != node.node_id for member in driver.core.placed.configuration.members)
 
         node.credentials = certificates.now
         certificates.changed, certificates.has_peers = changed, has_peers

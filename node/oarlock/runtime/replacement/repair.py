@@ -34,7 +34,7 @@ from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.replacement.rebuild import Rebuild, Superseded
 from oarlock.runtime.replacement.replacer import Replacer
 from oarlock.runtime.replica.peer_reports import remember
-from oarlock.runtime.replica.replica import Replica, members_of
+from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.snapshots.fetcher import Pace, download_pace
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
 from oarlock.runtime.state.state_file import StateFile
@@ -167,7 +167,7 @@ class StateRepair:
         failures = Failures()
         while integrity.damaged and not context.halted:
             now, configuration = context.now(), core.placed.configuration
-            voters = [m for m in members_of(configuration.voters, configuration.outgoing) if m != core.node_id]
+            voters = [m for m in configuration.voter_ids if m != core.node_id]
             others = [*voters, *(m.id for m in configuration.learners if m.id != core.node_id)]
             for peer in others:
                 self._replica.outputs.send(self._replica.reports.damage_report(peer))

@@ -167,8 +167,7 @@ class PeerReports:
         term, finding = self._finding
         if self._core.role is not Role.LEADER or term != self._core.term:
             return DivergenceFinding()
-        configuration = self._core.placed.configuration
-        ids = {m.id for m in (*configuration.voters, *configuration.learners, *configuration.outgoing)}
+        ids = self._core.placed.configuration.member_ids
         return DivergenceFinding(
             {peer: at for peer, at in finding.differing.items() if peer in ids},
             {peer: outlier for peer, outlier in finding.outliers.items() if peer in ids},

@@ -88,8 +88,7 @@ class Replica:
 
     def participant(self, node_id: NodeId) -> Member | None:
         """Looks up `node_id` among the voters, learners and outgoing voters of the latest configuration."""
-        configuration = self.core.placed.configuration
-        members = (*configuration.voters, *configuration.learners, *configuration.outgoing)
+        members = self.core.placed.configuration.members
         return next((member for member in members if member.id == node_id), None)
 
     # -- inputs -----------------------------------------------------------------------------------------------------
@@ -298,7 +297,7 @@ class Replica:
         own = MemberVersions(self.supported_version, self.class_version, self.holds_version, self.holds_class_version)
         return {
             member: own if member == self.core.node_id else self.peer_versions.get(member, MemberVersions())
-            for member in members_of(configuration.voters, configuration.learners, configuration.outgoing)
+            for member in configuration.member_ids
         }
 
     def _raise_versions(self, now: float) -> None:

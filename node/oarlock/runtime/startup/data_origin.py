@@ -48,11 +48,7 @@ def foreign_origin(
 def members_in(configurations: Sequence[PlacedConfiguration]) -> list[Member]:
     """Returns the voters, outgoing voters and learners, beginning with those of the latest configuration."""
     latest_first = [placed.configuration for placed in reversed(configurations)]
-    return [
-        member
-        for configuration in latest_first
-        for member in (*configuration.voters, *configuration.learners, *configuration.outgoing)
-    ]
+    return [member for configuration in latest_first for member in configuration.member_records]
 
 
 def stored_member(node_id: NodeId, configurations: Sequence[PlacedConfiguration]) -> Member | None:

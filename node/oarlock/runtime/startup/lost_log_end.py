@@ -35,5 +35,5 @@ def check_log_end(directory: DataDirectory, opened: OpenedLog) -> None:
     if applied <= opened.last_index:
         return
     configuration = [record.placed, *placed_in(opened.entries)][-1].configuration
-    if [member.id for member in (*configuration.voters, *configuration.outgoing)] == [directory.identity.node_id]:
+    if configuration.voter_ids == (directory.identity.node_id,):
         raise Corrupt(f"the log ends at entry {opened.last_index}, but this member has applied entry {applied}")

@@ -44,7 +44,7 @@ def describe_difference(mark: StateMark, rebuilt: StateMark) -> str:
 
 
 def is_sole_voter(node_id: NodeId, configuration: Configuration) -> bool:
-    return {voter.id for voter in (*configuration.voters, *configuration.outgoing)} == {node_id}
+    return configuration.voter_ids == (node_id,)
 
 
 def add_mark(directory: DataDirectory, mark: StateMark) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from oarlock.wire.admin_models import State
 
-from ...diagnosis.diagnose import ClusterHealth, Diagnosis, iter_members, iter_statuses
+from ...diagnosis.diagnose import ClusterHealth, Diagnosis, iter_statuses
 from ...state.observed import ObservedState, Pod, voters_of
 from ..actions import Decision, DeleteVolume, RemovePod
 from .volume_replacement import explain_undeletable
@@ -22,7 +22,7 @@ def make_room_for_voter(world: ObservedState, diagnosis: Diagnosis) -> Decision 
     configuration = diagnosis.configuration
     if configuration is None or diagnosis.verdict is not ClusterHealth.QUORUM_UNCERTAIN or diagnosis.copied_from:
         return None
-    member_ordinals = {world.ordinal(member.id) for member in iter_members(configuration)}
+    member_ordinals = {world.ordinal(member.id) for member in configuration.members}
     voter_ordinals = set(map(world.ordinal, voters_of(configuration) - diagnosis.lost))
     voters = [pod for pod in world.pods if pod.ordinal in voter_ordinals]
     for observation, status in iter_statuses(world):

@@ -24,7 +24,7 @@ from oarlock.wire.admin_models import State
 
 from ... import names
 from ...api.status import BootstrapStatus, RecoveryStatus
-from ...diagnosis.diagnose import ClusterHealth, Diagnosis, iter_members, iter_statuses, list_foreign_claims
+from ...diagnosis.diagnose import ClusterHealth, Diagnosis, iter_statuses, list_foreign_claims
 from ...diagnosis.disk_loss import explain_stranded, is_permanently_gone
 from ...diagnosis.pod_diagnostics import explain_unreachable
 from ...state.observed import Cluster, MemberObservation, ObservedState, voters_of
@@ -97,7 +97,7 @@ def describe_obstacles(world: ObservedState, diagnosis: Diagnosis) -> Iterator[s
     The message tells the user what to do.
     """
     replace, cluster = names.REPLACE_ANNOTATION, world.cluster
-    member_ids = {member.id for member in iter_members(diagnosis.configuration)} if diagnosis.configuration else set()
+    member_ids = set(diagnosis.configuration.member_ids) if diagnosis.configuration else set()
     member_ids |= {
         volume.member for volume in world.volumes if volume.member and _is_active_ordinal(world, volume.ordinal)
     }

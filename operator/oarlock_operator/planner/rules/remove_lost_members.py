@@ -10,7 +10,7 @@ from __future__ import annotations
 from oarlock.cluster.quorum_size import quorum
 from oarlock.wire.admin_models import State
 
-from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, explain_early_removal, iter_members, iter_statuses
+from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, explain_early_removal, iter_statuses
 from ...diagnosis.storage_class import needs_new_class
 from ...state.observed import ObservedState, voters_of
 from ..actions import Configure, Decision, Reset, Transfer, Wait
@@ -91,7 +91,7 @@ def reset_leftover(world: ObservedState, diagnosis: Diagnosis) -> Decision | Non
     configuration = diagnosis.configuration
     if configuration is None or not diagnosis.confirmed:
         return None
-    member_ids = {member.id for member in iter_members(configuration)}
+    member_ids = set(configuration.member_ids)
     for observation, status in iter_statuses(world):
         if observation.pod.ordinal >= diagnosis.target or observation.pod.terminating or status.node_id in member_ids:
             continue

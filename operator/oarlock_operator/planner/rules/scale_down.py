@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from oarlock.wire.admin_models import StatusResponse
 
-from ...diagnosis.diagnose import Diagnosis, explain_early_removal, iter_members
+from ...diagnosis.diagnose import Diagnosis, explain_early_removal
 from ...state.observed import ObservedState, voters_of
 from ..actions import Configure, Decision, Transfer, Wait
 
@@ -21,7 +21,7 @@ def remove_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | Non
         return None
     leaving_ids = {
         member.id
-        for member in iter_members(configuration)
+        for member in configuration.members
         if (ordinal := world.ordinal(member.id)) is not None and ordinal >= diagnosis.target
     }
     if not leaving_ids:

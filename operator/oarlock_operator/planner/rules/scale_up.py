@@ -11,7 +11,7 @@ from __future__ import annotations
 from oarlock.wire.admin_models import MemberModel, State
 
 from ... import names
-from ...diagnosis.diagnose import Diagnosis, iter_members, iter_statuses
+from ...diagnosis.diagnose import Diagnosis, iter_statuses
 from ...diagnosis.disk_loss import explain_replacement
 from ...diagnosis.pod_diagnostics import explain_unreachable
 from ...diagnosis.storage_class import needs_new_class
@@ -55,7 +55,7 @@ def find_joining_pods(world: ObservedState, diagnosis: Diagnosis) -> tuple[list[
     configuration = diagnosis.configuration
     if configuration is None:
         return [], []
-    member_ordinals = {world.ordinal(member.id) for member in iter_members(configuration)}
+    member_ordinals = {world.ordinal(member.id) for member in configuration.members}
     missing = [ordinal for ordinal in range(diagnosis.target) if ordinal not in member_ordinals]
     ready = [
         observation

@@ -11,7 +11,7 @@ less fault tolerance until the Pod is back.
 from __future__ import annotations
 
 from ... import names
-from ...diagnosis.diagnose import Diagnosis, iter_members
+from ...diagnosis.diagnose import Diagnosis
 from ...diagnosis.disk_loss import explain_replacement
 from ...resources.pvc import is_managed
 from ...state.observed import ObservedState, Volume, voters_of
@@ -25,7 +25,7 @@ def replace_volumes(world: ObservedState, diagnosis: Diagnosis) -> Decision | No
     configuration = diagnosis.configuration
     if configuration is None or not diagnosis.confirmed:
         return None
-    members_by_ordinal = {world.ordinal(member.id): member.id for member in iter_members(configuration)}
+    members_by_ordinal = {world.ordinal(member.id): member.id for member in configuration.members}
     for ordinal in range(diagnosis.target):
         volume, why = world.volume(ordinal), explain_replacement(world, ordinal)
         if volume is None or not why or find_obstacle(world, diagnosis, volume, members_by_ordinal.get(ordinal, "")):
@@ -81,7 +81,7 @@ def drop_volumes(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     configuration = diagnosis.configuration
     if not diagnosis.confirmed or configuration is None:
         return None
-    members = {world.ordinal(member.id) for member in iter_members(configuration)}
+    members = {world.ordinal(member.id) for member in configuration.members}
     pods = {pod.ordinal for pod in world.pods}
     for volume in world.volumes:
         is_managed = volume.cluster_uid == world.cluster.uid and not volume.terminating
