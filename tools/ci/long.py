@@ -184,6 +184,7 @@ def run_part(part: str, arguments: argparse.Namespace, has_time: Callable[[], bo
         evidence.refuse_changes(commit)  # The result is worthless if the sources changed during the scenario.
         result.pop("tests", None)
         commits = {**result.get("commits", {}), commit: datetime.datetime.now(datetime.UTC).isoformat()}
+        result = long_results.with_failed_attempts(result, results.get(name))
         results[name] = {**result, "sources": sources, "commits": commits}
         print(f"{name}: {'passed' if result['passed'] else 'FAILED'}", flush=True)
         record(part, known, results)

@@ -2,6 +2,7 @@
 
 * A result applies to the content of the sources, so it stays valid in another clone and after unrelated commits.
 * A scenario runs only once on the same sources, because a repetition could hide a failure.
+* A result lists the failed attempts that directly preceded it, so a pass after several attempts is visible.
 * A part has passed only if each of its scenarios has a result, and all of them have passed.
 """
 
@@ -19,6 +20,7 @@ Result = dict[str, Any]
 """A scenario returns `passed`, `seconds` and `counts`, and perhaps `pauses`, `survivors` or `permissions`.
 
 A stored result also has the hash of its `sources`, and `commits`, which maps each tested commit to the time of its run.
+If earlier attempts have failed since the previous pass, `failed_attempts` lists their commits, oldest first.
 """
 
 
@@ -42,6 +44,14 @@ def is_due(result: Result | None, sources: str, *, fixed: bool) -> bool:
     return result is None or (result["sources"] != sources and not (fixed and result["passed"]))
 
 
+def with_failed_attempts(result: Result, previous: Result | None) -> Result:
+    """Returns `result` with the failures of the stored result that it replaces, unless that result was a pass."""
+    if previous is None or previous["passed"]:
+        return result
+    commits = previous["commits"]  # A group of mutants has several commits if only its survivors were repeated.
+    return {**result, "failed_attempts": [*previous.get("failed_attempts", ()), max(commits, key=commits.get)]}
+
+
 def summarize(
     part: str, names: Collection[str], results: Mapping[str, Result], failed_checks: Collection[str] = ()
 ) -> evidence.Run:
@@ -50,6 +60,9 @@ def summarize(
     notes = [_figures(results.values())]
     if missing := [name for name in names if name not in results]:
         notes.append(f"no result for {len(missing)} of {len(names)} scenarios")
+    for name, result in sorted(results.items()):
+        if attempts := result.get("failed_attempts"):
+            notes.append(f'"{name}" {"passed" if result["passed"] else "failed"} on attempt {len(attempts) + 1}')
     if failed := [*(name for name, result in results.items() if not result["passed"]), *failed_checks]:
         notes.append("failed: " + ", ".join(f'"{name}"' for name in failed))
     outcome = "failed" if failed else "incomplete" if missing else "passed"

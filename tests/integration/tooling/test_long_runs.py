@@ -90,11 +90,33 @@ def test_row_shows_the_oldest_commit_of_the_current_results(project: Project) ->
     project.run(failing="b")
     fix = project.change_source("fix")
     assert project.run("--fixed") == ("b", "passed")
-    assert (row().commit, row().figures) == (project.first, "3 minutes")
+    assert (row().commit, row().figures) == (project.first, '3 minutes; "b" passed on attempt 2')
     assert project.run("--only=b; c") == ("c", "passed")
     assert row().commit == project.first
     assert project.run() == ("a", "passed")
     assert row().commit == fix
+
+
+def test_failed_attempts_are_shown_until_a_scenario_passes_on_its_first_attempt(project: Project) -> None:
+    project.run(failing="b")
+    second = project.change_source("second")
+    project.run(failing="b")
+    assert row().figures == '3 minutes; "b" failed on attempt 2; failed: "b"'
+    project.change_source("third")
+    assert project.run("--fixed") == ("b", "passed")
+    project.clone("--depth=1")
+    project.run("--minutes=0")
+    assert row().figures == '3 minutes; "b" passed on attempt 3'
+    attempts = {name: result.get("failed_attempts") for name, result in long_results.read("chaos").items()}
+    assert attempts == {"a": None, "b": [project.first, second], "c": None}
+    project.change_source("fourth")
+    project.run()
+    assert row().figures == "3 minutes"
+
+
+def test_failed_attempt_with_several_commits_is_recorded_with_the_latest() -> None:
+    previous = {"passed": False, "commits": {"b": "2026-01-01T00:00:00", "a": "2026-01-02T00:00:00"}}
+    assert long_results.with_failed_attempts({"passed": True}, previous)["failed_attempts"] == ["a"]
 
 
 def test_run_without_a_part_continues_through_all_parts(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
