@@ -105,7 +105,7 @@ class Admin:
     def _look_into_alarm(self, leader: Process) -> None:
         """Where the members cannot tell who is wrong, a person looks at what they hold, and gives those members up."""
         assert leader.node is not None
-        if not leader.node.reported.divergence:
+        if not leader.node.housekeeping.reported.divergence:
             self._alarmed_at = None
         elif self._alarmed_at is None:
             self._alarmed_at = self.world.now

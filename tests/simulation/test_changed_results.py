@@ -31,7 +31,7 @@ from oarlock.archive.writing.follower import Position
 from oarlock.kv.metadata import KEYS
 from oarlock.machine.errors import StateDamaged
 from oarlock.raft.types import Member
-from oarlock.runtime.admin.applied_log import read_page
+from oarlock.runtime.applied_log import read_page
 from oarlock.runtime.node import Node
 from oarlock.typed import TypedMachine
 from oarlock.typed.metadata import read_metadata, write_metadata

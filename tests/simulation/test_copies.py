@@ -15,7 +15,7 @@ from tests.simulation.scripted import ScriptedCluster, running_cluster
 
 from oarlock.kv.commands import encode_put
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.node import Node
+from oarlock.runtime.lifecycle.opening import Opener
 from oarlock.runtime.status import NodeStatus
 from oarlock.storage.identity import FreezeRecord
 from oarlock.storage.segment import SEGMENT_HEADER_BYTES, list_segments, segment_path
@@ -38,7 +38,7 @@ def test_a_copy_never_affects_its_original(first: int) -> None:
 @pytest.mark.parametrize(
     ("check", "result", "finding"),
     [
-        ("oarlock.runtime.copy_detection.check_before_opening", None, "takes part"),
+        ("oarlock.runtime.lifecycle.copy_detection.check_before_opening", None, "takes part"),
         ("oarlock.peers.handshake.scopes_differ", False, "has accepted a copy"),
     ],
 )
@@ -49,7 +49,7 @@ def test_oracle_detects_injected_violations(
         return result
 
     monkeypatch.setattr(check, nothing if result is None else lambda *_: result)
-    monkeypatch.setattr(Node, "_bind_scope", nothing if result is None else Node._bind_scope)
+    monkeypatch.setattr(Opener, "_bind_scope", nothing if result is None else Opener._bind_scope)
     monkeypatch.setattr("oarlock.peers.transport.Transport.runs_at", nothing)
     with pytest.raises(Violated, match=finding):
         [run_scenario(seed, EVENTS, kind=Copies) for seed in range(20)]

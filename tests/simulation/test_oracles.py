@@ -436,7 +436,7 @@ def test_oracle_detects_a_removed_id_that_is_a_member_again(quiet: Scenario) -> 
 def test_oracle_detects_a_false_report_of_divergence(quiet: Scenario) -> None:
     process, _ = leader_of(quiet)
     assert process.node is not None
-    process.node.reported.divergence = frozenset({("m9-1", False)})
+    process.node.housekeeping.reported.divergence = frozenset({("m9-1", False)})
     with found_by("false alarm"):
         quiet.oracles.look_for_false_alarms(quiet.processes)
     quiet.world.ever_diverged.add("m7-1")
@@ -444,6 +444,6 @@ def test_oracle_detects_a_false_report_of_divergence(quiet: Scenario) -> None:
         quiet.oracles.look_for_false_alarms(quiet.processes)
     quiet.world.ever_diverged.add("m9-1")
     quiet.oracles.look_for_false_alarms(quiet.processes)
-    process.node.participation.disabled = disabled_by(StateDiverged(5, "x", "y"))
+    process.node.lifecycle.disable(disabled_by(StateDiverged(5, "x", "y")))
     with found_by("false alarm"):
         quiet.oracles.look_for_false_alarms(quiet.processes)

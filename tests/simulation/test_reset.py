@@ -19,6 +19,6 @@ def test_voter_rejects_a_reset_until_its_removal_is_committed() -> None:
         scenario.admin.wanted.remove(leader.name)
         assert scenario.world.run(60_000, until=lambda: node.driver.replica.participant(node.node_id) is None)
         with pytest.raises(RequestError, match="not known to be committed") as caught:
-            _quarantine_cause(node, None)
+            _quarantine_cause(node.lifecycle, None)
         assert caught.value.retryable
         assert scenario.world.run(60_000, until=scenario.is_healthy)

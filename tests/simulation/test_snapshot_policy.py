@@ -303,6 +303,8 @@ def test_member_that_can_neither_copy_nor_link_reports_the_missing_space(
             member.kill(power=True)
             member.start()
             cluster.sleep(2)
-        assert re.search(r"needs \d+ bytes, but only \d+ bytes are free; expand the volume", state_of(member.node)[1])
+        assert re.search(
+            r"needs \d+ bytes, but only \d+ bytes are free; expand the volume", state_of(member.node.lifecycle)[1]
+        )
         monkeypatch.undo()
         cluster.until(lambda: has(member, "b29"))

@@ -122,9 +122,7 @@ async def test_member_refused_is_retryable_if_the_new_members_error_is(status: i
         raise HandshakeRejected(status, code, "why", None)
 
     with pytest.raises(RequestError) as caught:
-        await cluster_operations._dial(
-            SimpleNamespace(transport=SimpleNamespace(dial=dial)), Member("m", "http://m:2380", "")
-        )
+        await cluster_operations._dial(SimpleNamespace(dial=dial), "leader", None, Member("m", "http://m:2380", ""))
     assert (caught.value.code, caught.value.retryable) == ("member_refused", retryable)
 
 

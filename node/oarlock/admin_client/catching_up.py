@@ -64,7 +64,7 @@ def _explain_delay(admin: AdminClient, node_id: str, url: str, target_index: int
         text = f"{node_id} now belongs to a different cluster, {status.cluster_id}"
         raise CallError(f"{text}: run `oarlock member remove {node_id}`", reason="other_cluster")
     why = explain_unable_to_serve(status, target_index)
-    if status.state in NON_VOTING_STATES and status.state is not State.IDLE:
+    if status.failed or (status.state in NON_VOTING_STATES and status.state is not State.IDLE):
         raise CallError(f"{node_id} cannot catch up: {why}", reason="not_caught_up")
     return why
 

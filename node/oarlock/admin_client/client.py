@@ -139,7 +139,7 @@ class AdminClient:
                     leader_status = self.try_status(leader_url, self._status_timeout(leader_url))
                     if leader_status is not None and leader_status.role is Role.LEADER:
                         return leader_url, leader_status
-                electing = electing or status.state not in NON_VOTING_STATES
+                electing = electing or not (status.failed or status.state in NON_VOTING_STATES)
                 errors.append(_no_leader_error(url, status))
             wrong_endpoints = [e for e in errors if isinstance(e, WrongEndpoint)]
             if not electing and (wrong_endpoints or not any_unreachable):

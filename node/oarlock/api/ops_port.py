@@ -73,7 +73,7 @@ class OpsApp:
 
     def _readiness(self, now: float) -> tuple[int, bytes]:
         if now >= self._ready_until:
-            status, reason = state_of(self._node)
+            status, reason = state_of(self._node.lifecycle)
             if not reason and self._node.drain.stage != "none":
                 reason = "this member is being drained, so clients should use other members"
             line = f"{status}: {reason}" if reason else status

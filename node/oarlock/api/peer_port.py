@@ -38,7 +38,7 @@ from oarlock.base.event_logging import log
 from oarlock.peers.handshake import HEADER_NAME, BadHandshake, decode_handshake, split_url
 from oarlock.peers.log_page import LOG_PATH
 from oarlock.peers.outgoing import DIRECT_KEY
-from oarlock.runtime.admin.applied_log import read_page
+from oarlock.runtime.applied_log import read_page
 from oarlock.runtime.node import Node
 from oarlock.tls import matches_host, peer_names
 

@@ -120,7 +120,7 @@ CLIENT_ERRORS: Final = (
     ErrorCode(501, "unsupported_transfer_encoding", "The `Transfer-Encoding` is not `chunked`."),
     ErrorCode(501, "no_streams", "The ASGI server that hosts this member does not support streaming responses."),
     ErrorCode(503, "no_leader", "The member does not know of a leader."),
-    ErrorCode(503, "not_ready", "The member is starting or stopping."),
+    ErrorCode(503, "not_ready", "The member is starting or stopping, or is embedded and has failed."),
     ErrorCode(503, "replaying", "The member is still replaying its log."),
     ErrorCode(503, "idle", "The member does not belong to a cluster yet, or has lost its data."),
     ErrorCode(503, "awaiting_members", "A new cluster rejects writes until `min_voters` members have joined."),

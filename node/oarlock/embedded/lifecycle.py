@@ -62,7 +62,6 @@ class Lifecycle:
         self._tasks: list[asyncio.Task[None]] = []
         self._stopping: asyncio.Task[None] | None = None
         self._start_error: Error | None = None
-        self._failure = ""
 
     async def start(self, server: HostServer | None) -> None:
         """Starts the node, or raises Error. If `server` is given, the node stops when that server shuts down."""
@@ -83,7 +82,8 @@ class Lifecycle:
 
     async def _open(self) -> Node:
         host = Host(after_startup=lambda: None, rng=random.SystemRandom())
-        opening = asyncio.ensure_future(Node.start(self.settings, self.machine, self._record_failure, host))
+        # After a fatal error, the host application keeps running without the member.
+        opening = asyncio.ensure_future(Node.start(self.settings, self.machine, lambda _: None, host))
         try:
             node = await asyncio.shield(opening)
         except asyncio.CancelledError:
@@ -145,11 +145,7 @@ class Lifecycle:
             await self._discovery.report_missing_members(node)
         except Exception as error:
             log.exception("member_failed")
-            self._record_failure(f"this member cannot join its cluster: {error}")
-
-    def _record_failure(self, reason: str) -> None:
-        """Records a fatal error, usually a disk failure. The host application keeps running without the member."""
-        self._failure = reason
+            node.lifecycle.fail(f"this member cannot join its cluster: {error}")
 
     async def serve(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serves a request from another member or an administrator.
@@ -169,8 +165,8 @@ class Lifecycle:
                 "the member has not been started; use `member.lifespan` as the application's lifespan",
                 code="not_started",
             )
-        if self._failure:
-            raise Error(self._failure, code="member_failed", status=503)
+        if (failure := self.node.lifecycle.participation.failure) is not None:
+            raise Error(failure, code="member_failed", status=503)
         return self.node
 
     async def in_cluster(self, deadline: float) -> Node:

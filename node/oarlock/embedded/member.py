@@ -70,7 +70,8 @@ class Member(Generic[M]):
 
     Run only one process for each data directory, and use the member only from the event loop that started it. The
     methods and properties that need a running member raise `Error` with the code `not_started` if you use them before
-    `start`. After a fatal error such as a disk failure, they raise `Error` with the code `member_failed`.
+    `start`. After a fatal error such as a disk failure, they raise `Error` with the code `member_failed`. The member
+    then reports the failure in its status and metrics, and does not vote until you restart the program.
 
     The constructor takes these arguments:
 

@@ -1,10 +1,10 @@
 """Runs one member on an event loop, and connects Raft to the disk, the network, the clock and the state machine.
 
-Start reading at `Node`, through which the layers above access the member. A `Node` owns the data directory and the peer
-transport, and reports its status from the start. After crash recovery, it creates a `Driver`, which exists only while
-the member participates. In each iteration, the driver takes the work of its `Replica`, sends the messages, passes new
-entries to the log, and passes committed entries to the state file. `LocalData` assembles the parts that own those
-files. Once a second, `run_housekeeping` checks the disk space and starts the maintenance that is due.
+Start reading at `Node`, through which the layers above access the member. Its `Lifecycle` owns the member's stage and
+the peer transport, and creates a `Driver` after crash recovery. In each iteration, the driver takes the work of its
+`Replica`, sends the messages, passes new entries to the log, and passes committed entries to the state file.
+`LocalData` assembles the parts that own those files. Once a second, `Housekeeping` checks the disk space and starts the
+maintenance that is due.
 
 Invariants:
 * The member's state changes only on the event loop. Blocking work runs in threads or child processes, and long work on

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 from oarlock.base.event_logging import log
 from oarlock.raft.state import Role
@@ -28,11 +28,8 @@ from oarlock.runtime.clients.client_lifecycle import (
 )
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState, RequestError, no_leader, stopping
-from oarlock.runtime.replica.replica import members_of
+from oarlock.runtime.lifecycle.owner import Lifecycle
 from oarlock.runtime.status import LAG_ENTRIES
-
-if TYPE_CHECKING:
-    from oarlock.runtime.node import Node
 
 POLL_SECONDS: Final = 0.01
 
@@ -43,10 +40,10 @@ DrainStage: TypeAlias = Literal["none", "announced", "draining", "drained"]
 class ClientGate:
     """While `is_open` is True, every request is served, so frequent requests need not call any method."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, lifecycle: Lifecycle, drain: ClientDrain) -> None:
         self.is_open = False
         self.on_change: list[Callable[[], None]] = []  # These callbacks run when the phase may have changed.
-        self._node = node
+        self._lifecycle, self._drain, self._loop = lifecycle, drain, asyncio.get_running_loop()
         self._joined_since: float | None = None  # The start time of the driver that has caught up with its leader.
         self._version_deadline: float | None = None
         self._waiting: dict[Kind, dict[asyncio.Future[None], None]] = {kind: {} for kind in Kind}
@@ -70,7 +67,7 @@ class ClientGate:
         """Waits for at most `seconds` while requests of this kind have to wait. Call `check` afterward."""
         if self.action(kind) is not WAIT:
             return
-        loop = self._node.loop
+        loop = self._loop
         released: asyncio.Future[None] = loop.create_future()
         self._waiting[kind][released] = None
         self._poll = self._poll or loop.call_later(POLL_SECONDS, self._release)
@@ -97,7 +94,7 @@ class ClientGate:
 
         An activation can be stuck, for example on a full disk, so this lasts for at most `ACTIVATION_SECONDS`.
         """
-        driver = self._node.driver
+        driver = self._lifecycle.driver
         if driver is None or not driver.replica.expects_version:
             self._version_deadline = None
             return False
@@ -106,38 +103,35 @@ class ClientGate:
         return driver.now() < self._version_deadline
 
     def _release(self) -> None:
-        self._node.apply_now()
+        if self._lifecycle.driver is not None:
+            self._lifecycle.driver.apply_now()
         actions = ACTIONS[self.phase()]
         for kind, waiting in self._waiting.items():
             if actions[kind] is not WAIT:
                 for released in waiting:
                     if not released.done():
                         released.set_result(None)
-        self._poll = self._node.loop.call_later(POLL_SECONDS, self._release) if any(self._waiting.values()) else None
+        self._poll = self._loop.call_later(POLL_SECONDS, self._release) if any(self._waiting.values()) else None
 
     def _current_phase(self) -> Phase:
-        node = self._node
-        if node.stopping:
-            return Phase.STOPPED
-        if node.participation.removed:
-            return Phase.REMOVED
-        driver = node.driver
-        if driver is not None and not driver.halted and (integrity := driver.state.integrity).is_out_of_service:
+        phase, driver = self._lifecycle.appearance.phase, self._lifecycle.driver
+        if phase is not None:
+            return Phase.STOPPED if self._drain.has_started and phase is not Phase.REMOVED else phase
+        assert driver is not None, "the driver decides only in the stage RUNNING"
+        if (integrity := driver.state.integrity).is_out_of_service:
             return Phase.REPAIRING if integrity.is_repairable or integrity.is_unusable else Phase.STALLED
-        if driver is None or node.participation.disabled is not None or driver.halted or _is_replaying(driver):
-            if node.drain.has_started:
-                return Phase.STOPPED
-            return Phase.LOADING if node.participation.disabled is None else Phase.INACTIVE
-        if node.drain.has_started:
+        if _is_replaying(driver):
+            return Phase.STOPPED if self._drain.has_started else Phase.LOADING
+        if self._drain.has_started:
             return Phase.DRAINING
-        if node.cluster_id is None:
+        if driver.context.directory.identity.cluster_id is None:
             return Phase.INACTIVE
         if self._joined_since != driver.started_at and not _has_applied_own_addition(driver):
             return Phase.LOADING  # A stale read would report that the cluster's keys do not exist.
         if not driver.core.leader:
             return self._phase_without_leader(driver)
         if self._joined_since != driver.started_at:
-            if node.auth.state is UNKNOWN or _is_catching_up(driver) or self.is_version_pending():
+            if self._lifecycle.auth.state is UNKNOWN or _is_catching_up(driver) or self.is_version_pending():
                 return Phase.JOINING
             self._joined_since = driver.started_at
         return Phase.SERVING
@@ -146,14 +140,14 @@ class ClientGate:
         seconds = driver.leaderless_seconds
         if seconds is None:
             return Phase.JOINING if driver.now() - driver.started_at < DISCOVERY_SECONDS else Phase.ALONE
-        is_brief = seconds <= ELECTION_TIMEOUTS * self._node.settings.election_timeout_seconds
+        is_brief = seconds <= ELECTION_TIMEOUTS * driver.context.settings.election_timeout_seconds
         return Phase.ELECTING if is_brief else Phase.NO_LEADER
 
     def _error(self, phase: Phase, kind: Kind) -> RequestError:
-        if phase in (Phase.DRAINING, Phase.STOPPED):
+        if phase in (Phase.DRAINING, Phase.STOPPED) and self._lifecycle.participation.failure is None:
             return stopping()
         try:
-            driver = self._node.active_driver()
+            driver = self._lifecycle.active_driver()
         except RequestError as error:
             return error
         if phase in (Phase.REPAIRING, Phase.STALLED):
@@ -171,8 +165,7 @@ def _is_replaying(driver: Driver) -> bool:
 
 
 def _has_applied_own_addition(driver: Driver) -> bool:
-    applied = driver.environment.placed.configuration
-    return driver.core.node_id in members_of(applied.voters, applied.learners, applied.outgoing)
+    return driver.core.node_id in driver.environment.placed.configuration.member_ids
 
 
 def _is_catching_up(driver: Driver) -> bool:

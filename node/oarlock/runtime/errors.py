@@ -187,3 +187,16 @@ def thread_failure_as_os_error() -> Iterator[None]:
 
 def stopping() -> RequestError:
     return RequestError("stopping", "this member is stopping; use another member", retry_after_seconds=0.1)
+
+
+def not_running() -> RequestError:
+    why = "this member is starting or stopping; use another member, or try again shortly"
+    return RequestError("not_ready", why, retry_after_seconds=1.0)
+
+
+def member_failed(failure: str) -> RequestError:
+    return RequestError("not_ready", failure, retry_after_seconds=1.0)
+
+
+def removed() -> RequestError:
+    return RequestError("removed", "this member was removed from the cluster; use another member")

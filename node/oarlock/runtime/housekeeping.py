@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from oarlock.base.event_logging import log
 from oarlock.machine.command import MEMBER, Result
@@ -19,9 +18,12 @@ from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.admin import cluster_operations, restore
 from oarlock.runtime.clients.cold_reads import FaultBudget
+from oarlock.runtime.clients.pins import Pins
+from oarlock.runtime.disk_usage import DiskUsage
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState, RequestError
-from oarlock.runtime.load_history import read_counters
+from oarlock.runtime.lifecycle.owner import Lifecycle
+from oarlock.runtime.load_history import LoadHistory, read_counters
 from oarlock.runtime.local_data import LocalData
 from oarlock.runtime.replica.state_hash_comparison import DivergenceFinding
 from oarlock.runtime.settings import MIN_HISTORY_SECONDS
@@ -30,30 +32,13 @@ from oarlock.runtime.snapshots.schedule import LogBytes
 from oarlock.runtime.state.disk_space import ballast_fits, is_low, state_budget
 from oarlock.runtime.state.space_reserve import reserve_space
 from oarlock.runtime.status import state_of, why_version_waits
-from oarlock.storage.quarantine import Quarantine
 from oarlock.storage.wal import Wal
-
-if TYPE_CHECKING:
-    from oarlock.runtime.node import Node
 
 # A new leader needs a few seconds to compare the members' state hashes. A delayed cluster version is therefore reported
 # only after this many housekeeping rounds.
 DELAYED_ROUNDS = 5
 MEASURING_SECONDS = 0.02  # the budget of each round for page faults, while the leader measures the size of the history
 SWEEP_RETRY_SECONDS = 0.5  # Under a flood of writes, the sweep looks for gaps between apply jobs for this long.
-
-
-@dataclass(slots=True)
-class DiskUsage:
-    """The disk usage that housekeeping last measured."""
-
-    free_bytes: int
-    wal_bytes: int = 0
-    quarantines: tuple[Quarantine, ...] = ()
-    quarantines_known: bool = False
-    # the node ID, the applied index and the time of the last routine check of the ballast and the quarantines
-    files_checked_for: tuple[NodeId, int] | None = None
-    files_checked_at: float = 0.0
 
 
 @dataclass(slots=True)
@@ -70,158 +55,203 @@ class ReportedProblems:
     delayed_rounds: int = 0
 
 
-async def run_housekeeping(node: Node) -> None:
-    """Runs each maintenance task once, and never raises.
+class Housekeeping:
+    def __init__(self, lifecycle: Lifecycle, pins: Pins) -> None:
+        self._lifecycle, self._parts, self._pins = lifecycle, lifecycle.parts, pins
+        self.reported = ReportedProblems()
+        self.load_history = LoadHistory()
+        self.command_result: asyncio.Future[Result] | None = None  # of the state machine's last own command
+        # the applied index and the time of the last routine check of the ballast and the quarantines
+        self._files_checked_for: int | None = None
+        self._files_checked_at = 0.0
 
-    A task's failure is logged once. It is logged again only if the task has succeeded in between, or the error differs.
-    """
-    failures: dict[str, str] = {}
+    def forget_data(self) -> None:
+        """Discards the findings about a data directory that may have been replaced."""
+        self._parts.disk.quarantines, self._parts.disk.quarantines_known = (), False
+        self._parts.upload.digest = ""
+        self._files_checked_for = None
+        self.reported.divergence = frozenset()
 
-    async def attempt(task_name: str, work: Awaitable[None]) -> None:
-        try:
-            await work
-        except DamagedState:
-            pass  # The read has reported the damage.
-        except Exception as e:
-            failures[task_name] = repr(e)
-            if node.reported.failures.get(task_name) != failures[task_name]:
-                trace = None if isinstance(e, OSError) else e  # An OSError is not a bug, so it needs no traceback.
-                log.warning("housekeeping_failed", what=task_name, why=repr(e), exc_info=trace)
+    async def run(self) -> None:
+        """Runs each maintenance task once, and never raises.
 
-    await attempt("record the load", _record_load(node))
-    await attempt("measure free disk space", _measure_disk(node))
-    if checks_files := _start_file_check(node):
-        await attempt("delete expendable quarantines", discard_quarantines(node, _wanted_bytes(node)))
-    await attempt("delete an unused backup", restore.discard_unused_backup(node))
-    driver = node.driver
-    if driver is not None and not driver.halted:
-        await attempt("finish the bootstrap", finish_bootstrap(node))
-        await attempt("manage disk space", _manage_disk_space(node, driver, checks_files=checks_files))
-        await attempt("limit the log", _limit_log(driver.data, node.disk.free_bytes))
-        await attempt("take snapshots and compact the log", _snapshot_and_compact(node.disk, driver))
-        await attempt("maintain the state machine", _maintain_machine(node, driver))
-        await attempt("schedule a defragmentation", _schedule_defragmentation(node, driver))
-        await attempt("save the authentication state", _save_auth_switch(node))
-        node.identity_writer.save_known_cluster(node.bootstrap_guard.known_cluster)
-        if not node.participation.removed:
-            node.identity_writer.save_states_alike(driver.replica.reports.states_alike)
-    node.reported.failures = failures
+        A task's failure is logged once. It is logged again only if the task has succeeded in between, or the error
+        differs.
+        """
+        failures: dict[str, str] = {}
 
+        async def attempt(task_name: str, work: Awaitable[None]) -> None:
+            try:
+                await work
+            except DamagedState:
+                pass  # The read has reported the damage.
+            except Exception as e:
+                failures[task_name] = repr(e)
+                if self.reported.failures.get(task_name) != failures[task_name]:
+                    trace = None if isinstance(e, OSError) else e  # An OSError is not a bug, so it needs no traceback.
+                    log.warning("housekeeping_failed", what=task_name, why=repr(e), exc_info=trace)
 
-async def _record_load(node: Node) -> None:
-    history, driver, now = node.load_history, node.driver, node.host.monotonic()
-    history.set_cluster(node.cluster_id)
-    if driver is not None and not driver.halted and history.is_due(now):
-        history.add(read_counters(driver, state_of(node)[0], now))
+        await attempt("record the load", self._record_load())
+        await attempt("measure free disk space", self._measure_disk())
+        if checks_files := self._start_file_check():
+            discarding = self._parts.disk.discard_quarantines(self._lifecycle.driver, self._wanted_bytes())
+            await attempt("delete expendable quarantines", discarding)
+        await attempt("delete an unused backup", restore.discard_unused_backup(self._parts))
+        if (driver := self._lifecycle.running_driver) is not None:
+            await attempt("finish the bootstrap", self.finish_bootstrap())
+            await attempt("manage disk space", self._manage_disk_space(driver, checks_files=checks_files))
+            await attempt("limit the log", _limit_log(driver.data, self._parts.disk.free_bytes))
+            await attempt("take snapshots and compact the log", _snapshot_and_compact(self._parts.disk, driver))
+            await attempt("maintain the state machine", self._maintain_machine(driver))
+            await attempt("schedule a defragmentation", self._schedule_defragmentation(driver))
+            await attempt("save the authentication state", self._save_auth_switch())
+            self._parts.identity_writer.save_known_cluster(self._parts.bootstrap_guard.known_cluster)
+            if not self._lifecycle.participation.removed:
+                self._parts.identity_writer.save_states_alike(driver.replica.reports.states_alike)
+        self.reported.failures = failures
 
+    async def _record_load(self) -> None:
+        history, driver, now = self.load_history, self._lifecycle.running_driver, self._parts.host.monotonic()
+        history.set_cluster(self._parts.directory.identity.cluster_id)
+        if driver is not None and history.is_due(now):
+            history.add(read_counters(driver, state_of(self._lifecycle)[0], now))
 
-def _start_file_check(node: Node) -> bool:
-    """Returns whether this round checks the ballast and the quarantines.
+    def _start_file_check(self) -> bool:
+        """Returns whether this round checks the ballast and the quarantines.
 
-    A healthy member that has applied nothing skips most of these checks, because they take a tenth of its CPU time.
-    """
-    disk, driver, now = node.disk, node.driver, node.host.monotonic()
-    if driver is None or driver.halted or disk.quarantines or node.reported.failures:
+        A healthy member that has applied nothing skips most of these checks, because they take a tenth of its CPU time.
+        """
+        disk, driver, now = self._parts.disk, self._lifecycle.running_driver, self._parts.host.monotonic()
+        if driver is None or disk.quarantines or self.reported.failures:
+            return True
+        if driver.replica.reports.low_on_space or disk.free_bytes < self._wanted_bytes():
+            return True
+        position = driver.replica.applied_index
+        interval_seconds = self._parts.settings.tuning.idle_file_check_seconds
+        if position == self._files_checked_for and now < self._files_checked_at + interval_seconds:
+            return False
+        self._files_checked_for, self._files_checked_at = position, now
         return True
-    if driver.replica.reports.low_on_space or disk.free_bytes < _wanted_bytes(node):
-        return True
-    position = (node.node_id, driver.replica.applied_index)  # A reset creates a quarantine, and changes the node ID.
-    interval_seconds = node.settings.tuning.idle_file_check_seconds
-    if position == disk.files_checked_for and now < disk.files_checked_at + interval_seconds:
-        return False
-    disk.files_checked_for, disk.files_checked_at = position, now
-    return True
 
+    async def _save_auth_switch(self) -> None:
+        """Saves, in the identity file, the index of the last log entry that enabled or disabled authentication.
 
-async def _save_auth_switch(node: Node) -> None:
-    """Saves, in the identity file, the index of the last log entry that enabled or disabled authentication.
+        After a restart, the member must reject clients until it has applied that entry. It must do so even before it
+        has read its log, so the index must be stored outside the log.
+        """
+        if self._lifecycle.auth.switched_at > self._parts.directory.identity.access_at:
+            await self._parts.identity_writer.update(access_at=self._lifecycle.auth.switched_at)
 
-    After a restart, the member must reject clients until it has applied that entry. It must do so even before it
-    has read its log, so the index must be stored outside the log.
-    """
-    if node.auth.switched_at > node.directory.identity.access_at:
-        await node.identity_writer.update(access_at=node.auth.switched_at)
+    async def _measure_disk(self) -> None:
+        self._parts.identity_writer.save_divergence(self._lifecycle.participation.disabled)
+        await self._parts.disk.measure(self._lifecycle.driver)
 
+    def _wanted_bytes(self) -> int:
+        """Returns how much disk space should be free. If less is free, old quarantines may be deleted.
 
-async def _measure_disk(node: Node) -> None:
-    node.identity_writer.save_divergence(node.participation.disabled)
-    await _measure_free_bytes(node)
+        The base amount is twice the low-space threshold, so that quarantines are deleted before puts are rejected.
+        Normally the size of the next snapshot is added. While a snapshot is being fetched, twice that snapshot's size
+        is added instead, because the member needs both the download and a state file that is copied from it.
+        """
+        wanted, driver = 2 * self._parts.settings.tuning.low_space_bytes, self._lifecycle.running_driver
+        if driver is None:
+            return wanted
+        awaited = driver.core.awaited_snapshot
+        return wanted + (2 * awaited.size_bytes if awaited is not None else driver.environment.page_usage().copy)
 
+    async def _manage_disk_space(self, driver: Driver, *, checks_files: bool) -> None:
+        _update_space_flags(driver, self._parts.disk.free_bytes, driver.environment.free_bytes)
+        _set_state_budget(self._parts.disk, driver)
+        # Even a delete needs some free space before it releases any. The same is true of removing compacted revisions.
+        if driver.state.applying_blocked or driver.data.is_sweep_blocked:
+            await asyncio.to_thread(self._parts.directory.ballast.release)
+        elif checks_files and (
+            not driver.replica.reports.low_on_space or _can_spare_ballast(driver, self._parts.disk.free_bytes)
+        ):
+            await asyncio.to_thread(
+                reserve_space,
+                self._parts.directory.ballast,
+                driver.environment.path,
+                self._parts.settings.tuning.ballast_bytes,
+            )
 
-async def _measure_free_bytes(node: Node) -> None:
-    """Measures the free disk space, minus the space saved by snapshot compression, and looks for deleted files.
-
-    The saved space is reserved for the next snapshot, under safety rule 19 (snapshot retention). The result is negative
-    if other files have used part of the reserved space. All checks share one call of a thread, which is most of their
-    cost on an idle member.
-    """
-    if (driver := node.driver) is None:
-        node.disk.free_bytes = await asyncio.to_thread(node.directory.free_bytes)
-        return
-    directory, state, environment = node.directory, driver.state, driver.environment
-
-    def measure() -> tuple[int, bool, bool, bool]:
-        has_log = directory.files.exists(directory.wal)
-        return directory.free_bytes(), state.checkpoints.is_file_lost(), has_log, directory.has_lost_identity()
-
-    free, is_lost, has_log, has_lost_identity = await asyncio.to_thread(measure)
-    node.disk.free_bytes = free - driver.data.snapshots.compressor.saved_bytes
-    if not driver.halted:
-        state.note_lost(environment, is_lost=is_lost)
-        driver.data.log_tail.is_lost = not has_log
-        if has_lost_identity:
-            await node.identity_writer.rewrite_if_lost()
-
-
-def _wanted_bytes(node: Node) -> int:
-    """Returns how much disk space should be free. If less is free, old quarantines may be deleted.
-
-    The base amount is twice the low-space threshold, so that quarantines are deleted before puts are rejected. Normally
-    the size of the next snapshot is added. While a snapshot is being fetched, twice that snapshot's size is added
-    instead, because the member needs both the download and a state file that is copied from it.
-    """
-    wanted, driver = 2 * node.settings.tuning.low_space_bytes, node.driver
-    if driver is None or driver.halted:
-        return wanted
-    awaited = driver.core.awaited_snapshot
-    return wanted + (2 * awaited.size_bytes if awaited is not None else driver.environment.page_usage().copy)
-
-
-async def discard_quarantines(node: Node, wanted_bytes: int) -> None:
-    """Deletes quarantines, oldest first, until `wanted_bytes` are free.
-
-    Only the quarantines that may be deleted automatically are considered (see storage/quarantine.py).
-    """
-    directory = node.directory
-    quarantines = await asyncio.to_thread(directory.quarantines, node.disk.quarantines)
-    for new in [quarantine for quarantine in quarantines if quarantine not in node.disk.quarantines]:
-        why = new.reason.why if new.reason is not None else "unknown"
-        log.warning("quarantine_found", name=new.name, bytes=new.size_bytes, why=why, expendable=new.expendable)
-    node.disk.quarantines, node.disk.quarantines_known = quarantines, True
-    for quarantine in [quarantine for quarantine in quarantines if quarantine.expendable]:
-        if node.disk.free_bytes >= wanted_bytes:
+    async def _maintain_machine(self, driver: Driver) -> None:
+        _report_divergence(self.reported, driver)
+        _report_upgrade(self.reported, driver)
+        driver.data.scrubber.tick()
+        if driver.state.integrity.is_out_of_service:
             return
-        await asyncio.to_thread(directory.discard_quarantine, quarantine.name)
-        log.warning(
-            "quarantine_deleted",
-            name=quarantine.name,
-            bytes=quarantine.size_bytes,
-            why="the disk is low on space, and the quarantined data is not needed",
-        )
-        node.disk.quarantines = tuple(kept for kept in node.disk.quarantines if kept is not quarantine)
-        await _measure_free_bytes(node)
+        driver.data.divergence.offer()
+        self._propose_housekeeping(driver)
+        await _dry_run_migration(self.reported, driver)
+        retry_until = driver.now() + SWEEP_RETRY_SECONDS
+        while True:
+            await driver.state.checkpoints.pace()
+            await self._parts.scheduler.turn(SWEEPING)
+            if driver.state.applier.is_working and driver.now() < retry_until:
+                await asyncio.sleep(STEP_SECONDS)
+            elif self._lifecycle.stopping or not self.maintain():
+                return
 
+    def maintain(self) -> bool:
+        """Runs one short step of the state machine's maintenance. Returns True if more is due.
 
-async def _manage_disk_space(node: Node, driver: Driver, *, checks_files: bool) -> None:
-    _update_space_flags(driver, node.disk.free_bytes, driver.environment.free_bytes)
-    _set_state_budget(node.disk, driver)
-    # Even a delete needs some free space before it releases any. The same is true of removing compacted revisions.
-    if driver.state.applying_blocked or driver.data.is_sweep_blocked:
-        await asyncio.to_thread(node.directory.ballast.release)
-    elif checks_files and (not driver.replica.reports.low_on_space or _can_spare_ballast(driver, node.disk.free_bytes)):
-        await asyncio.to_thread(
-            reserve_space, node.directory.ballast, driver.environment.path, node.settings.tuning.ballast_bytes
-        )
+        The step deletes no revision that a request is still reading (see pins.py).
+        """
+        driver = self._lifecycle.driver
+        return driver is not None and driver.state.sweep(self._pins.lowest)
+
+    async def _schedule_defragmentation(self, driver: Driver) -> None:
+        driver.data.defragmenter.tick(self._pins, self._parts.disk.free_bytes)
+
+    async def finish_bootstrap(self) -> None:
+        """Retries an interrupted bootstrap, and logs the error if it still cannot be finished."""
+        try:
+            await cluster_operations.finish_bootstrap(self._lifecycle)
+        except RequestError as e:
+            log.error("bootstrap_delayed", why=e.message)
+
+    def _propose_housekeeping(self, driver: Driver) -> None:
+        """On the leader, proposes the state machine's own commands, such as a compaction, one at a time.
+
+        The state machine uses the current cluster time to decide which command is due. It cannot use the time of the
+        last entry, because that time stands still while no client writes.
+        """
+        reported, previous = self.reported, self.command_result
+        if driver.core.role is not Role.LEADER or driver.replica.writes.draining or (previous and not previous.done()):
+            return
+        keep_revisions, state_bytes = driver.context.settings.keep_revisions, driver.environment.page_usage().copy
+        keep_seconds = driver.context.settings.keep_history_seconds
+        keeps_minimum = keep_revisions == 0 and keep_seconds <= MIN_HISTORY_SECONDS
+        short_of_space = NOBODY if keeps_minimum else driver.replica.reports.first_over_budget(state_bytes)
+        keep_ms = 0 if short_of_space else 1000 * keep_seconds
+        with driver.environment.reader() as trees:
+            check, propose = (
+                FaultBudget(driver.context.host, MEASURING_SECONDS).check,
+                driver.context.machine.housekeeping,
+            )
+            payload = interruptible(
+                check, propose, trees, driver.core.next_time_ms, 0 if short_of_space else keep_revisions, keep_ms
+            )
+        if not short_of_space:
+            reported.has_limited_history = False
+        elif payload is not None and not reported.has_limited_history:
+            reported.has_limited_history = True
+            log.info(
+                "history_limited",
+                because_of=short_of_space,
+                state_bytes=state_bytes,
+                effect="only five minutes of history are kept",
+            )
+        if payload is not None:
+            result: asyncio.Future[Result] = driver.context.loop.create_future()
+            result.add_done_callback(_log_command_failure)
+            try:
+                driver.submit(driver.environment.access.build_command(MEMBER, payload), result, grows=False)
+            except RequestError as e:
+                log.debug("housekeeping_delayed", why=e.message)
+            else:
+                self.command_result = result
 
 
 def _next_snapshot_bytes(driver: Driver) -> int:
@@ -256,29 +286,6 @@ async def _snapshot_and_compact(disk: DiskUsage, driver: Driver) -> None:
     driver.data.snapshots.run_schedule(log_bytes, disk.free_bytes, accepts_puts=not driver.replica.reports.low_on_space)
 
 
-async def _maintain_machine(node: Node, driver: Driver) -> None:
-    _report_divergence(node.reported, driver)
-    _report_upgrade(node.reported, driver)
-    driver.data.scrubber.tick()
-    if driver.state.integrity.is_out_of_service:
-        return
-    driver.data.divergence.offer()
-    _propose_housekeeping(node, driver)
-    await _dry_run_migration(node.reported, driver)
-    retry_until = driver.now() + SWEEP_RETRY_SECONDS
-    while True:
-        await driver.state.checkpoints.pace()
-        await node.scheduler.turn(SWEEPING)
-        if driver.state.applier.is_working and driver.now() < retry_until:
-            await asyncio.sleep(STEP_SECONDS)
-        elif node.stopping or not node.maintain():
-            return
-
-
-async def _schedule_defragmentation(node: Node, driver: Driver) -> None:
-    driver.data.defragmenter.tick(node.pins, node.disk.free_bytes)
-
-
 async def _dry_run_migration(reported: ReportedProblems, driver: Driver) -> None:
     """Runs a trial migration to a new state machine version, before that version is proposed.
 
@@ -302,14 +309,6 @@ async def _dry_run_migration(reported: ReportedProblems, driver: Driver) -> None
             log.error("migration_failed", version=version, exc_info=error, effect="the previous version stays active")
     else:
         replica.dry_run_class_version = version
-
-
-async def finish_bootstrap(node: Node) -> None:
-    """Retries an interrupted bootstrap, and logs the error if it still cannot be finished."""
-    try:
-        await cluster_operations.finish_bootstrap(node)
-    except RequestError as e:
-        log.error("bootstrap_delayed", why=e.message)
 
 
 def _update_space_flags(driver: Driver, disk_bytes: int, address_bytes: int) -> None:
@@ -392,46 +391,6 @@ def _report_upgrade(reported: ReportedProblems, driver: Driver) -> None:
     if end and not reported.has_retired_calls and driver.data.snapshots.has_only_snapshots_from(end):
         reported.has_retired_calls = True
         log.info("old_calls_retired", index=end)
-
-
-def _propose_housekeeping(node: Node, driver: Driver) -> None:
-    """On the leader, proposes the state machine's own commands, such as a compaction, one at a time.
-
-    The state machine uses the current cluster time to decide which command is due. It cannot use the time of the last
-    entry, because that time stands still while no client writes.
-    """
-    reported, previous = node.reported, node.housekeeping_result
-    if driver.core.role is not Role.LEADER or driver.replica.writes.draining or (previous and not previous.done()):
-        return
-    keep_revisions, state_bytes = driver.context.settings.keep_revisions, driver.environment.page_usage().copy
-    keep_seconds = driver.context.settings.keep_history_seconds
-    keeps_minimum = keep_revisions == 0 and keep_seconds <= MIN_HISTORY_SECONDS
-    short_of_space = NOBODY if keeps_minimum else driver.replica.reports.first_over_budget(state_bytes)
-    keep_ms = 0 if short_of_space else 1000 * keep_seconds
-    with driver.environment.reader() as trees:
-        check, propose = FaultBudget(driver.context.host, MEASURING_SECONDS).check, driver.context.machine.housekeeping
-        payload = interruptible(
-            check, propose, trees, driver.core.next_time_ms, 0 if short_of_space else keep_revisions, keep_ms
-        )
-    if not short_of_space:
-        reported.has_limited_history = False
-    elif payload is not None and not reported.has_limited_history:
-        reported.has_limited_history = True
-        log.info(
-            "history_limited",
-            because_of=short_of_space,
-            state_bytes=state_bytes,
-            effect="only five minutes of history are kept",
-        )
-    if payload is not None:
-        result: asyncio.Future[Result] = driver.context.loop.create_future()
-        result.add_done_callback(_log_command_failure)
-        try:
-            driver.submit(driver.environment.access.build_command(MEMBER, payload), result, grows=False)
-        except RequestError as e:
-            log.debug("housekeeping_delayed", why=e.message)
-        else:
-            node.housekeeping_result = result
 
 
 def _log_command_failure(result: asyncio.Future[Result]) -> None:

@@ -6,7 +6,6 @@ The results are immutable values. The API layer copies their attributes to the w
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Literal
 
 from oarlock.cluster.remedies import CORRUPT_MEMBER, DISK_IS_FULL
 from oarlock.raft.core import Core
@@ -14,27 +13,11 @@ from oarlock.raft.state import Role
 from oarlock.raft.types import NodeId, PlacedConfiguration, SnapshotMeta
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState
+from oarlock.runtime.lifecycle.owner import Lifecycle
+from oarlock.runtime.lifecycle.participation import Participation, State
 from oarlock.runtime.startup.log_summary import LogSummary
 from oarlock.storage.identity import KnownCluster
 from oarlock.storage.quarantine import Quarantine
-
-if TYPE_CHECKING:
-    from oarlock.runtime.node import Node, Participation
-
-State = Literal[
-    "Idle",
-    "Replaying",
-    "Participating",
-    "Lagging",
-    "Isolated",
-    "Removed",
-    "Stale",
-    "Corrupt",
-    "Outdated",
-    "Copied",
-    "Frozen",
-    "Draining",
-]
 
 LAG_ENTRIES = 10_000  # A voter is Lagging if it is more than this many entries behind the known commit index.
 
@@ -111,20 +94,22 @@ class NodeStatus:
     known_cluster: KnownCluster | None = None
     unknown_variables: dict[str, str] = field(default_factory=dict)
     memory_limit_bytes: int | None = None
+    failed: bool = False
 
 
-def status_of(node: Node) -> NodeStatus:
+def status_of(lifecycle: Lifecycle) -> NodeStatus:
     """Returns the complete status at one instant.
 
     This is cheap enough to call once a second. Probes use `is_ready` instead.
     """
-    identity = node.directory.identity
-    driver, summary = node.driver, node.participation.log_summary
+    parts = lifecycle.parts
+    identity = parts.directory.identity
+    driver, summary = lifecycle.driver, lifecycle.participation.log_summary
     core = driver.core if driver is not None else None
     log = core if core is not None else summary
-    state, reason = state_of(node)
-    now = node.host.monotonic()
-    failure = _storage_failure(node.participation, driver)
+    state, reason = state_of(lifecycle)
+    now = parts.host.monotonic()
+    failure = _storage_failure(lifecycle.participation, driver)
     placed, committed = _latest_configuration(core, summary)
     # None if the member does not participate
     active_core = driver.core if driver is not None and not driver.halted else None
@@ -133,7 +118,7 @@ def status_of(node: Node) -> NodeStatus:
     return NodeStatus(
         state=state,
         reason=reason,
-        ready=is_ready(node),
+        ready=is_ready(lifecycle),
         cluster_id=identity.cluster_id,
         node_id=identity.node_id,
         name=identity.name,
@@ -145,7 +130,7 @@ def status_of(node: Node) -> NodeStatus:
         role=str(active_core.role) if active_core is not None else "follower",
         term=log.term if log is not None else 0,
         leader=active_core.leader or None if active_core is not None else None,
-        leader_contact_age_seconds=contact_age(node, now),
+        leader_contact_age_seconds=contact_age(lifecycle, now),
         commit_index=log.commit_index if log is not None else 0,
         applied_index=environment.applied.index if environment is not None else 0,
         last_index=log.last_index if log is not None else 0,
@@ -153,50 +138,51 @@ def status_of(node: Node) -> NodeStatus:
         placed=placed,
         configuration_committed=committed,
         state_hash=environment.state_hash if environment is not None else "",
-        revision=node.revision,
+        revision=environment.revision if environment is not None else 0,
         peers=_peers(driver, now)
         if driver is not None and active_core is not None and active_core.role is Role.LEADER
         else {},
         replay_target=driver.replay_target if state == "Replaying" and driver is not None else None,
         storage=StorageStatus(
             healthy=failure is None,
-            free_bytes=max(0, node.disk.free_bytes),
-            wal_bytes=node.disk.wal_bytes,
+            free_bytes=max(0, parts.disk.free_bytes),
+            wal_bytes=parts.disk.wal_bytes,
             cut_bytes=driver.cut_bytes if driver is not None else 0,
             low_on_space=driver is not None and driver.replica.reports.low_on_space,
             failure=failure,
-            quarantines=node.disk.quarantines,
-            quarantines_known=node.disk.quarantines_known,
+            quarantines=parts.disk.quarantines,
+            quarantines_known=parts.disk.quarantines_known,
             integrity=driver.state.integrity.condition if driver is not None else "intact",
-            repair_alarm=node.directory.repair.alarm or None,
+            repair_alarm=parts.directory.repair.alarm or None,
         ),
         snapshot=snapshots.newest or snapshots.inventory.expired if snapshots is not None else None,
         retains_snapshots=snapshots is None or snapshots.retains,
         taking_snapshot=snapshots is not None and snapshots.is_taking,
         state_bytes=snapshots.state_bytes if snapshots is not None else 0,
         snapshot_failure=snapshots.failure if snapshots is not None else None,
-        pod_uid=(node.settings.pod_uid if node.participation.copied_from else None)
+        pod_uid=(parts.settings.pod_uid if lifecycle.participation.copied_from else None)
         or identity.pod_uid,  # A copy does not write its Pod UID to the identity file, so the setting is used.
         volume_uid=identity.volume_uid,
-        access_rights=node.auth.state.on and 0 < node.auth.state.switched_at <= identity.access_at,
+        access_rights=lifecycle.auth.state.on and 0 < lifecycle.auth.state.switched_at <= identity.access_at,
         frozen_by=identity.frozen.request_id if identity.frozen is not None else None,
         recovered_from=identity.succession.old_cluster_id if identity.succession is not None else None,
-        scope=node.settings.effective_scope or None,
-        copied_from=node.participation.copied_from,
-        known_cluster=node.bootstrap_guard.known_cluster,
-        unknown_variables=dict(node.settings.unknown_variables),
-        memory_limit_bytes=node.settings.memory_limit_bytes,
-        duplicates=node.transport.duplicates.recent if node.participation.copied_from is None else (),
-        held_cluster_version=node.machine.version if driver is not None and driver.replica.version_holders else 0,
-        member_class_version=node.machine.class_version,
-        held_class_version=node.machine.class_version if driver and driver.replica.class_version_holders else 0,
+        scope=parts.settings.effective_scope or None,
+        copied_from=lifecycle.participation.copied_from,
+        known_cluster=parts.bootstrap_guard.known_cluster,
+        failed=lifecycle.participation.failure is not None,
+        unknown_variables=dict(parts.settings.unknown_variables),
+        memory_limit_bytes=parts.settings.memory_limit_bytes,
+        duplicates=lifecycle.transport.duplicates.recent if lifecycle.participation.copied_from is None else (),
+        held_cluster_version=parts.machine.version if driver is not None and driver.replica.version_holders else 0,
+        member_class_version=parts.machine.class_version,
+        held_class_version=parts.machine.class_version if driver and driver.replica.class_version_holders else 0,
         restricted_tables=_restricted_tables(driver),
-        failing_periodic_commands=node.machine.failing_periodic_commands(environment.applied.time_ms)
+        failing_periodic_commands=parts.machine.failing_periodic_commands(environment.applied.time_ms)
         if environment is not None
         else (),
         pending_class_version=driver.replica.pending_class_version if driver is not None else 0,
-        class_version_failure=(node.machine.activation_failure or None)
-        if environment is not None and environment.class_version < node.machine.class_version
+        class_version_failure=(parts.machine.activation_failure or None)
+        if environment is not None and environment.class_version < parts.machine.class_version
         else None,
     )
 
@@ -225,6 +211,8 @@ def _latest_configuration(core: Core | None, summary: LogSummary | None) -> tupl
 
 
 def _storage_failure(participation: Participation, driver: Driver | None) -> str | None:
+    if participation.failure is not None:
+        return participation.failure
     if participation.log_summary is not None:
         return participation.log_summary.failure
     if participation.disabled is not None and participation.disabled.state != "Frozen":
@@ -249,27 +237,17 @@ def _peers(driver: Driver, now: float) -> dict[NodeId, PeerReplicationStatus]:
     }
 
 
-def state_of(node: Node) -> tuple[State, str]:
+def state_of(lifecycle: Lifecycle) -> tuple[State, str]:
     """Returns the member's state and an explanation, which is normally empty for Participating."""
-    if node.participation.disabled is not None and not (
-        node.participation.removed and node.participation.disabled.state == "Outdated"
-    ):
-        return node.participation.disabled.state, node.participation.disabled.why
-    if node.participation.removed:
-        return "Removed", "this member was removed from the cluster, and cannot rejoin with the same node ID"
-    if node.stop_requested or node.stopping:
-        return "Draining", "this member is stopping"
-    if node.participation.stale is not None:
-        return "Stale", node.participation.stale
-    driver = node.driver
-    if driver is None:
-        return "Replaying", node.machine.hold or node.start_delay or "reading the snapshot and the log"
-    if node.cluster_id is None:
-        return "Idle", node.bootstrap_guard.explanation or "waiting to be bootstrapped or added to a cluster"
+    parts = lifecycle.parts
+    appearance, driver = lifecycle.appearance, lifecycle.driver
+    if appearance.state is not None:
+        return appearance.state, appearance.reason
+    assert driver is not None, "the driver decides only in the stage RUNNING"
+    if parts.directory.identity.cluster_id is None:
+        return "Idle", parts.bootstrap_guard.explanation or "waiting to be bootstrapped or added to a cluster"
     if driver.state.integrity.is_out_of_service:  # The state Corrupt would make the operator replace this member.
         return "Lagging", driver.state.integrity.explanation
-    if driver.halted and node.directory.repair.jump_from is not None:
-        return "Replaying", "restarting to raise the revision after a repair"
     core = driver.core
     applied = driver.environment.applied.index
     if applied < driver.replay_target:
@@ -282,14 +260,13 @@ def state_of(node: Node) -> tuple[State, str]:
             "Lagging",
             f"too far behind the leader's log; fetching the snapshot at index {core.awaited_snapshot.index}",
         )
-    configuration = core.placed.configuration
-    if not any(m.id == core.node_id for m in (*configuration.voters, *configuration.outgoing)):
+    if core.node_id not in core.placed.configuration.voter_ids:
         if driver.data.log_tail.disk_full:
             return "Lagging", "not a voter yet, and the disk is full; expand the volume"
         return "Lagging", "not a voter yet; catching up as a learner"
     if core.role is not Role.LEADER:
-        age = contact_age(node, node.host.monotonic())
-        if age is None or age > 2 * node.settings.election_timeout_seconds:
+        age = contact_age(lifecycle, parts.host.monotonic())
+        if age is None or age > 2 * parts.settings.election_timeout_seconds:
             return "Isolated", "no contact with a leader for two election timeouts"
         if core.known_commit is None:
             return "Lagging", "the leader has not reported its commit index yet"
@@ -335,28 +312,28 @@ def why_version_waits(driver: Driver) -> str:
     )
 
 
-def is_ready(node: Node) -> bool:
+def is_ready(lifecycle: Lifecycle) -> bool:
     """Returns whether clients may be routed to this member.
 
     A voter is ready if it is Participating or Isolated. An isolated voter still serves stale reads, and rejects other
     requests with a 503 response that gives the reason. No member is ready until a new cluster has at least `min_voters`
     voters. A member is also not ready while it lacks the disk space to apply a committed entry.
     """
-    driver = node.driver
+    driver = lifecycle.running_driver
     if driver is None or driver.state.applying_blocked or driver.core.committed_placed.configuration.min_voters:
         return False
-    if node.machine.class_version and not driver.environment.class_version:
+    if lifecycle.parts.machine.class_version and not driver.environment.class_version:
         return False  # No command is accepted before the first version of the state machine class is active.
-    return state_of(node)[0] in ("Participating", "Isolated")
+    return state_of(lifecycle)[0] in ("Participating", "Isolated")
 
 
-def contact_age(node: Node, now: float) -> float | None:
+def contact_age(lifecycle: Lifecycle, now: float) -> float | None:
     """Returns the seconds since this member last had contact with a leader. The leader itself returns 0.
 
     A member that has not had any contact yet returns the time since its startup. If it still has had no contact after
     two election timeouts, it returns None.
     """
-    driver = node.driver
+    driver = lifecycle.driver
     if driver is None or driver.halted:
         return None
     if driver.core.role is Role.LEADER:
@@ -364,4 +341,4 @@ def contact_age(node: Node, now: float) -> float | None:
     if driver.core.leader_contact_at is not None:
         return now - driver.core.leader_contact_at
     since_start = now - driver.started_at
-    return None if since_start > 2 * node.settings.election_timeout_seconds else since_start
+    return None if since_start > 2 * lifecycle.parts.settings.election_timeout_seconds else since_start

@@ -195,7 +195,7 @@ class Authenticator:
 
 def can_check_tokens(node: Node) -> bool:
     """Returns False if this member has been without a leader for so long that it may have missed a revocation."""
-    driver, age = node.driver, contact_age(node, node.host.monotonic())
+    driver, age = node.driver, contact_age(node.lifecycle, node.host.monotonic())
     if age is None and driver is not None and not driver.halted and (seconds := driver.leaderless_seconds) is not None:
         # This member was the leader, and stepped down one election timeout after its last contact with a quorum.
         age = seconds + node.settings.election_timeout_seconds

@@ -491,6 +491,7 @@ class StatusResponse(_Response):
     known_cluster: KnownClusterModel | None = None  # If this is set, `reason` has the remedy.
     unknown_variables: dict[str, str] = {}  # The ignored `OARLOCK_*` variables, each with the nearest valid name.
     memory_limit_bytes: int | None = None  # The memory limit of the member's container or systemd unit at its start.
+    failed: bool = False  # An embedded member has had a fatal error. Its state is Lagging, but it does not vote.
 
     @property
     def has_lost_data(self) -> bool:

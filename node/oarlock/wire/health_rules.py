@@ -17,7 +17,7 @@ from oarlock.wire.admin_models import State, StatusResponse
 from oarlock.wire.machine_summary import describe_failed_timers, describe_restriction
 
 _STATES_WITH_STORAGE = (State.PARTICIPATING, State.LAGGING, State.ISOLATED, State.REPLAYING)
-"""In the other states, `storage.failure` only repeats why the member is disabled."""
+"""In the other states, and on a failed member, `storage.failure` only repeats the reason for the member's state."""
 
 
 class Symptom(NamedTuple):
@@ -53,7 +53,7 @@ def examine_storage(status: StatusResponse) -> Iterator[Symptom]:
     if storage.repair_alarm:
         summary = f"A repair of {name} may have undone acknowledged writes"
         yield Symptom(problems.REPAIR_CHANGED_RESULTS, member, summary, sentence(storage.repair_alarm))
-    has_failed = not storage.healthy and status.state in _STATES_WITH_STORAGE
+    has_failed = not storage.healthy and status.state in _STATES_WITH_STORAGE and not status.failed
     is_full = has_failed and storage.failure in (None, DISK_IS_FULL)
     if has_failed and not is_full:
         yield Symptom(problems.STORAGE_FAILED, member, f"{name} has a storage failure", sentence(storage.failure or ""))

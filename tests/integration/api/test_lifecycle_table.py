@@ -19,7 +19,7 @@ from oarlock.api.transport.http2.frames import PREFACE
 from oarlock.machine.errors import StateDamaged
 from oarlock.runtime import client_gate
 from oarlock.runtime.clients.client_lifecycle import Kind, Phase
-from oarlock.runtime.node import Node
+from oarlock.runtime.lifecycle.owner import Lifecycle
 
 BOUND_SECONDS = 1.5
 OK, CLOSED, LATE = "ok", "closed", "late "  # A late outcome must not arrive before the bound.
@@ -71,13 +71,13 @@ ETCD = [
 
 def hold_loading(monkeypatch) -> asyncio.Event:
     """Makes starting members wait before they read their logs, until the returned event is set."""
-    released, recover = asyncio.Event(), Node._recover
+    released, recover = asyncio.Event(), Lifecycle._open
 
-    async def held(node):
+    async def held(lifecycle):
         await released.wait()
-        await recover(node)
+        await recover(lifecycle)
 
-    monkeypatch.setattr(Node, "_recover", held)
+    monkeypatch.setattr(Lifecycle, "_open", held)
     return released
 
 

@@ -17,8 +17,8 @@ from oarlock.kv.metadata import REVISIONS
 from oarlock.peers.handshake import Handshake, HandshakeKind
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.host.injected_dependencies import Host
-from oarlock.runtime.housekeeping import run_housekeeping
-from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
+from oarlock.runtime.lifecycle.owner import HOUSEKEEPING_SECONDS
+from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings, Tuning
 from oarlock.storage.filesystem import FileSystem, RealFiles
 from oarlock.storage.wal import Wal
@@ -128,8 +128,8 @@ class Store:
                 await asyncio.sleep(0.001)
         self.clock.ahead += seconds
         driver.replica.tick(self.clock())
-        await run_housekeeping(self.node)
-        assert self.node.reported.failures == {}
+        await self.node.housekeeping.run()
+        assert self.node.housekeeping.reported.failures == {}
         async with asyncio.timeout(PATIENCE):
             await settled(self.node, PATIENCE)
             await driver.data.log_tail.writer.call(Wal.bytes)  # what was let go of is gone

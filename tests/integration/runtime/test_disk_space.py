@@ -27,7 +27,6 @@ from tests.support.waiting import async_wait_until
 from oarlock.kv import compaction, encode_put
 from oarlock.kv.retention import RETAIN_MS
 from oarlock.machine.errors import StateOutOfSpace
-from oarlock.runtime.housekeeping import run_housekeeping
 from oarlock.storage.filesystem import RealFiles
 
 
@@ -64,15 +63,14 @@ async def test_idle_cluster_writes_one_entry_to_expire_its_history(tmp_path: Pat
 
 async def test_ballast_exists_before_the_first_write(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 5: another program may fill the disk before the first round of housekeeping."""
-    monkeypatch.setattr("oarlock.runtime.node.HOUSEKEEPING_SECONDS", 3600)
+    monkeypatch.setattr("oarlock.runtime.lifecycle.owner.HOUSEKEEPING_SECONDS", 3600)
     async with running(tmp_path, override(settings(tmp_path), ballast_bytes=4096)) as node:
         await until(node, "Idle")
         assert node.directory.ballast.reserved_bytes() == 4096
 
 
 async def test_idle_member_checks_its_ballast_less_often(tmp_path: Path) -> None:
-    async with store(tmp_path) as m:
-        m.node.settings = override(m.node.settings, idle_file_check_seconds=200)
+    async with store(tmp_path, override(settings(tmp_path), idle_file_check_seconds=200)) as m:
         ballast = m.node.directory.ballast
         await m.put(b"a", b"1")
         # The entry that activates the cluster version must not arrive while the member is meant to be idle.
@@ -128,7 +126,9 @@ async def test_ballast_is_released_for_a_sweep_that_runs_out_of_space(
 
         monkeypatch.setattr(compaction, "sweep", needs_room)
         await m.keep_house(RETAIN_MS / 1000 + 1)
-        assert not m.node.maintain()  # The round may have tried this too, if its compaction was applied in time.
+        assert (
+            not m.node.housekeeping.maintain()
+        )  # The round may have tried this too, if its compaction was applied in time.
         assert m.revisions() == 2
         await m.keep_house()
         assert m.low
@@ -212,12 +212,12 @@ async def test_quarantines_of_removed_members_are_deleted_before_puts_are_reject
             assert node.driver is not None
             node.driver.replica.reports.states_alike = True  # as a leader says where there are others
             await m.keep_house()
-            assert node.identity_writer._saving_alike is not None
-            await node.identity_writer._saving_alike
+            assert node.lifecycle.parts.identity_writer._saving_alike is not None
+            await node.lifecycle.parts.identity_writer._saving_alike
             if removed:
-                node._mark_removed("somebody")
+                node.lifecycle.mark_removed("somebody")
             else:
-                node.participation.stale = "it is of another cluster"
+                node.lifecycle.mark_stale("it is of another cluster")
             await node.reset(f"reset {life}", node.node_id)
             await bootstrapped(node, f"life {life}")
             stop_housekeeping(node)
@@ -255,7 +255,7 @@ async def test_startup_on_a_full_disk_deletes_the_quarantine_of_a_removed_member
         assert m.node.driver is not None
         m.node.driver.replica.reports.states_alike = True
         await m.keep_house()
-        m.node._mark_removed("somebody")
+        m.node.lifecycle.mark_removed("somebody")
         await m.node.reset("reset", m.node.node_id)
         await until(m.node, "Idle")
     (tmp_path / "m/snapshots").rmdir()
@@ -285,7 +285,7 @@ async def test_housekeeping_continues_while_a_write_waits_for_space(tmp_path: Pa
         async with asyncio.timeout(PATIENCE):
             while not m.node.driver.data.log_tail.disk_full:  # noqa: ASYNC110
                 await asyncio.sleep(0.001)
-            await run_housekeeping(m.node)
+            await m.node.housekeeping.run()
             assert not write.done()
             files.full = False
             await write

@@ -18,9 +18,9 @@ from oarlock.kv.reads import query
 from oarlock.machine import Batch, Command, encode_batch
 from oarlock.peers.handshake import HandshakeResult
 from oarlock.raft.types import Entry, EntryKind
-from oarlock.runtime.admin import freeze as freezing
 from oarlock.runtime.admin.freeze import FreezeResult
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.lifecycle import opening
 from oarlock.runtime.node import Node
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, NewerFormat
@@ -57,7 +57,7 @@ async def test_member_stays_frozen_until_the_same_request_unfreezes_it(tmp_path:
         assert "--cancel" in status.reason
         with pytest.raises(RequestError, match="frozen"):
             await add(node, b"x")
-        assert await node.admit_peer(handshake(node, node.cluster_id or "")) is HandshakeResult.NOT_READY
+        assert await node.transport._admit(handshake(node, node.cluster_id or "")) is HandshakeResult.NOT_READY
     assert written_format(tmp_path) == 2, "an older version, which does not know the latch, must not start here"
 
     async with running(tmp_path) as node:
@@ -142,7 +142,7 @@ async def test_frozen_member_reports_whether_its_log_needs_a_newer_version(
 
     async with running(tmp_path) as node:
         await bootstrapped(node)
-        monkeypatch.setattr(freezing, "read_log_summary", unreadable)
+        monkeypatch.setattr(opening, "read_log_summary", unreadable)
         held = (await freeze(node, "f1")).log_summary
         assert held.failure is not None
         assert held.outdated is outdated

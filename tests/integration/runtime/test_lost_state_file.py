@@ -13,7 +13,6 @@ from tests.support.settings import override
 from tests.support.waiting import async_wait_until
 
 from oarlock.kv import KvMachine, encode_put, get
-from oarlock.runtime.housekeeping import run_housekeeping
 from oarlock.runtime.node import Node
 from oarlock.storage.filesystem import RealFiles
 
@@ -63,7 +62,7 @@ async def assert_restarts_with_all_keys(path: Path) -> None:
 async def test_running_member_reports_the_loss_and_writes_a_new_file(tmp_path: Path, loss: str) -> None:
     node = await start_and_lose(tmp_path, LOSSES[loss])
     await node.driver.state.checkpoints.take()
-    await run_housekeeping(node)
+    await node.housekeeping.run()
     assert "state file was deleted" in node.status().storage.failure
     await async_wait_until(lambda: node.metrics.defragmentations, node.status)
     assert node.status().storage.healthy
@@ -80,9 +79,9 @@ def wipe(state_file: Path) -> None:
 async def test_wiped_member_restarts_as_corrupt_so_that_it_can_be_replaced(tmp_path: Path, is_killed: bool) -> None:
     node = await start_and_lose(tmp_path, wipe)
     if is_killed:
-        await run_housekeeping(node)
+        await node.housekeeping.run()
         await async_wait_until(lambda: node.metrics.defragmentations, node.status)
-        await run_housekeeping(node)
+        await node.housekeeping.run()
         assert "the log was deleted" in node.status().storage.failure
         await crash(node)
     else:
@@ -98,7 +97,7 @@ async def test_wiped_member_restarts_as_corrupt_so_that_it_can_be_replaced(tmp_p
 
 async def test_deleted_identity_file_is_written_again(tmp_path: Path) -> None:
     node = await start_and_lose(tmp_path, lambda state_file: (state_file.parents[1] / "identity").unlink())
-    await run_housekeeping(node)
+    await node.housekeeping.run()
     assert node.status().storage.healthy
     await crash(node)
     await assert_restarts_with_all_keys(tmp_path)
@@ -127,7 +126,7 @@ async def test_member_without_space_for_a_copy_keeps_serving_and_reporting(
     node = await start_and_lose(tmp_path, Path.unlink)
     with monkeypatch.context() as patch:
         patch.setattr(RealFiles, "free_bytes", lambda *_: 4096)
-        await run_housekeeping(node)
+        await node.housekeeping.run()
         await async_wait_until(lambda: node.metrics.defragmentation_failures, node.status)
         await node.read()
         assert not node.status().storage.healthy

@@ -37,8 +37,8 @@ from oarlock.peers.messages import Diverged
 from oarlock.raft.types import EntryKind
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.host.injected_dependencies import Host
-from oarlock.runtime.housekeeping import run_housekeeping
-from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
+from oarlock.runtime.lifecycle.owner import HOUSEKEEPING_SECONDS
+from oarlock.runtime.node import Node
 from oarlock.runtime.startup import crash_recovery
 from oarlock.storage.ballast import Ballast
 from oarlock.storage.directory import DataDirectory
@@ -126,7 +126,7 @@ async def test_a_member_that_is_being_added_is_not_bootstrapped(tmp_path: Path) 
     async with running(tmp_path) as node:
         await until(node, "Idle")
         verdict, response = await asyncio.gather(
-            node.admit_peer(handshake(node, "theirs+1")),
+            node.transport._admit(handshake(node, "theirs+1")),
             node.bootstrap("r1", "main", 1),
             return_exceptions=True,
         )
@@ -149,7 +149,7 @@ async def test_joining_member_never_serves_without_authentication(tmp_path: Path
 
         node.directory.save = slowly  # type: ignore[method-assign]
         theirs = msgspec.structs.replace(handshake(node, "theirs+1"), access_at=7)
-        joined = asyncio.create_task(node.admit_peer(theirs))
+        joined = asyncio.create_task(node.transport._admit(theirs))
         while not joined.done():
             if node.cluster_id is not None:
                 try:
@@ -189,7 +189,7 @@ async def test_reset_is_rejected_for_a_current_member_and_is_idempotent(tmp_path
         old = node.node_id
         assert (await rejection(node.reset("q", "m-0000000000000000"))).code == "wrong_node"
         assert (await rejection(node.reset("q", old))).code == "still_a_member"
-        node._mark_removed("somebody")
+        node.lifecycle.mark_removed("somebody")
         responses = await asyncio.gather(
             node.reset("q1", old), node.reset("q1", old), node.record_uids("pod", "volume")
         )
@@ -211,7 +211,7 @@ async def test_first_status_says_that_a_directory_has_no_quarantines_only_if_tha
         storage = node.status().storage
         assert (storage.quarantines_known, storage.quarantines) == (True, ())
         await bootstrapped(node)
-        node._mark_removed("somebody")
+        node.lifecycle.mark_removed("somebody")
         await node.reset("q1", node.node_id)
     async with running(tmp_path) as node:
         storage = node.status().storage
@@ -271,14 +271,14 @@ async def test_housekeeping_that_fails_is_tried_again(
         refusing = failing(OSError(errno.EMFILE, "too many open files"))
         with monkeypatch.context() as out_of_files:
             out_of_files.setattr(DataDirectory if what == "free_bytes" else Ballast, what, refusing)
-            node.disk.wal_bytes = 0
-            await run_housekeeping(node)
-            assert list(node.reported.failures.values()) == ["OSError(24, 'too many open files')"]
-            assert node.disk.wal_bytes > 0
-        node.disk.free_bytes = 0
-        await run_housekeeping(node)
-        assert node.reported.failures == {}
-        assert node.disk.free_bytes > 0
+            node.lifecycle.parts.disk.wal_bytes = 0
+            await node.housekeeping.run()
+            assert list(node.housekeeping.reported.failures.values()) == ["OSError(24, 'too many open files')"]
+            assert node.lifecycle.parts.disk.wal_bytes > 0
+        node.lifecycle.parts.disk.free_bytes = 0
+        await node.housekeeping.run()
+        assert node.housekeeping.reported.failures == {}
+        assert node.lifecycle.parts.disk.free_bytes > 0
         assert node.directory.ballast.reserved_bytes() == 4096
 
 
@@ -375,7 +375,7 @@ async def test_divergence_is_remembered_until_a_reset(tmp_path: Path) -> None:
             assert mine in why
             assert why.endswith(CORRUPT_MEMBER)
             assert (await rejection(node.read())).code == "corrupt"
-            assert await node.admit_peer(handshake(node, node.cluster_id or "")) is HandshakeResult.NOT_READY
+            assert await node.transport._admit(handshake(node, node.cluster_id or "")) is HandshakeResult.NOT_READY
     async with running(tmp_path) as node:
         await until(node, "Corrupt")
         await node.reset("q1", node.node_id)
@@ -396,7 +396,7 @@ async def test_member_whose_log_is_missing_reports_corrupt_until_it_is_reset(tmp
             assert "its log is missing; replace this member" in node.status().reason
             assert "oarlock snapshot salvage" in node.status().reason  # A single member cannot be replaced.
             assert node.driver is None
-            assert await node.admit_peer(handshake(node, node.cluster_id or "")) is HandshakeResult.NOT_READY
+            assert await node.transport._admit(handshake(node, node.cluster_id or "")) is HandshakeResult.NOT_READY
             assert (await rejection(node.bootstrap("r1", "main", 1))).code == "corrupt"
     async with running(tmp_path) as node:
         await until(node, "Corrupt")
@@ -437,7 +437,7 @@ async def test_startup_on_a_full_disk_releases_the_ballast(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str, name: str
 ) -> None:
     """Rule 5: whatever it is that has no room, another pod's uid in the identity, too."""
-    monkeypatch.setattr("oarlock.runtime.node.NO_SPACE_SECONDS", 0.01)
+    monkeypatch.setattr("oarlock.runtime.lifecycle.opening.NO_SPACE_SECONDS", 0.01)
     ballast = override(settings(tmp_path), ballast_bytes=1 << 20, pod_uid="pod-1")
     async with running(tmp_path, ballast) as node:
         await bootstrapped(node)
@@ -455,7 +455,7 @@ async def test_startup_on_a_full_disk_releases_the_ballast(
 
 async def test_startup_retries_when_a_thread_cannot_be_started(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The machine may refuse one for a while: a container's limit of processes."""
-    monkeypatch.setattr("oarlock.runtime.node.NO_SPACE_SECONDS", 0.01)
+    monkeypatch.setattr("oarlock.runtime.lifecycle.opening.NO_SPACE_SECONDS", 0.01)
     start, refused = threading.Thread.start, []
 
     def scarce(thread: threading.Thread) -> None:
@@ -570,7 +570,7 @@ async def test_segment_of_a_newer_version_makes_the_member_outdated(
         await until(node, "Outdated")
         assert "format version 3" in node.status().reason
         assert (await rejection(node.reset("q", node.node_id))).code == "outdated"
-        node.participation.removed = True  # its peers told it: then nothing of it is needed
+        node.lifecycle.mark_removed()  # its peers told it: then nothing of it is needed
         await node.reset("q", node.node_id)
         await until(node, "Idle")
 
@@ -582,9 +582,9 @@ async def test_joined_member_with_an_empty_log_is_corrupt_only_if_the_log_is_rem
     """D15: its log has no entry yet, and is no lost one."""
     node = await Node.start(settings(tmp_path), CounterMachine(), never)
     await until(node, "Idle")
-    verdicts = await asyncio.gather(*(node.admit_peer(handshake(node, "theirs+1")) for _ in range(3)))
+    verdicts = await asyncio.gather(*(node.transport._admit(handshake(node, "theirs+1")) for _ in range(3)))
     assert verdicts == [HandshakeResult.OK] * 3
-    assert await node.admit_peer(handshake(node, "others+1")) is HandshakeResult.WRONG_CLUSTER
+    assert await node.transport._admit(handshake(node, "others+1")) is HandshakeResult.WRONG_CLUSTER
     await crash(node)
     for _ in range(2):
         if wiped:
@@ -607,20 +607,20 @@ async def test_interrupted_join_leaves_the_member_idle_and_able_to_join(
             patch.setattr(Wal, "initialize", failing(OutOfSpace("no space")))
         else:
             patch.setattr(node.directory, "save", failing(OSError(errno.ENOSPC, "no space")))
-        assert await node.admit_peer(handshake(node, "theirs+1")) is HandshakeResult.NOT_READY
+        assert await node.transport._admit(handshake(node, "theirs+1")) is HandshakeResult.NOT_READY
         assert (await rejection(node.bootstrap("r1", "main", 1))).code == "out_of_space"
     assert node.cluster_id is None
     await crash(node)
     async with running(tmp_path) as node:
         await until(node, "Idle")
         assert node.cluster_id is None
-        assert await node.admit_peer(handshake(node, "theirs+2")) is HandshakeResult.OK
+        assert await node.transport._admit(handshake(node, "theirs+2")) is HandshakeResult.OK
         assert node.cluster_id == "theirs+2"
 
 
 async def test_a_full_disk_delays_the_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """D13: the process stays, answers, and goes on when there is space."""
-    monkeypatch.setattr("oarlock.runtime.node.NO_SPACE_SECONDS", 0.01)
+    monkeypatch.setattr("oarlock.runtime.lifecycle.opening.NO_SPACE_SECONDS", 0.01)
     tries = 0
 
     def full(*args: object) -> crash_recovery.StartupState:
@@ -630,7 +630,7 @@ async def test_a_full_disk_delays_the_start(tmp_path: Path, monkeypatch: pytest.
             raise OutOfSpace("no space")
         return crash_recovery.recover(*args)  # type: ignore[arg-type]
 
-    monkeypatch.setattr("oarlock.runtime.node.recover", full)
+    monkeypatch.setattr("oarlock.runtime.lifecycle.opening.recover", full)
     async with running(tmp_path) as node:
         assert node.status().state == "Replaying"
         await until(node, "Idle")

@@ -133,7 +133,7 @@ class Run:
             callback()
 
     def sweep(self) -> None:
-        while self.node.maintain():
+        while self.node.housekeeping.maintain():
             pass
 
     def new_request(self) -> pb.WatchCreateRequest:

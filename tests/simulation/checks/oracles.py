@@ -26,7 +26,6 @@ from oarlock.raft.state import Role
 from oarlock.raft.types import Configuration, Entry, NodeId, PlacedConfiguration
 from oarlock.runtime.host.wal_thread import Submission
 from oarlock.runtime.node import Node
-from oarlock.runtime.replica.replica import members_of
 
 ALONE_SECONDS = 4.5  # more than two election time-outs, of slow clocks too
 ROUNDED_MS = 1.5  # cluster time is told in whole milliseconds
@@ -162,10 +161,7 @@ class Oracles:
         """Rule 15: an id that was dropped never returns."""
         if placed.index <= self.settled.index:
             return
-        before, now = (
-            set(members_of(one.configuration.voters, one.configuration.learners, one.configuration.outgoing))
-            for one in (self.settled, placed)
-        )
+        before, now = (set(one.configuration.member_ids) for one in (self.settled, placed))
         self.gone |= before - now
         self.settled = placed
         self.world.reach("raft: a configuration was committed")
@@ -212,12 +208,15 @@ class Oracles:
         for node in [p.node for p in processes if p.up and p.node is not None]:
             is_excluded = node.participation.disabled is not None and node.participation.disabled.survives_restart
             alarms = (
-                [] if node.node_id in strayed else [peer for peer, _ in node.reported.divergence if peer not in strayed]
+                []
+                if node.node_id in strayed
+                else [peer for peer, _ in node.housekeeping.reported.divergence if peer not in strayed]
             )
             if (is_excluded and node.node_id not in diverged) or alarms:
                 raise violated(
                     "false alarm",
-                    f"{node.node_id}: {node.participation.disabled}, alarmed by {sorted(node.reported.divergence)}",
+                    f"{node.node_id}: {node.participation.disabled},"
+                    f" alarmed by {sorted(node.housekeeping.reported.divergence)}",
                 )
 
     def _remember_disk(self, core: Core) -> bool:

@@ -102,10 +102,10 @@ async def test_a_command_that_leaves_no_change_is_not_applied(member: RunningMem
 async def test_a_freeze_that_another_request_takes_over_is_unknown(member: RunningMember) -> None:
     node = member.node
     assert node.cluster_id is not None
-    await freeze.freeze(node, "first", node.cluster_id, None)
+    await freeze.freeze(node.lifecycle, "first", node.cluster_id, None)
     await asyncio.wait_for(node.freeze("second", node.cluster_id), 20)
     with pytest.raises(RequestError) as refused:
-        await freeze.wait_until_frozen(node, "first", was_frozen=False)
+        await freeze.wait_until_frozen(node.lifecycle, "first", was_frozen=False)
     assert refused.value.outcome == "unknown"
 
 

@@ -148,7 +148,7 @@ async def test_count_continues_at_its_revision_in_the_new_state(member: RunningM
 @pytest.mark.usefixtures("short_pages")
 async def test_removed_member_ends_a_stream_with_an_error(member: RunningMember) -> None:
     def removed() -> None:
-        member.node.participation.removed = True
+        member.node.lifecycle.mark_removed()
 
     asked = Asked(member, "/v1/kv", removed, accept=NDJSON)
     lines = (await asked.response()).splitlines()

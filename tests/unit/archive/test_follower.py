@@ -17,7 +17,7 @@ from oarlock.archive.writing.spool import Spool
 from oarlock.archive.writing.state import ArchiverState, now_ms
 from oarlock.peers.log_page import EntryId, LogPage
 from oarlock.raft.types import Entry, EntryKind
-from oarlock.runtime.admin import applied_log
+from oarlock.runtime import applied_log
 
 
 @dataclass

@@ -8,7 +8,7 @@ import pytest
 from pydantic import ValidationError
 
 from oarlock.api.http.errors import ApiError, problem_body
-from oarlock.runtime.status import State as RuntimeState
+from oarlock.runtime.lifecycle.participation import State as RuntimeState
 from oarlock.wire.admin_models import (
     BootstrapRequest,
     ConfigurationRequest,

@@ -117,7 +117,7 @@ def events_response(node: Node) -> EventsResponse:
 
 def samples_response(node: Node, after: float = -math.inf) -> SamplesResponse:
     """Returns the response of `GET /admin/samples`. `after` is a time on the member's monotonic clock."""
-    now, samples = node.host.monotonic(), node.load_history.samples
+    now, samples = node.host.monotonic(), node.housekeeping.load_history.samples
     return SamplesResponse(
         samples=[_convert(SampleModel, sample, age_seconds=now - sample.at) for sample in samples if sample.at > after]
     )

@@ -138,7 +138,7 @@ class Observation:
         if status is None:
             return self.is_connected(member)
         if self.leader is None:
-            return status.state in VOTING_STATES
+            return status.state in VOTING_STATES and not status.failed
         return status.state is State.PARTICIPATING and status.storage.healthy
 
     @cached_property

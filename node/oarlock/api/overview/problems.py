@@ -150,7 +150,9 @@ def _state_problems(observation: Observation, status: StatusResponse) -> Iterato
     if view is not None and view.diverged:
         detail = "The member and the leader applied the same log, but can now return different results for a read."
         yield Symptom(problems.STATES_DIFFER, member, f"{name} has a different state than the leader", detail)
-    if status.state is State.COPIED:
+    if status.failed:
+        yield Symptom(problems.MEMBER_DISABLED, member, f"{name} has failed", reason, "critical")
+    elif status.state is State.COPIED:
         yield Symptom(problems.DUPLICATE_MEMBER, member, f"{name} runs on a copied data directory", reason)
     elif status.has_lost_data:
         yield Symptom(problems.MEMBER_DATA_LOST, member, f"{name} has lost its data", reason)

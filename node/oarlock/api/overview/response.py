@@ -94,7 +94,7 @@ def _role(observation: Observation, report: MemberReport) -> str | None:
         and report.id not in observation.voters
     ):
         return "learner"
-    if status is None or status.state not in (*VOTING_STATES, State.DRAINING):
+    if status is None or status.failed or status.state not in (*VOTING_STATES, State.DRAINING):
         return None
     if status.role is Role.LEADER:
         return "deposed"  # The member has not learned yet that a different member leads a higher term.

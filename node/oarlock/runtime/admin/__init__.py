@@ -5,8 +5,7 @@ through the running Raft core. `reset`, `freeze` and `recover_cluster` must also
 this member alone. `oarlock.quorum_recovery` decides which members to freeze, and which member starts the new cluster.
 
 Invariants:
-* Operations that stop or restart the driver hold the lock `admin.lifecycle`, so they cannot overlap each other or a
-  shutdown.
+* An operation that replaces the member's data does so inside `Lifecycle.restarting`.
 * A reset moves the member's data into a quarantine instead of deleting it, and a restore modifies only an Idle member.
 * A restore or a quorum recovery takes effect in one atomic write of the identity file. See safety rule 37 (quorum
   recovery).

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from oarlock.base.event_logging import log
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
@@ -22,9 +23,10 @@ from oarlock.machine.interface import StateMachine
 from oarlock.machine.restore import restore
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import NOBODY, Configuration, HardState, Member, NodeId, SnapshotMeta
-from oarlock.runtime.admin.reset import restart_participating, stop_participating
-from oarlock.runtime.errors import OUTDATED, RequestError, disabled_by, disk_error, stopping
+from oarlock.runtime.errors import OUTDATED, RequestError, disabled_by, disk_error
 from oarlock.runtime.host.injected_dependencies import Host
+from oarlock.runtime.lifecycle.owner import Lifecycle
+from oarlock.runtime.lifecycle.parts import Parts
 from oarlock.runtime.replica.state_hash_comparison import job_length
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.startup.opened_log import OpenedLog, open_log
@@ -38,9 +40,6 @@ from oarlock.storage.frame import Frame
 from oarlock.storage.snapshots import SnapshotStore, digest_file
 from oarlock.storage.wal import Wal
 
-if TYPE_CHECKING:
-    from oarlock.runtime.node import Node
-
 
 class NewCluster(NamedTuple):
     cluster_id: str  # the effective cluster ID, including its random suffix
@@ -49,7 +48,7 @@ class NewCluster(NamedTuple):
 
 
 async def recover_cluster(
-    node: Node, request_id: str, cluster_id: str, min_voters: int, jump: RevisionJump
+    lifecycle: Lifecycle, request_id: str, cluster_id: str, min_voters: int, jump: RevisionJump
 ) -> NewCluster:
     """Creates a new cluster from this member's data. Repeating a request returns the same result.
 
@@ -57,12 +56,12 @@ async def recover_cluster(
     The new cluster starts from the data of one member, called the survivor. `oarlock.quorum_recovery.decision` chooses
     the survivor.
     """
-    async with node.admin.lifecycle:
-        identity = node.directory.identity
+    parts = lifecycle.parts
+    async with lifecycle.exclusive:
+        identity = parts.directory.identity
         if (succession := identity.succession) is not None and succession.request_id == request_id:
             return NewCluster(identity.cluster_id or "", identity.node_id, succession.quarantine)
-        if node.stopping:
-            raise stopping()
+        lifecycle.check_alive()
         if identity.frozen is None or identity.frozen.request_id != request_id:
             why = (
                 f"this member is not frozen by the request {request_id}; a later request may have replaced or ended the"
@@ -75,26 +74,31 @@ async def recover_cluster(
                 " again, and name it as the survivor"
             )
             raise RequestError("not_chosen", why, retryable=False)
-        if node.participation.log_summary is None:
+        if lifecycle.participation.log_summary is None:
             raise RequestError("replaying", "this member is still reading its log; try again shortly")
-        if node.participation.log_summary.failure is not None:
-            raise RequestError("unreadable", node.participation.log_summary.failure, retryable=False)
-        if node.participation.log_summary.last_index == 0:
+        if lifecycle.participation.log_summary.failure is not None:
+            raise RequestError("unreadable", lifecycle.participation.log_summary.failure, retryable=False)
+        if lifecycle.participation.log_summary.last_index == 0:
             raise RequestError("empty", "this member has no data to recover the cluster from", retryable=False)
-        full_cluster_id = f"{cluster_id}+{node.host.token()}"
-        own_member = Member(node.directory.new_node_id(), node.settings.peer_url, node.settings.client_url)
+        full_cluster_id = f"{cluster_id}+{parts.host.token()}"
+        own_member = Member(parts.directory.new_node_id(), parts.settings.peer_url, parts.settings.client_url)
         configuration = Configuration(voters=(own_member,), min_voters=min_voters if min_voters > 1 else 0)
-        await stop_participating(node)
-        try:
-            access_at = await _prepare_in_thread(node, configuration, jump)
-        except BaseException:
-            with contextlib.suppress(OSError):  # If this fails, the cleanup happens at the next attempt or restart.
-                await asyncio.to_thread(node.directory.discard_successor)
-            restart_participating(node)
-            raise
-        await _switch_to_successor(node, request_id, own_member.id, full_cluster_id, access_at)
-        restart_participating(node)
-        succession = node.directory.identity.succession
+        async with lifecycle.restarting("for a quorum recovery"):
+            try:
+                access_at = await _prepare_in_thread(parts, configuration, jump)
+            except Exception:
+                with contextlib.suppress(OSError):  # If this fails, the cleanup happens at the next attempt or restart.
+                    await asyncio.to_thread(parts.directory.discard_successor)
+                raise
+            scope = parts.settings.effective_scope
+            await lifecycle.replace_data(
+                partial(
+                    parts.directory.switch_to_successor, request_id, own_member.id, full_cluster_id, access_at, scope
+                ),
+                "recovery",
+                "the data directory could not be switched to the new cluster",
+            )
+        succession = parts.directory.identity.succession
         assert succession is not None, "`switch_to_successor` records the recovery in the identity file"
         log.warning(
             "cluster_recovered", cluster_id=full_cluster_id, node_id=own_member.id, quarantine=succession.quarantine
@@ -102,11 +106,11 @@ async def recover_cluster(
         return NewCluster(full_cluster_id, own_member.id, succession.quarantine)
 
 
-async def _prepare_in_thread(node: Node, configuration: Configuration, jump: RevisionJump) -> int:
+async def _prepare_in_thread(parts: Parts, configuration: Configuration, jump: RevisionJump) -> int:
     """Runs `prepare` in a thread, and converts its errors to RequestError."""
     try:
         return await asyncio.to_thread(
-            prepare, node.directory, node.machine, configuration, node.settings, node.host, jump
+            prepare, parts.directory, parts.machine, configuration, parts.settings, parts.host, jump
         )
     except CannotRestore as e:
         raise RequestError("cannot_recover", str(e), retryable=False) from e
@@ -116,27 +120,6 @@ async def _prepare_in_thread(node: Node, configuration: Configuration, jump: Rev
         raise RequestError("out_of_space", f"there is not enough space for the new cluster's state: {e}") from e
     except OSError as e:
         raise disk_error("the new cluster's data could not be written", e) from e
-
-
-async def _switch_to_successor(node: Node, request_id: str, node_id: NodeId, cluster_id: str, access_at: int) -> None:
-    """Switches the data directory to the new cluster. Raises RequestError.
-
-    If the disk fails partway through, the process exits. On restart, the member finishes or discards the switch.
-    """
-    previous_identity = node.directory.identity
-    async with node.identity_writer.lock:  # A concurrent identity update would otherwise restore the old node ID.
-        try:
-            scope = node.settings.effective_scope
-            await asyncio.to_thread(
-                node.directory.switch_to_successor, request_id, node_id, cluster_id, access_at, scope
-            )
-        except OSError as e:
-            error = disk_error("the data directory could not be switched to the new cluster", e)
-            if error.code != "out_of_space" or node.directory.identity is not previous_identity:
-                node.fatal(f"{error.message}; on restart, the member finishes or discards the partial recovery")
-            else:
-                restart_participating(node)
-            raise error from e
 
 
 def prepare(

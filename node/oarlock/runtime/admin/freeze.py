@@ -10,20 +10,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from oarlock.base.event_logging import log
 from oarlock.raft.types import NodeId
-from oarlock.runtime import copy_detection
-from oarlock.runtime.admin.reset import restart_participating, stop_participating
-from oarlock.runtime.errors import FROZEN, OUTDATED, AdminConflict, RequestError, disabled_by, disk_error, stopping
-from oarlock.runtime.startup.log_summary import LogSummary, read_log_summary
-from oarlock.storage.errors import Corrupt
+from oarlock.runtime.errors import FROZEN, AdminConflict, RequestError
+from oarlock.runtime.lifecycle.owner import Lifecycle
+from oarlock.runtime.lifecycle.participation import FINAL_STAGES
+from oarlock.runtime.lifecycle.parts import Parts
+from oarlock.runtime.startup.log_summary import LogSummary
 from oarlock.storage.identity import FreezeRecord
-
-if TYPE_CHECKING:
-    from oarlock.runtime.node import Node
 
 
 class FreezeResult(NamedTuple):
@@ -32,7 +28,7 @@ class FreezeResult(NamedTuple):
     log_summary: LogSummary
 
 
-async def freeze(node: Node, request_id: str, cluster_id: str, survivor: NodeId | None) -> bool:
+async def freeze(lifecycle: Lifecycle, request_id: str, cluster_id: str, survivor: NodeId | None) -> bool:
     """Stops all of this member's work until it is unfrozen or its cluster is recovered.
 
     The member records the ID of the request that froze it. If the member is already frozen under a different ID,
@@ -44,10 +40,9 @@ async def freeze(node: Node, request_id: str, cluster_id: str, survivor: NodeId 
 
     Raises RequestError, in particular if the member belongs to a different cluster.
     """
-    async with node.admin.lifecycle:
-        if node.stopping:
-            raise stopping()
-        identity = node.directory.identity
+    async with lifecycle.exclusive:
+        lifecycle.check_alive()
+        identity = lifecycle.parts.directory.identity
         if identity.cluster_id is None:
             raise AdminConflict(
                 "idle", "this member does not belong to a cluster, so there is nothing to freeze", retryable=False
@@ -55,78 +50,54 @@ async def freeze(node: Node, request_id: str, cluster_id: str, survivor: NodeId 
         if identity.cluster_id != cluster_id:
             why = f"this member belongs to the cluster {identity.cluster_id}, not to {cluster_id}"
             raise RequestError("wrong_cluster", why, retryable=False)
-        if node.participation.removed:
+        if lifecycle.participation.removed:
             why = "this member was removed from its cluster, so it has no vote and cannot be used for a recovery"
             raise AdminConflict("removed", why, retryable=False)
         record = identity.frozen or FreezeRecord("")
         was_frozen = record.request_id == request_id
-        await _save_freeze_record(node, FreezeRecord(request_id, (survivor if was_frozen else None) or record.survivor))
-        if node.participation.disabled is not FROZEN:
-            await stop_participating(node)
-            log.warning("member_frozen", request_id=request_id)
-            restart_participating(node)
+        await _save_freeze_record(
+            lifecycle.parts, FreezeRecord(request_id, (survivor if was_frozen else None) or record.survivor)
+        )
+        if lifecycle.participation.disabled is not FROZEN:
+            async with lifecycle.restarting("for a quorum recovery"):
+                log.warning("member_frozen", request_id=request_id)
         return was_frozen
 
 
-async def wait_until_frozen(node: Node, request_id: str, *, was_frozen: bool) -> FreezeResult:
+async def wait_until_frozen(lifecycle: Lifecycle, request_id: str, *, was_frozen: bool) -> FreezeResult:
     """Waits until the frozen member has read its log, and returns the result of the freeze. Raises RequestError."""
     while True:
-        record = node.directory.identity.frozen
-        if node.stopping or record is None or record.request_id != request_id:
+        record = lifecycle.parts.directory.identity.frozen
+        if lifecycle.participation.stage in FINAL_STAGES or record is None or record.request_id != request_id:
             why = (
                 "the freeze was interrupted, because the member is stopping, or a later request has unfrozen it or"
                 " frozen it again; send the request again"
             )
             raise RequestError("not_frozen", why, outcome="unknown")
-        if node.participation.log_summary is not None:
-            return FreezeResult(was_frozen, record.survivor, node.participation.log_summary)
-        await node.changed.wait()
+        if lifecycle.participation.log_summary is not None:
+            return FreezeResult(was_frozen, record.survivor, lifecycle.participation.log_summary)
+        await lifecycle.changed.wait()
 
 
-async def _save_freeze_record(node: Node, record: FreezeRecord) -> None:
+async def _save_freeze_record(parts: Parts, record: FreezeRecord) -> None:
     try:
-        await node.identity_writer.update(frozen=record)
+        await parts.identity_writer.update(frozen=record)
     except RequestError:  # The quorum may have been lost because disks are full. Release the reserved space and retry.
         with contextlib.suppress(OSError):
-            await asyncio.to_thread(node.directory.ballast.release)
-        await node.identity_writer.update(frozen=record)
+            await asyncio.to_thread(parts.directory.ballast.release)
+        await parts.identity_writer.update(frozen=record)
 
 
-async def start_frozen(
-    node: Node, retry_until_space: Callable[[Callable[[], Awaitable[LogSummary]]], Awaitable[LogSummary]]
-) -> None:
-    """Starts a member that is frozen for a quorum recovery. The member reads its log, but does not run Raft."""
-    node.participation.disabled = FROZEN
-
-    async def read() -> LogSummary:
-        return await asyncio.to_thread(
-            read_log_summary, node.directory, node.settings.tuning.segment_bytes, node.host.nonce
-        )
-
-    if (diverged := node.directory.identity.diverged) is not None:
-        summary = LogSummary(failure=diverged)
-    else:
-        try:
-            summary = await retry_until_space(read)
-        except (Corrupt, *OUTDATED) as e:
-            disabled = disabled_by(e)
-            summary = LogSummary(failure=disabled.why, outdated=disabled.state == "Outdated")
-    await copy_detection.detect_copy(node, summary.configurations)
-    node.participation.log_summary = copy_detection.as_reported(node, summary)
-    node.notify_changed()
-
-
-async def unfreeze(node: Node, request_id: str) -> None:
+async def unfreeze(lifecycle: Lifecycle, request_id: str) -> None:
     """Ends the freeze, so that the member participates in its cluster again.
 
     Raises RequestError if the member was frozen under a different request ID, or if the recovery with `request_id` has
     already created the new cluster on this member.
     """
-    async with node.admin.lifecycle:
-        identity = node.directory.identity
+    async with lifecycle.exclusive:
+        identity = lifecycle.parts.directory.identity
         frozen, succession = identity.frozen, identity.succession
-        if node.stopping:
-            raise stopping()
+        lifecycle.check_alive()
         if succession is not None and succession.request_id == request_id:
             why = f"it is too late to unfreeze this member, because the cluster was recovered as {identity.cluster_id}"
             raise RequestError("recovered", why, retryable=False)
@@ -135,12 +106,6 @@ async def unfreeze(node: Node, request_id: str) -> None:
         if frozen.request_id != request_id:
             why = f"this member was frozen by the request {frozen.request_id}, not by {request_id}"
             raise RequestError("frozen_by_another", why, retryable=False)
-        await stop_participating(node)
-        try:
-            await node.identity_writer.update(frozen=None)
-        except OSError as e:
-            raise disk_error("the member is still frozen because of a disk error", e) from e
-        else:
+        async with lifecycle.restarting("to end the freeze"):
+            await lifecycle.parts.identity_writer.update(frozen=None)
             log.warning("member_unfrozen", request_id=request_id)
-        finally:
-            restart_participating(node)

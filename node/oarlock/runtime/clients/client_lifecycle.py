@@ -28,7 +28,7 @@ class Phase(Enum):
     ELECTING = auto()  # The member lost its leader a moment ago, which also happens in a leadership transfer.
     NO_LEADER = auto()
     DRAINING = auto()  # The member is moving its clients to other members, before a stop or a removal.
-    STOPPED = auto()
+    STOPPED = auto()  # The member is stopping, or has failed.
     REMOVED = auto()
     INACTIVE = auto()  # The member is Idle, Corrupt, Outdated, Frozen or Copied.
     REPAIRING = auto()  # The member is replacing its damaged state, or has no state that it can open.

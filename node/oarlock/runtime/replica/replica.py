@@ -9,7 +9,7 @@ in `IterationWork.results`, `rejections` or `readable`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
@@ -361,8 +361,3 @@ class Replica:
             self._proposed[kind] = (self.core.term, version)
         except (Busy, NotLeader):
             return
-
-
-def members_of(*groups: Iterable[Any]) -> list[NodeId]:
-    """Returns the IDs of all members in `groups`, in order and without duplicates."""
-    return list(dict.fromkeys(m.id for group in groups for m in group))

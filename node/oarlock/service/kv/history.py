@@ -64,7 +64,7 @@ class History:
         with WaitingClient(disconnect) as client:
             while not self._is_swept(revision):
                 await node.scheduler.turn(SWEEPING)
-                if node.maintain():
+                if node.housekeeping.maintain():
                     await client.check_connection()
                 elif not self._is_swept(revision):
                     await client.wait(node.loop.create_future(), node.loop.time() + SWEEP_RETRY_SECONDS)

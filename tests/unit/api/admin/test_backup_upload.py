@@ -18,7 +18,7 @@ from tests.unit.machine.support import OLD
 
 from oarlock.api.peer_port import PeerApp
 from oarlock.runtime.admin.cluster_operations import finish_bootstrap
-from oarlock.runtime.node import Node
+from oarlock.runtime.identity_writer import IdentityWriter
 from oarlock.storage.filesystem import RealFiles
 
 BACKUP = gzip.decompress(OLD.read_bytes())
@@ -99,16 +99,18 @@ async def test_housekeeping_does_not_bootstrap_a_second_cluster_during_a_restore
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It finishes bootstraps that were broken off, and finds one here before the member begins anew."""
-    end_work = Node.stop_driver
+    update = IdentityWriter.update
 
-    async def late(node: Node) -> bool:
-        await finish_bootstrap(node)
-        return await end_work(node)
+    async def late(writer: IdentityWriter, *expected: object, **changes: object) -> bool:
+        has_changed = await update(writer, *expected, **changes)
+        if "cluster_id" in changes:
+            await finish_bootstrap(member.node.lifecycle)
+        return has_changed
 
     async with running_member(tmp_path / "data", bootstrap=False) as member:
         assert (await send(member)).status_code == 200
         with monkeypatch.context() as patched:
-            patched.setattr(Node, "stop_driver", late)
+            patched.setattr(IdentityWriter, "update", late)
             assert (await member.peer.post("/admin/bootstrap", json=REQUEST)).status_code == 200
         await until(member.node, lambda: member.node.leader == member.node.node_id)
         assert (await member.client.get("/v1/kv/app/a")).text == "one"

@@ -41,7 +41,7 @@ async def put_large_values(kv: KvCaller) -> None:
 
 
 def sweep(kv: KvCaller) -> None:
-    while kv.node.maintain():
+    while kv.node.housekeeping.maintain():
         pass
 
 

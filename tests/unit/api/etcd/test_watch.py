@@ -9,6 +9,7 @@ import hashlib
 import pytest
 from tests.support.etcd_watch import WatchCall, adapter_of, iterations
 from tests.support.in_process_member import running_member, until
+from tests.support.node_control import seeming_to_stop
 from tests.unit.service.support import use_short_steps
 
 from oarlock.api.etcd import watch_responses, watch_stream, watch_subscriber
@@ -247,7 +248,7 @@ async def test_response_is_aborted_if_the_sweep_removes_previous_versions_from_i
     await write(member, encode(Txn((), (DeleteKeys(b"k", prefix=True),))))
     assert (await call.take(), call.missing_bytes > 0) == ([], True)
     await write(member, encode_compact(7))
-    await until(member.node, lambda: not member.node.maintain())
+    await until(member.node, lambda: not member.node.housekeeping.maintain())
     call.read()
     assert (await call.take(), call.ended) == ([], True)
     assert call.error.code == Code.UNAVAILABLE
@@ -381,9 +382,8 @@ async def test_watcher_beyond_the_limit_is_rejected(member, call, monkeypatch):
 
 async def test_stopping_member_ends_a_stream_without_watchers(member, call):
     await iterations()
-    member.node.stopping = True
-    await until(member.node, lambda: call.ended)
-    member.node.stopping = False
+    with seeming_to_stop(member.node):
+        await until(member.node, lambda: call.ended)
     assert (call.error.code, call.error.message) == (Code.UNAVAILABLE, "etcdserver: server stopped")
 
 
@@ -400,8 +400,7 @@ async def largest_change(read, final):
 async def test_many_streams_end_over_several_iterations(member, open_call, monkeypatch):
     calls = [open_call() for _ in range(3 * STREAMS_PER_ITERATION)]
     await iterations()
-    with monkeypatch.context() as patch:
-        patch.setattr(member.node, "stopping", True)
+    with seeming_to_stop(member.node):
         assert await largest_change(lambda: sum(one.ended for one in calls), len(calls)) == STREAMS_PER_ITERATION
 
 

@@ -16,7 +16,6 @@ from tests.support.in_process_member import RunningMember, running_member
 
 from oarlock.kv.reads.browsing import MAX_COUNTED_WAITERS, MAX_DELETED_IN_GROUP, PREVIEW_BYTES, READ_BYTES
 from oarlock.kv.reads.query import PAGE_STEPS
-from oarlock.runtime.housekeeping import run_housekeeping
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -177,7 +176,7 @@ async def test_lock_has_the_time_of_its_request_until_that_version_is_compacted(
     (lock,) = (await read(member, "locks", prefix="age/"))["locks"]
     assert (lock["holder"]["preview"], lock["requested_at_ms"]) == ("second", requested["time_ms"])
     (await member.client.post("/v1/compact", json={"revision": changed.json()["revision"]})).raise_for_status()
-    await run_housekeeping(member.node)
+    await member.node.housekeeping.run()
     (lock,) = (await read(member, "locks", prefix="age/"))["locks"]
     assert "requested_at_ms" not in lock
 

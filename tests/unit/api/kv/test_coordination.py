@@ -10,6 +10,7 @@ import httpx
 import pytest
 import pytest_asyncio
 from tests.support.in_process_member import RunningMember, running_member, until
+from tests.support.node_control import seeming_to_stop
 
 
 @pytest_asyncio.fixture(loop_scope="module", scope="module")
@@ -230,11 +231,8 @@ async def test_stopping_member_ends_lock_waits_and_long_polls_with_an_error(
         asyncio.create_task(http.get(f"/v1/kv/none?wait_revision={seen}&wait_seconds=30")),
     ]
     await queue(http, "stops", 1)
-    member.node.stopping = True
-    try:
+    with seeming_to_stop(member.node):
         bodies = [(await response).json() for response in waiting]
-    finally:
-        member.node.stopping = False
     assert [(one["code"], one["outcome"]) for one in bodies] == [("stopping", "unknown"), ("stopping", "not_applied")]
 
 

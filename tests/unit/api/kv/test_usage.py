@@ -75,7 +75,7 @@ async def test_scan_counts_each_key_once_despite_a_compaction_and_a_snapshot_ins
         if scanned == STEP_VERSIONS:
             await write_keys(member)
             await member.node.propose(encode_compact(member.node.revision))
-            while member.node.maintain():
+            while member.node.housekeeping.maintain():
                 pass
         elif scanned == 2 * STEP_VERSIONS:
             install(member.node, tmp_path / "other", encode_put(b"last", b"123456"))

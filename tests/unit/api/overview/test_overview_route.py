@@ -15,7 +15,6 @@ from oarlock.api.overview.collector import OverviewCollector
 from oarlock.peers.client import PeerClient, PeerUnreachable, addresses
 from oarlock.peers.tokens import ClusterTokens
 from oarlock.runtime import load_history
-from oarlock.runtime.housekeeping import run_housekeeping
 
 
 def overview_tasks() -> list[asyncio.Task[object]]:
@@ -35,16 +34,16 @@ async def test_overview_shows_events_from_before_the_first_request(tmp_path: Pat
 async def test_housekeeping_records_the_load_while_nobody_views_the_overview(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("oarlock.runtime.node.HOUSEKEEPING_SECONDS", 3600)
+    monkeypatch.setattr("oarlock.runtime.lifecycle.owner.HOUSEKEEPING_SECONDS", 3600)
     async with running_member(tmp_path) as member:
         await member.client.put("/v1/kv/a", content=b"1")
-        await run_housekeeping(member.node)
-        await run_housekeeping(member.node)
-        assert len(member.node.load_history.samples) == 1
+        await member.node.housekeeping.run()
+        await member.node.housekeeping.run()
+        assert len(member.node.housekeeping.load_history.samples) == 1
         monkeypatch.setattr(load_history, "INTERVAL_SECONDS", 0.001)
         await member.client.put("/v1/kv/a", content=b"2")
         await asyncio.sleep(0.005)
-        await run_housekeeping(member.node)
+        await member.node.housekeeping.run()
         assert overview_tasks() == []
         _, own = (await member.peer.get("/admin/samples")).json()["samples"]
         _, merged = (await member.client.get("/v1/overview")).json()["history"]
@@ -74,7 +73,7 @@ async def test_viewers_share_one_collection_and_a_change_ends_their_wait(
         await asyncio.sleep(0)
         assert len(overview_tasks()) == 1 + len(viewers)
         viewers.pop().cancel()  # A viewer that leaves does not cancel the collection.
-        member.node.notify_changed()
+        member.node.lifecycle.notify_changed()
         second, *others = await asyncio.wait_for(asyncio.gather(*viewers), PATIENCE_SECONDS)
         assert second != first
         assert all(body is second for body in others)
@@ -102,7 +101,7 @@ async def test_request_waits_unless_the_latest_overview_is_newer_than_its_time(
         time_ms = json.loads(first)["time_ms"]
         earlier, later = (asyncio.create_task(shared.overview(time_ms + offset)) for offset in (-1, 1))
         await asyncio.sleep(0)
-        member.node.notify_changed()
+        member.node.lifecycle.notify_changed()
         assert await asyncio.wait_for(later, PATIENCE_SECONDS) is not first
         assert await earlier is first
 

@@ -10,8 +10,7 @@ from tests.support.in_process_member import running_member, until
 from tests.unit.runtime.support import rot
 
 from oarlock.kv import KvMachine
-from oarlock.runtime import node as node_module
-from oarlock.runtime.housekeeping import run_housekeeping
+from oarlock.runtime.lifecycle import owner
 from oarlock.runtime.snapshots import paced_sync, schedule
 from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.wal import Wal
@@ -22,7 +21,7 @@ FREE = 1 << 30
 
 @pytest.fixture(autouse=True)
 def housekeeping_by_hand(monkeypatch):
-    monkeypatch.setattr(node_module, "HOUSEKEEPING_SECONDS", 3600)
+    monkeypatch.setattr(owner, "HOUSEKEEPING_SECONDS", 3600)
     monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: FREE)
     monkeypatch.setattr(schedule, "MAX_WORK_SHARE", math.inf)  # The rest would hide the other reasons to wait.
 
@@ -36,7 +35,7 @@ async def two_snapshots(member):
 
 
 async def keep_house(member):
-    await run_housekeeping(member.node)
+    await member.node.housekeeping.run()
     snapshots = member.node.driver.data.snapshots
     await until(member.node, lambda: not (snapshots.compressor.task or snapshots.is_taking or snapshots._checking))
 
@@ -53,7 +52,7 @@ async def test_older_snapshot_is_compressed_and_its_space_stays_reserved(tmp_pat
         await keep_house(member)
         assert files(tmp_path) == ["state.mdb.zst", "state.mdb"]
         assert member.node.driver.data.snapshots.file_for(older.digest) is None
-        assert FREE - older.size_bytes < member.node.disk.free_bytes < FREE - len(VALUE)
+        assert FREE - older.size_bytes < member.node.lifecycle.parts.disk.free_bytes < FREE - len(VALUE)
 
 
 @pytest.mark.slow

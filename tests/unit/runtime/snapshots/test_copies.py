@@ -97,14 +97,14 @@ async def test_copy_pauses_the_sweep_but_not_writes_and_can_be_cancelled(
         await until(member.node, started.is_set)
         monkeypatch.setattr(driver.state.checkpoints, "sweep", sweeps.append)
         await member.node.propose(encode_put(b"a", b"1"))
-        member.node.maintain()
+        member.node.housekeeping.maintain()
         assert not sweeps
     finally:
         copy.cancel()
         resume.set()
     with pytest.raises(asyncio.CancelledError):
         await copy
-    member.node.maintain()
+    member.node.housekeeping.maintain()
     assert sweeps
     assert not path.exists()
 

@@ -43,7 +43,7 @@ def node(store):
 
 
 def versions_after_a_sweep(node):
-    while node.maintain():
+    while node.housekeeping.maintain():
         pass
     with node.environment.reader() as trees:
         return trees.txn.stat(trees.named[REVISIONS])["entries"]

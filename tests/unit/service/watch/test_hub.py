@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from tests.support.etcd_watch import iterations
 from tests.support.in_process_member import RunningMember, install, running_member, until
+from tests.support.node_control import seeming_to_stop
 from tests.support.waiting import async_wait_until
 from tests.unit.service.support import settled, use_short_steps, watch, write
 
@@ -163,7 +164,7 @@ async def test_watcher_overtaken_by_compaction_gets_a_compacted_error(member: Ru
     response = await member.client.post("/v1/compact", json={"revision": 4})
     assert response.status_code == 200
     assert member.node.driver is not None
-    while member.node.maintain():  # noqa: ASYNC110
+    while member.node.housekeeping.maintain():  # noqa: ASYNC110
         await asyncio.sleep(0)
     client.resume()
     await settled()
@@ -191,11 +192,10 @@ async def test_watch_continues_after_a_snapshot_install(member: RunningMember, t
 async def test_stopping_member_ends_watches_with_a_retryable_error(member: RunningMember) -> None:
     hub = WatchHub(member.node)
     client, _ = await watch(member, hub)
-    member.node.stopping = True
-    async with asyncio.timeout(5):
-        while not client.ended:  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
-    member.node.stopping = False
+    with seeming_to_stop(member.node):
+        async with asyncio.timeout(5):
+            while not client.ended:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
     assert (client.messages[-1]["code"], client.messages[-1]["retryable"]) == ("stopping", True)
 
 
@@ -219,7 +219,7 @@ async def test_slow_watcher_continues_at_the_compaction_revision_unless_it_needs
     client, _ = await watch(member, hub, previous=previous)
     client.paused = True
     await write(member, encode_put(b"a", b"2"), encode_compact(2))
-    await until(member.node, lambda: not member.node.maintain())
+    await until(member.node, lambda: not member.node.housekeeping.maintain())
     client.resume()
     await settled()
     assert (client.revisions, client.ended) == (revisions, ended)

@@ -178,7 +178,7 @@ async def test_slow_watcher_finds_dropped_matches_in_the_history(node):
     for payload in (*[encode_put(b"b", b"")] * 3, encode_compact(3), *[encode_put(b"a", bytes(500))] * 10):
         await node.propose(payload)
         await idle(node)
-    await until(node, lambda: not node.maintain())
+    await until(node, lambda: not node.housekeeping.maintain())
     assert len(watcher.topic.matches) == 2
     client.paused = False
     client.resume()

@@ -104,7 +104,7 @@ class Probes:
     async def _failure(self, check: str) -> str:
         """Runs one health check. Returns the reason for the failure, or an empty string if the check passes."""
         node = self._node
-        state = state_of(node)[0]
+        state = state_of(node.lifecycle)[0]
         if check == "data_corruption":
             return "alarm activated: CORRUPT" if pb.CORRUPT in active_alarms(node.status()) else ""
         if check == "non_learner":

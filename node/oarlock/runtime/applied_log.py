@@ -9,15 +9,12 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from oarlock.peers.log_page import EntryId, LogPage
 from oarlock.raft.types import Entry
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.node import Node
 from oarlock.storage.errors import LogUnavailable
-
-if TYPE_CHECKING:
-    from oarlock.runtime.node import Node
 
 PAGE_BYTES = 2 << 20
 CONFIRM_SECONDS = 1.0
