@@ -29,9 +29,9 @@ def test_failed_members_report_the_cause_and_do_not_count_as_voters(tmp_path, mo
         return httpx.request("POST" if body else "GET", url, json=body, headers=headers, trust_env=False)
 
     def overview():
-        return request(third, "/admin/overview").json()
+        return request(third, "/v1/overview").json()
 
-    with cluster(tmp_path, 3, metrics=True) as (leader, second, third):
+    with cluster(tmp_path, 3, metrics=True, console=True) as (leader, second, third):
         break_disk(leader)
         with pytest.raises(oarlock.Error, match="Input/output error") as caught:
             leader.do(Tally.add, 1)
