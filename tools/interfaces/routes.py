@@ -23,7 +23,7 @@ from oarlock.archive.status_server import StatusApp
 from oarlock.archive.writing.state import ArchiverState
 from oarlock.cluster.error_codes import ADMIN_ERRORS, CLIENT_ERRORS
 from oarlock.typed import TypedMachine
-from oarlock.wire.admin_models import StatusResponse
+from oarlock.wire.admin_models import BarrierResponse, StatusResponse
 from oarlock.wire.archive_models import ArchiverStatus
 
 # No OpenAPI document declares these routes, so each one is listed only if a request finds it.
@@ -31,6 +31,7 @@ _UNDECLARED = {
     "store": ("GET /docs", "GET /openapi.json", "GET /console/"),
     "admin": (
         *("GET /admin/status", "GET /admin/events", "GET /admin/samples", "GET /admin/load", "GET /admin/log"),
+        "GET /admin/barrier",
         "PUT /admin/backups/SHA256",
     ),
     "metrics": ("GET /metrics", "GET /healthz/startup", "GET /healthz/ready", "GET /healthz/live"),
@@ -52,7 +53,11 @@ def describe() -> Iterator[Item]:
     yield from served
     yield from ((f"http etcd GET {path}", {}) for path in probes.PATHS)
     yield from ((f"http etcd POST {path.decode()}", {"calls": to.method_path}) for path, to in routes.ROUTES.items())
-    for route, model in (("admin GET /admin/status", StatusResponse), ("archiver GET /status", ArchiverStatus)):
+    for route, model in (
+        ("admin GET /admin/status", StatusResponse),
+        ("admin GET /admin/barrier", BarrierResponse),
+        ("archiver GET /status", ArchiverStatus),
+    ):
         schema = model.model_json_schema(mode="serialization")
         yield from SchemaReader(schema.get("$defs", {}), is_response=True).items(f"http {route} 200", schema)
     yield from ((f"error {error.code} {error.status}", {}) for error in (*CLIENT_ERRORS, *ADMIN_ERRORS))

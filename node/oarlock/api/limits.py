@@ -17,6 +17,8 @@ from oarlock.cluster.request_limits import (
 )
 from oarlock.runtime.options import Section, Unit, option
 
+MAX_ADMIN_TIMEOUT_SECONDS = 600  # the largest `timeout_seconds` of an admin request
+
 
 @dataclass(frozen=True, slots=True)
 class Limits:

@@ -1,7 +1,8 @@
 """Serves the peer port (2380), which carries the Raft streams between members and the admin API.
 
 * Every request, including those for `/raft/*`, must carry the cluster token. Otherwise it gets 401 and has no effect.
-* The routes `status`, `events`, `load` and `log` below `/admin` are polled, so they are served without FastAPI.
+* The routes `status`, `events`, `load`, `log` and `barrier` below `/admin` are polled, so they are served without
+  FastAPI. A busy member needs seconds to load FastAPI, and the operator would mistake that delay for a lost quorum.
 """
 
 from __future__ import annotations
@@ -30,9 +31,9 @@ from oarlock.api.http.asgi import (
     respond,
     respond_problem,
 )
-from oarlock.api.http.errors import ApiError
-from oarlock.api.http.request_values import number, parse_query
-from oarlock.api.limits import Limits
+from oarlock.api.http.errors import ApiError, bad_request
+from oarlock.api.http.request_values import decimal, number, parse_query
+from oarlock.api.limits import MAX_ADMIN_TIMEOUT_SECONDS, Limits
 from oarlock.api.load.report import REPORT_PATH, own_report, parse_seconds
 from oarlock.base.event_logging import log
 from oarlock.peers.handshake import HEADER_NAME, BadHandshake, decode_handshake, split_url
@@ -41,7 +42,9 @@ from oarlock.peers.outgoing import DIRECT_KEY
 from oarlock.runtime.applied_log import read_page
 from oarlock.runtime.node import Node
 from oarlock.tls import matches_host, peer_names
+from oarlock.wire.admin_models import BarrierResponse
 
+BARRIER_PATH: Final = "/admin/barrier"
 _MSGPACK: Final = (b"content-type", b"application/vnd.msgpack")
 POLLED: Final[dict[str, Callable[[Node], BaseModel]]] = {
     "/admin/status": member_status,
@@ -67,7 +70,7 @@ class PeerApp:
                 RequestGuard(LazyApp(admin), counts, limits.max_admin_body_bytes),
                 RequireCertificate(node.transport.asgi) if certified else node.transport.asgi,
                 RequestGuard(ReceiveBackup(node, limits), counts, sys.maxsize),
-                RequestGuard(_StatusApp(node), counts, limits.max_admin_body_bytes),
+                RequestGuard(_StatusApp(node, limits), counts, limits.max_admin_body_bytes),
             ),
             node.tokens,
             counts,
@@ -78,10 +81,10 @@ class PeerApp:
 
 
 class _StatusApp:
-    """Serves the member's full status, its recent events and its load in every state, and its applied log."""
+    """Serves the member's full status, its recent events and its load in every state, its applied log, and barriers."""
 
-    def __init__(self, node: Node) -> None:
-        self._node = node
+    def __init__(self, node: Node, limits: Limits) -> None:
+        self._node, self._limits = node, limits
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         path = scope["path"].rstrip("/")
@@ -95,10 +98,24 @@ class _StatusApp:
         if path == REPORT_PATH:
             seconds = parse_seconds(parse_query(scope["query_string"], frozenset({"seconds"})))
             body = msgspec.json.encode(await own_report(self._node, seconds))
+        elif path == BARRIER_PATH:
+            body = (await self._barrier(scope["query_string"])).model_dump_json().encode()
         else:
             parse_query(scope["query_string"], frozenset())
             body = POLLED[path](self._node).model_dump_json().encode()
         await respond(send, 200, [JSON], body)
+
+    async def _barrier(self, query_string: bytes) -> BarrierResponse:
+        """Performs a linearizable no-op, which succeeds only if a majority of the voters is available."""
+        name, seconds = "timeout_seconds", self._limits.request_seconds
+        if parameters := parse_query(query_string, frozenset({name})):
+            seconds = decimal(parameters, name)
+            if not 0 < seconds <= MAX_ADMIN_TIMEOUT_SECONDS:
+                raise bad_request(
+                    f"the query parameter {name!r} must be above 0 and at most {MAX_ADMIN_TIMEOUT_SECONDS}"
+                )
+        index, term = await self._node.barrier(seconds)
+        return BarrierResponse(index=index, term=term)
 
 
 class RequireCertificate:
@@ -137,7 +154,7 @@ class _Router:
             await self._raft(scope, receive, send)
         elif scope["path"].startswith(BACKUPS) and scope["method"] == "PUT":
             await self._backups(scope, receive, send)
-        elif scope["path"].rstrip("/") in (*POLLED, REPORT_PATH, LOG_PATH):
+        elif scope["path"].rstrip("/") in (*POLLED, REPORT_PATH, LOG_PATH, BARRIER_PATH):
             await self._status(scope, receive, send)
         else:
             await self._admin(scope, receive, send)

@@ -22,6 +22,16 @@ def test_startup_does_not_import_fastapi() -> None:
     assert done.stdout == "False\n"
 
 
+async def test_operator_can_observe_a_new_leader_before_fastapi_is_loaded(tmp_path, monkeypatch) -> None:
+    monkeypatch.delattr("oarlock.api.admin.routes.admin_app")
+    async with running_member(tmp_path) as member:
+        for path in ("/admin/status", "/admin/barrier", "/admin/barrier?timeout_seconds=3.0"):
+            response = await member.peer.get(path)
+            assert (response.status_code, response.headers["content-type"]) == (200, "application/json")
+        for seconds, status in (("600", 200), ("601", 400), ("0", 400), ("nan", 400)):
+            assert (await member.peer.get(f"/admin/barrier?timeout_seconds={seconds}")).status_code == status
+
+
 async def test_app_is_loaded_once_and_a_failed_load_is_retried() -> None:
     loads = 0
 

@@ -1,6 +1,6 @@
 """Defines the FastAPI routes of the admin API, through which the operator manages a member.
 
-`GET /admin/status` and backup uploads are served without FastAPI (see `peer_port`). This module only translates between
+The polled routes and backup uploads are served without FastAPI (see `peer_port`). This module only translates between
 `wire.admin_models` and the node, and makes no decisions. For example, the Raft leader decides whether a membership
 change takes effect.
 """
@@ -30,7 +30,7 @@ from oarlock.api.framework.app_factory import (
 )
 from oarlock.api.http.asgi import CERTIFICATE
 from oarlock.api.http.errors import bad_request
-from oarlock.api.limits import Limits
+from oarlock.api.limits import MAX_ADMIN_TIMEOUT_SECONDS, Limits
 from oarlock.peers.handshake import BadHandshake, split_url
 from oarlock.peers.log_page import CLUSTER_HEADER
 from oarlock.raft.types import Member
@@ -39,7 +39,6 @@ from oarlock.runtime.node import Node
 from oarlock.service.auth import CLUSTER, audit
 from oarlock.tls import peer_names
 from oarlock.wire.admin_models import (
-    BarrierResponse,
     BootstrapRequest,
     BootstrapResponse,
     ClearAlarmResponse,
@@ -74,7 +73,10 @@ TAGS = {
     **TOKEN_TAGS,
 }
 
-Timeout = Annotated[float | None, Query(gt=0, le=600, description="How many seconds to wait before returning 504.")]
+Timeout = Annotated[
+    float | None,
+    Query(gt=0, le=MAX_ADMIN_TIMEOUT_SECONDS, description="How many seconds to wait before returning 504."),
+]
 Fresh = Annotated[bool, Query(description="If false, return the latest snapshot instead of taking a new one.")]
 
 router = make_router()
@@ -154,20 +156,6 @@ async def transfer(request: Request, body: TransferRequest, timeout_seconds: Tim
         node_of(request).transfer(body.target, seconds), seconds, "the leadership transfer"
     )
     return json_response(TransferResponse(leader=leader, term=term))
-
-
-@router.get(
-    "/admin/barrier",
-    tags=["Cluster"],
-    summary="Check for a quorum",
-    response_model=BarrierResponse,
-    dependencies=[STRICT_QUERY],
-)
-async def barrier(request: Request, timeout_seconds: Timeout = None) -> Response:
-    """Performs a linearizable no-op, which succeeds only if a majority of the voters is available."""
-    seconds = timeout_seconds or limits_of(request).request_seconds
-    index, term = await with_timeout(node_of(request).barrier(seconds), seconds, "the barrier", changes=False)
-    return json_response(BarrierResponse(index=index, term=term))
 
 
 @router.post(
