@@ -1,4 +1,4 @@
-"""Worlds to plan on, made by hand: `world()` is a healthy cluster of three, and each argument makes it less so."""
+"""Builds inputs for the planner. `world()` returns a healthy three-member cluster, which its arguments modify."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def configuration(
 def member_status(
     ordinal: int, config: ConfigurationModel | None, leader: int | None, **changes: Any
 ) -> StatusResponse:
-    """What a sound member says; without a configuration it is Idle."""
+    """Returns the status of a healthy member, which is Idle if it has no configuration."""
     ids = {m.id for m in (*config.voters, *config.learners)} if config else set()
     body: dict[str, Any] = {
         "state": State.PARTICIPATING if config else State.IDLE,
@@ -101,10 +101,11 @@ def world(
     status: Mapping[str, Any] | None = None,
     now: float = NOW,
 ) -> ObservedState:
-    """`idle` pods stand beside the members; `statuses` replaces what a pod says (None: it does not answer).
+    """Builds an observed state.
 
-    `live_image` is in the StatefulSet's template when it is another than the spec's; `pods` changes pods, `gone` are
-    those that are not there; `status` holds latches.
+    `idle` adds Pods that are not members, `pods` modifies Pods, and `gone` omits them. `statuses` overrides the
+    members' responses, where None means no response. `live_image` is the StatefulSet's image if it differs from the
+    spec's. `status` has the intents that the operator recorded.
     """
     config = config or configuration(range(spec))
     ordinals = sorted(

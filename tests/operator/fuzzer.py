@@ -1,8 +1,13 @@
-"""Random scenarios against the operator, as long as one likes: people, disks, nodes and the operator itself misbehave.
+"""Runs the operator against the fake cluster through random sequences of user actions and faults.
 
-A scenario founds a cluster, does some deeds under a weather, then everything heals, and the cluster must reach what its
-spec says in a bounded number of passes (I24) and then be left alone (I10). The oracles watch every act and every move.
-A scenario follows from its seed alone; a step is one deed, one move of the world, one pass of an operator, or one act.
+A scenario bootstraps a cluster, and applies random `EVENTS` while the operator's requests fail at the rates of one of
+the `FAULT_PROFILES`. It then heals all faults. The cluster must converge to its spec in a limited number of reconciles
+(invariant I24), and the operator must then stop writing (I10). The checkers in oracles.py run throughout.
+
+The seed determines the whole scenario. To reproduce a failure:
+
+    scenario = Scenario(seed)
+    asyncio.run(scenario.run())  # Then inspect scenario.events, scenario.sim.writes and scenario.sim.calls.
 """
 
 from __future__ import annotations
@@ -47,17 +52,17 @@ IMAGES = (
 )
 TEMPLATES: tuple[dict[str, object], ...] = (
     {"resources": {"requests": {"cpu": "1"}}, "pod": {"labels": {"team": "a"}}},
-    {"resources": {"requests": {"cpu": "1000"}}},  # fits nowhere
-    {"pod": {"priorityClassName": "missing"}},  # its pods are refused
+    {"resources": {"requests": {"cpu": "1000"}}},  # The Pods fit on no Node.
+    {"pod": {"priorityClassName": "missing"}},  # Admission rejects the Pods.
 )
 KINDS = {"RollingUpdate": "rolls", "Replace": "replacements", "ScaleOut": "scale-outs", "ScaleIn": "scale-ins"}
-PASSES_TO_HEAL = 400  # nine members that get a new volume, one after the other, and then a new image
+PASSES_TO_HEAL = 400  # enough to replace the volumes of nine members in turn, and then to update the image
 PASSES_TO_REST = 10
 SECONDS_A_PASS = 6.0
 
 
 class _NoLease:
-    """An operator that believes it is alone."""
+    """Replaces the Lease of an operator that acts without acquiring it."""
 
     held = True
     acquisitions = 1
@@ -105,10 +110,10 @@ class Scenario:
         self.operators: list[Reconciler] = []
         self.operation: tuple[object, object] = (None, None)
         self.hired = 0
-        self.empty_zones: list[str] = []  # whose Node is gone, and no other is there yet
+        self.empty_zones: list[str] = []  # zones whose Node was deleted and has not been replaced yet
 
     def count(self, what: str) -> None:
-        """Evictions, and operations as they begin: each is written down once."""
+        """Counts evictions and drains, and counts each operation when it first appears in the status."""
         self.counts["evictions"] += what.startswith("evict ")
         self.counts["started drains"] += what.startswith("drain ")
         self.counts["ended drains"] += what.startswith("end drain ")
@@ -121,7 +126,7 @@ class Scenario:
     # ---- operators
 
     def hire(self, *, alone: bool = True) -> None:
-        """A new operator; `alone`: it holds the Lease before it does anything."""
+        """Starts an operator. Unless `uses_lease` is set, it acts without acquiring the Lease."""
         self.hired += 1
         image = "oarlock/node:test" if self.hired % 3 else "oarlock/node:0.3.0"
 
@@ -137,7 +142,7 @@ class Scenario:
         self.operators.append(operator)
 
     async def reconcile(self, operator: Reconciler) -> None:
-        self.counts["passes"] += 1
+        self.counts["reconciles"] += 1
         self.sim.deceived = max(0, self.sim.deceived - 1)
         before = len(self.sim.writes) + len(self.sim.calls)
         try:
@@ -148,8 +153,8 @@ class Scenario:
                 self.operators.remove(operator)
             self.sim.now += 20.0
         except KubeError:
-            self.counts["failed passes"] += 1
-        self.counts["acts"] += len(self.sim.writes) + len(self.sim.calls) - before
+            self.counts["failed reconciles"] += 1
+        self.counts["side effects"] += len(self.sim.writes) + len(self.sim.calls) - before
 
     async def passes(self, count: int, *, settle: float = 0.6) -> None:
         for _ in range(count):
@@ -165,14 +170,14 @@ class Scenario:
     # ---- the scenario
 
     async def run(self, deeds: int = 10) -> None:
-        """Raises Oracle. `tale` is what was done until then."""
+        """Runs the scenario. If it raises InvariantViolation, `events` lists the events up to the failure."""
         sim = self.sim
         await self.passes(12)
         for _ in range(deeds):
             if self.dice.random() < 0.4:
                 sim.fault_rates = self.dice.choice(WEATHERS)
             deed = self.dice.choice(DEEDS)
-            self.counts["deeds"] += 1
+            self.counts["events"] += 1
             self.counts[deed.__name__.strip("_").replace("_", " ")] += 1
             self.tale.append(deed.__name__)
             deed(self)
@@ -181,7 +186,7 @@ class Scenario:
         await self.heal()
 
     async def heal(self) -> None:
-        """Everything that went wrong is put right; then progress (I24) and rest (I10)."""
+        """Heals all faults, and checks that the cluster converges (I24) and that the operator stops writing (I10)."""
         sim = self.sim
         sim.fault_rates = CALM
         sim.down.clear()
@@ -199,7 +204,7 @@ class Scenario:
         sim.objects.pop(("PodDisruptionBudget", "everything"), None)
         if sim.objects.get(("Service", NAME), {}).get("metadata", {}).get("labels", {}).get("app") == "theirs":
             del sim.objects[("Service", NAME)]
-        # An image that did not start, for whatever reason, is not tried again: a corrected one is another one.
+        # The operator never retries an image that failed to start, so the repair needs a new tag.
         sim.edit(image="oarlock/node:0.9.0", resources=None, pod=None, hibernated=None)
         self.make_the_class()
         self.make_the_statefulset_again()
@@ -213,15 +218,18 @@ class Scenario:
             if not self.unfinished():
                 break
         else:
-            raise Oracle(f"I24: not done after {PASSES_TO_HEAL} passes: {self.unfinished()}")
-        for _ in range(PASSES_TO_REST):  # what is asked for last: snapshots, the last status
+            raise Oracle(
+                f"I24: the cluster has not converged {PASSES_TO_HEAL} reconciles after all faults were healed: "
+                f"{self.unfinished()}"
+            )
+        for _ in range(PASSES_TO_REST):  # Requested snapshots and the final status may still be pending.
             if not await self.rests():
                 break
         if written := await self.rests():
-            raise Oracle(f"I10: a cluster that is as it shall be was written to: {written}")
+            raise Oracle(f"I10: the operator keeps writing although the cluster matches its spec: {written}")
 
     async def rests(self) -> list[str]:
-        """What is written in a few passes in which nothing happens but time."""
+        """Runs three reconciles without any event, and returns their writes to the API server."""
         before = len(self.sim.writes)
         for _ in range(3):
             self.sim.settle()
@@ -230,7 +238,7 @@ class Scenario:
         return self.sim.writes[before:]
 
     def unfinished(self) -> str:
-        """What is not as the spec says; empty when all is."""
+        """Describes how the cluster differs from its spec. Returns an empty string if it has converged."""
         sim, group = self.sim, self.sim.group()
         cluster = sim.objects[(names.KIND, NAME)]
         wanted = cluster["spec"]["replicas"]
@@ -238,25 +246,25 @@ class Scenario:
         members = sorted(names.ordinal_of_member(NAME, m.id) or 0 for m in group.voters) if group else []
         pods = [pod for (kind, _), pod in sim.objects.items() if kind == "Pod"]
         if group is None or members != list(range(wanted)) or group.learners or not group.committed:
-            return f"voters {members} of {wanted}: {conditions}"
+            return f"expected {wanted} committed voters and no learners, found the voters {members}: {conditions}"
         if len(pods) != wanted or any(p["spec"]["containers"][0]["image"] != cluster["spec"]["image"] for p in pods):
-            return f"{len(pods)} pods of {wanted} on {cluster['spec']['image']}: {conditions}"
+            return f"expected {wanted} Pods that all run {cluster['spec']['image']}, found {len(pods)}: {conditions}"
         wanted_class = cluster["spec"]["storage"].get("storageClassName")
         claims = [sim.objects[("PersistentVolumeClaim", names.claim(NAME, ordinal))] for ordinal in range(wanted)]
         if wanted_class and any(claim["spec"]["storageClassName"] != wanted_class for claim in claims):
-            return f"volumes that are not of class {wanted_class}: {conditions}"
+            return f"some PVCs do not have the storage class {wanted_class}: {conditions}"
         if cluster["status"].get("operation"):
-            return f"operation {cluster['status']['operation']}: {conditions}"
+            return f"the operation {cluster['status']['operation']} is unfinished: {conditions}"
         if conditions["Available"]["status"] != "True" or conditions["Progressing"]["status"] != "False":
             return str(conditions)
         if "True" in (conditions["Reconciling"]["status"], conditions["Stalled"]["status"]):
             return str(conditions)
         return ""
 
-    # ---- what may be lost
+    # ---- helpers for events and for healing
 
     def may_lose(self, *ordinals: int) -> bool:
-        """Only as many disks as Raft forgives: a majority of each half keeps its own, or nothing is promised."""
+        """Returns whether a quorum of each voter set keeps its data if these members lose theirs."""
         group = self.sim.group()
         if group is None:
             return not any(disk.cluster_id for disk in self.sim.disks.values())
@@ -272,13 +280,16 @@ class Scenario:
             self.sim.add_node(f"node-{self.sim.version}", self.empty_zones.pop())
 
     def make_the_class(self) -> None:
-        """One that there is, where the spec names one."""
+        """Changes the spec to an existing storage class if it names the missing class."""
         storage = self.sim.objects[(names.KIND, NAME)]["spec"]["storage"]
         if storage.get("storageClassName") == "missing":
             self.sim.edit(storage={**storage, "storageClassName": "fast"})
 
     def make_the_statefulset_again(self) -> None:
-        """By hand, as the runbook has it: a disk was lost while the StatefulSet asked for a class that there is not."""
+        """Deletes a StatefulSet that requests the missing storage class, so that the operator recreates it.
+
+        The runbook prescribes this manual step if a disk is lost in that state.
+        """
         key = ("StatefulSet", NAME)
         if key in self.sim.objects:
             claims = self.sim.objects[key]["spec"]["volumeClaimTemplates"]
@@ -286,7 +297,7 @@ class Scenario:
                 del self.sim.objects[key]
 
     def make_the_secret_again(self) -> None:
-        """By hand, where it is gone with its copy, from a member's file."""
+        """Restores the admin Secret from a member's token file, as a user must if its copy is deleted too."""
         sim, key = self.sim, ("Secret", names.admin_secret(NAME))
         known = [sim.tokens[pod["metadata"]["uid"]] for pod, _ in sim.running()]
         if known and key not in sim.objects and ("Secret", names.admin_copy(NAME)) not in sim.objects:
@@ -318,7 +329,7 @@ def _grow_volumes(scenario: Scenario) -> None:
 
 
 def _change_class(scenario: Scenario) -> None:
-    """Also to one that there is not. A cluster that was never founded is not moved."""
+    """Changes the storage class of a bootstrapped cluster, possibly to a class that does not exist."""
     cluster = scenario.sim.objects[(names.KIND, NAME)]
     if cluster["status"].get("bootstrap", {}).get("clusterID"):
         name = scenario.dice.choice(("standard", "fast", "slow", "missing"))
@@ -330,7 +341,7 @@ def _pause(scenario: Scenario) -> None:
 
 
 def _hibernate(scenario: Scenario) -> None:
-    """Or resume, if it does."""
+    """Hibernates the cluster, or resumes it if it is hibernated."""
     scenario.sim.edit(hibernated=None if scenario.sim.objects[(names.KIND, NAME)]["spec"].get("hibernated") else True)
 
 
@@ -411,7 +422,7 @@ def _power_on(scenario: Scenario) -> None:
 
 
 def _lose_node(scenario: Scenario) -> None:
-    """For good; another one comes in its place, at once or later."""
+    """Deletes a Node permanently. A new Node joins its zone, immediately or later."""
     sim = scenario.sim
     if len(sim.node_names()) < 2:
         return
@@ -426,7 +437,7 @@ def _lose_node(scenario: Scenario) -> None:
     if scenario.may_lose(*bound):
         scenario.empty_zones.append(sim.zone_of(node))
         sim.delete_node(node)
-        if not sim.network_disks:  # else its zone stays without a Node for a while, and its disks with it
+        if not sim.network_disks:  # With network disks, the zone and its volumes stay without a Node for a while.
             scenario.fill_zones()
 
 
@@ -456,7 +467,7 @@ def _make_again(scenario: Scenario) -> None:
 
 
 def _make_again_without_the_first(scenario: Scenario) -> None:
-    """Deleted, the volume of pod 0 too, and made again: the others hold the data."""
+    """Deletes the RaftCluster and the PVC of Pod 0, and recreates the RaftCluster over the remaining volumes."""
     sim = scenario.sim
     if sim.group() is None or not scenario.may_lose(0):
         return
@@ -473,7 +484,7 @@ def _make_again_without_the_first(scenario: Scenario) -> None:
 
 
 def _take_a_name(scenario: Scenario) -> None:
-    """Somebody else's Service stands where ours stood."""
+    """Replaces the cluster's Service with another application's Service of the same name."""
     meta = {"name": NAME, "namespace": "default", "labels": {"app": "theirs"}}
     if ("Service", NAME) in scenario.sim.objects:
         del scenario.sim.objects[("Service", NAME)]
@@ -486,14 +497,14 @@ def _rotate_the_token(scenario: Scenario) -> None:
 
 
 def _prune_the_secret(scenario: Scenario) -> None:
-    """As a tool does that does not know it; now and then the copy too."""
+    """Deletes the admin Secret, and sometimes its copy, as a deployment tool that prunes unknown objects does."""
     for name in (names.admin_secret(NAME), names.admin_copy(NAME))[: 1 + (scenario.dice.random() < 0.2)]:
         scenario.sim.objects.pop(("Secret", name), None)
         scenario.sim.managed.pop(("Secret", name, names.MANAGER), None)
 
 
 def _second_budget(scenario: Scenario) -> None:
-    """Somebody protects every pod of the namespace, and takes that back."""
+    """Creates a second PodDisruptionBudget that selects every Pod, or deletes it if it exists."""
     key = ("PodDisruptionBudget", "everything")
     if key in scenario.sim.objects:
         del scenario.sim.objects[key]
@@ -503,13 +514,13 @@ def _second_budget(scenario: Scenario) -> None:
 
 
 def _dismiss(scenario: Scenario) -> None:
-    """The operator dies between two passes, and another one comes."""
+    """Stops all operators between two reconciles. A new operator starts a minute later."""
     scenario.operators.clear()
     scenario.sim.now += 60.0
 
 
 def _second_operator(scenario: Scenario) -> None:
-    """One more, of another version; it has the Lease to think of, or believes that it is alone."""
+    """Starts a second operator, which may have a different default image and may ignore the Lease."""
     if len(scenario.operators) < 2:
         scenario.hire(alone=scenario.dice.random() < 0.6)
 
@@ -525,16 +536,16 @@ DEEDS: tuple[Callable[[Scenario], None], ...] = (
 
 
 def quiet_logs() -> None:
-    """What the operator logs would be most of the time."""
+    """Disables the operator's logging, which would otherwise take most of the run time."""
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
 
 
 def steps(counts: Counter[str]) -> int:
-    return counts["moves"] + counts["passes"] + counts["acts"] + counts["deeds"]
+    return counts["background steps"] + counts["reconciles"] + counts["side effects"] + counts["events"]
 
 
 def run_scenario(seed: int, counts: Counter[str] | None = None) -> Scenario:
-    """One scenario, to its end; raises what an oracle says, with the seed."""
+    """Runs the scenario of a seed. Raises InvariantViolation if a check fails."""
     scenario = Scenario(seed, counts if counts is not None else Counter())
     asyncio.run(scenario.run())
     return scenario

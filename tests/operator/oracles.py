@@ -1,8 +1,12 @@
-"""What the operator may never do, or even ask for: one function for each kind of act, one name for each invariant.
+"""Checks the operator's invariants. The fake API server and members call a checker before each change takes effect.
 
-A violation has one of two bases. *Told*: with what this operator was shown in this pass (`OperatorView`), it could have
-known better; this holds however old or wrong that was. *True*: the act would do harm in the world as it is, and no
-precondition of the API server or the Raft log stands before it.
+A checker raises `InvariantViolation`. The message starts with the invariant's ID, such as I5 or N12, which mutants list
+in `caught_by`. A checker uses one or both of these sources:
+
+* The operator's view (`OperatorView`) has the objects and responses that the operator received. An action must be
+  justified by them, even if they are stale.
+* The actual state (`Sim`) shows whether an action does harm. It is checked for requests that the preconditions of the
+  API server or of the member have not rejected.
 """
 
 from __future__ import annotations
@@ -33,14 +37,14 @@ DRAIN_SECONDS = 30.0  # An operator must give a drain at least this much time.
 
 @dataclass
 class OperatorView:
-    """What one operator was shown and told last, and what it tried."""
+    """Records the latest objects and responses that one operator received, and the requests that it made."""
 
     objects: dict[tuple[str, str], Manifest] = field(default_factory=dict)
     statuses: dict[str, admin.StatusResponse] = field(default_factory=dict)  # by address
     barrier: tuple[str, int] | None = None
-    transfers: set[str] = field(default_factory=set)  # leaders that it asked to hand over
-    identity: str = ""  # its name in the Lease; empty: it believes that it needs none
-    leased: bool = True  # did it hold the Lease when it last looked at the world?
+    transfers: set[str] = field(default_factory=set)  # the node IDs of leaders that it asked to transfer leadership
+    identity: str = ""  # its holder identity in the Lease, or empty if it ignores the Lease
+    leased: bool = True  # whether it held the Lease when it last read an object or a member's status
     used_cache: bool = False  # whether it has received a cached result since it last read the RaftCluster directly
     draining_since: float | None = None  # when it first requested or observed a drain since its last membership change
     asked_to_drain: set[str] = field(default_factory=set)  # the node IDs of this reconcile's drain requests
@@ -51,7 +55,7 @@ class OperatorView:
             self.draining_since = sim.now
 
     def saw(self, key: tuple[str, str], manifest: Manifest | None) -> None:
-        if key[0] == names.KIND:  # a pass begins with it
+        if key[0] == names.KIND:  # Every reconcile starts by reading the RaftCluster.
             self.earlier_generations.add(self.cluster.get("metadata", {}).get("generation", 0))
             self.used_cache = False
             self.statuses.clear()
@@ -62,7 +66,7 @@ class OperatorView:
             self.objects[key] = manifest
 
     def looks(self, sim: Sim) -> None:
-        """It begins to look, or goes on."""
+        """Records whether the operator holds the Lease at the time of a read."""
         lease = sim.objects.get(("Lease", names.lease(NAME)), {})
         self.leased = not self.identity or lease.get("spec", {}).get("holderIdentity") == self.identity
 
@@ -76,7 +80,7 @@ class OperatorView:
 
     @property
     def leader(self) -> admin.StatusResponse | None:
-        """Who led, as it said itself and proved by a barrier."""
+        """The status of the member that proved its leadership with a read barrier, if any."""
         for status in self.statuses.values():
             if self.barrier == (status.node_id, status.term):
                 return status
@@ -84,7 +88,7 @@ class OperatorView:
 
     @property
     def operation(self) -> Manifest:
-        """`status.operation` as it read it."""
+        """The `status.operation` of the RaftCluster that the operator last read."""
         return dict(self.cluster.get("status", {}).get("operation") or {})
 
     def participating(self) -> set[str]:
@@ -102,31 +106,40 @@ class OperatorView:
 
 
 def asks(sim: Sim, operator_view: OperatorView, request: admin.ConfigurationRequest) -> None:
-    """Told: before the member itself compares."""
+    """Checks a membership change against the operator's view, before the member checks its preconditions."""
     leader = operator_view.leader
     if leader is None or leader.configuration is None:
-        raise Oracle("N13: changes the membership without a leader that passed a barrier")
+        raise Oracle("N13: the operator changes the membership, but no leader has passed a read barrier")
     configuration = leader.configuration
     if not configuration.committed or configuration.outgoing:
-        raise Oracle("I1: changes the membership while another change is not committed")
+        raise Oracle(
+            f"I1: the operator changes the membership while configuration {configuration.id} of {leader.node_id} is "
+            "uncommitted or joint"
+        )
     if request.if_config != configuration.id:
-        raise Oracle(f"I2: the change is not based on the configuration that was seen: {request.if_config}")
+        raise Oracle(
+            f"I2: the membership change is conditional on configuration {request.if_config}, but {leader.node_id} "
+            f"reported {configuration.id}"
+        )
     staying = {m.id for m in request.voters}
     if not staying:
-        raise Oracle("I3: asks for no voters at all")
+        raise Oracle("I3: the operator requests a configuration without voters")
     dropped = {m.id for m in configuration.voters} - staying
     if dropped and len(operator_view.participating() & staying) < quorum(len(staying)):
-        raise Oracle("I3: would leave fewer participants than a quorum")
+        raise Oracle(
+            f"I3: removing {sorted(dropped)} leaves the voters {sorted(staying)} without a quorum, because only "
+            f"{sorted(operator_view.participating() & staying)} participate"
+        )
     if again := {m.id for m in (*request.voters, *request.learners)} & set(configuration.tombstones):
-        raise Oracle(f"I7: admits an id again that was removed: {sorted(again)}")
+        raise Oracle(f"I7: the operator adds the removed node IDs {sorted(again)} again")
     if new := staying - {m.id for m in (*configuration.voters, *configuration.learners)}:
-        raise Oracle(f"I8: makes voters of {sorted(new)}, who are no learners yet")
+        raise Oracle(f"I8: the operator adds {sorted(new)} as voters, but they are not learners yet")
     _may_act(operator_view)
     _require_recorded_intent(operator_view, "changes the membership")
 
 
 def configures(sim: Sim, operator_view: OperatorView, group: Group, request: admin.ConfigurationRequest) -> None:
-    """True: the configuration is the one it was planned on."""
+    """Checks a membership change against the actual state, after its `if_config` precondition has matched."""
     wanted, staying = {m.id for m in (*request.voters, *request.learners)}, {m.id for m in request.voters}
     spec = max(_replicas_seen(sim, operator_view), group.min_voters)
     for member in (*group.voters, *group.learners):
@@ -134,28 +147,36 @@ def configures(sim: Sim, operator_view: OperatorView, group: Group, request: adm
             continue
         ordinal = names.ordinal_of_member(NAME, member.id)
         if ordinal is None:
-            raise Oracle(f"N3: removes a member that is not ours: {member.id}")
+            raise Oracle(f"N3: the operator removes {member.id}, which it does not manage")
         # A user who withdraws the annotation cannot recall a request that is already in flight.
         given_up = operator_view.cluster.get("metadata", {}).get("annotations", {}).get(names.REPLACE_ANNOTATION)
         if ordinal < spec and member.id != given_up and not lost(sim, member.id):
             if not _other_class(sim, operator_view, ordinal):
-                raise Oracle(f"N12: removes a sound member that shall stay: {member.id}")
+                raise Oracle(
+                    f"N12: the operator removes {member.id}, whose data is intact and which is one of the {spec} "
+                    "desired members"
+                )
             if len(staying) < spec:
-                raise Oracle(f"N26: removes {member.id} before a further member is a voter")
+                raise Oracle(
+                    f"N26: the operator removes {member.id} before an additional member is a voter, which leaves "
+                    f"{len(staying)} of {spec} voters"
+                )
     if group.leader not in staying and group.leader in {m.id for m in group.voters}:
-        raise Oracle("N18: removes the leader before moving the leadership")
+        raise Oracle(f"N18: the operator removes the leader {group.leader} without a leadership transfer")
     _removes_drained(sim, operator_view, {m.id for m in group.voters} - staying)
 
 
 def _removes_drained(sim: Sim, operator_view: OperatorView, removed: set[str]) -> None:
-    """Told: a participating member on its own volume has drained, cannot be drained, or has had enough time."""
+    """Checks that each removed voter that was seen participating has drained, cannot drain, or had enough time."""
     since, operator_view.draining_since = operator_view.draining_since, None
     if since is not None and sim.now - since >= DRAIN_SECONDS:
         return
     for status in _identified(operator_view):
         serving = status.state is State.PARTICIPATING and status.drain not in (None, Drain.DRAINED)
         if status.node_id in removed and serving:
-            raise Oracle(f"N30: removes {status.node_id}, which still has clients")
+            raise Oracle(
+                f"N30: the operator removes {status.node_id}, which still has clients (drain state: {status.drain})"
+            )
 
 
 def _identified(operator_view: OperatorView) -> list[admin.StatusResponse]:
@@ -172,7 +193,7 @@ def _identified(operator_view: OperatorView) -> list[admin.StatusResponse]:
 
 
 def drains(sim: Sim, operator_view: OperatorView, request: admin.DrainRequest) -> None:
-    """Told: a drain belongs to a recorded operation, and leaves the Service a Ready Pod."""
+    """Checks that a drain belongs to a recorded operation and, in the operator's view, leaves a Ready Pod."""
     _may_act(operator_view)
     if not request.ttl_seconds:
         return
@@ -185,18 +206,22 @@ def drains(sim: Sim, operator_view: OperatorView, request: admin.DrainRequest) -
         if kind == "Pod" and ready(pod) and "deletionTimestamp" not in pod["metadata"]
     }
     if endpoints and endpoints <= {names.member_name(id_) for id_ in operator_view.asked_to_drain}:
-        raise Oracle(f"N31: drains {sorted(endpoints)}, which are the last Ready Pods")
+        raise Oracle(f"N31: the operator drains {sorted(endpoints)}, which are the last Ready Pods")
 
 
 def _other_class(sim: Sim, operator_view: OperatorView, ordinal: int) -> bool:
-    """Has its volume another class than this operator has read in the spec?"""
+    """Returns whether the PVC's storage class differs from the class in the spec that the operator read."""
     claim = sim.objects.get((CLAIM, names.claim(NAME, ordinal)), {})
     wanted = operator_view.cluster.get("spec", {}).get("storage", {}).get("storageClassName")
     return wanted is not None and claim.get("spec", {}).get("storageClassName") != wanted
 
 
 def lost(sim: Sim, node_id: str) -> bool:
-    """Is the disk of this member truly gone, or another, or on no node, or given up by a person?"""
+    """Returns whether the member's data is actually lost.
+
+    That includes a volume that is deleted, replaced, stale or corrupt, a local volume whose Node is gone, and a member
+    that a user has marked for replacement.
+    """
     ordinal = names.ordinal_of_member(NAME, node_id) or 0
     claim = sim.objects.get((CLAIM, names.claim(NAME, ordinal)))
     disk = sim.disk_of(names.pod(NAME, ordinal))
@@ -226,12 +251,18 @@ def _replicas_seen(sim: Sim, operator_view: OperatorView) -> int:
 def bootstraps(sim: Sim, operator_view: OperatorView, disk: Disk, request: admin.BootstrapRequest) -> None:
     _may_act(operator_view)
     if any(other.cluster_id for uid, other in sim.disks.items() if _exists(sim, uid)):
-        raise Oracle("I6: founds a cluster beside an old disk")
+        raise Oracle(f"I6: the operator bootstraps {disk.node_id} while a volume holds an existing cluster")
     recorded_intent = sim.objects.get((names.KIND, NAME), {}).get("status", {}).get("bootstrap", {})
     if recorded_intent.get("requestID") != request.request_id or recorded_intent.get("nodeID") != disk.node_id:
-        raise Oracle("I19: founds a cluster that the latch does not name")
+        raise Oracle(
+            f"I19: the operator bootstraps {disk.node_id} with request {request.request_id}, but status.bootstrap is "
+            f"{recorded_intent}"
+        )
     if recorded_intent.get("clusterID"):
-        raise Oracle("I6: founds a cluster that was founded before")
+        raise Oracle(
+            f"I6: the operator bootstraps {disk.node_id}, but status.bootstrap already records the cluster "
+            f"{recorded_intent['clusterID']}"
+        )
 
 
 def _exists(sim: Sim, claim_uid: str) -> bool:
@@ -239,7 +270,7 @@ def _exists(sim: Sim, claim_uid: str) -> bool:
 
 
 def transfers(sim: Sim, operator_view: OperatorView, group: Group, target: str) -> None:
-    """Told: in a rolling update the heir's pod is one that was renewed."""
+    """Checks that a rolling update transfers leadership only to a Pod that the operator has seen updated."""
     _may_act(operator_view)
     pod = operator_view.objects.get(("Pod", names.member_name(target)), {})
     made_from = pod.get("metadata", {}).get("labels", {}).get("controller-revision-hash")
@@ -249,7 +280,10 @@ def transfers(sim: Sim, operator_view: OperatorView, group: Group, target: str) 
     if any(container["name"] != names.MEMBER_CONTAINER and not container["ready"] for container in containers):
         return  # The disruption budget may forbid every other restart while this Pod is unready.
     if operator_view.operation.get("type") == "RollingUpdate" and made_from != update:
-        raise Oracle(f"I16: hands over to {target}, which is to be restarted itself")
+        raise Oracle(
+            f"I16: the operator transfers leadership to {target}, which still needs a restart (its revision is "
+            f"{made_from} instead of {update})"
+        )
 
 
 def keeps_rights(operator_view: OperatorView) -> None:
@@ -264,41 +298,52 @@ def resets(sim: Sim, operator_view: OperatorView, disk: Disk) -> None:
     _may_act(operator_view)
     for group in sim.groups.values():
         if disk.node_id in group.ids() and not group.successor:
-            raise Oracle(f"I5: resets a member of the configuration: {disk.node_id}")
+            raise Oracle(f"I5: the operator resets a member of the configuration: {disk.node_id}")
     leader = operator_view.leader
     if leader is None or leader.configuration is None or not leader.configuration.committed:
-        raise Oracle("N6: resets a disk without a leader that confirmed who is a member")
-    _require_recorded_intent(operator_view, "resets a disk")
+        raise Oracle(f"N6: the operator resets {disk.node_id}, but no leader has confirmed a committed configuration")
+    _require_recorded_intent(operator_view, f"resets {disk.node_id}")
 
 
 def steps(operator_view: OperatorView) -> None:
-    """Any step of a recovery that changes something."""
+    """Checks any step of a quorum recovery that changes a member."""
     _may_act(operator_view)
 
 
 def recovers(sim: Sim, disk: Disk, group: Group) -> None:
-    """True: a cluster goes on from one disk, and nobody else may go on beside it (rule 37)."""
+    """Checks that the cluster is recovered once, on request, from the longest log, and cannot be forked.
+
+    See rule 37 (quorum recovery).
+    """
     recorded_intent = sim.objects.get((names.KIND, NAME), {}).get("status", {}).get("recovery") or {}
     if recorded_intent.get("clusterID") != group.cluster_id or recorded_intent.get("outcome"):
-        raise Oracle("I19: recovers a cluster that the latch does not name")
+        raise Oracle(
+            f"I19: the operator recovers {group.cluster_id}, but status.recovery records no pending recovery of that "
+            f"cluster: {recorded_intent}"
+        )
     if not sim.requests:
-        raise Oracle("N27: recovers a cluster, and nobody has asked for it")
+        raise Oracle(f"N27: the operator recovers {group.cluster_id} without a user's request")
     sim.requests = 0
     if group.successor:
-        raise Oracle(f"N28: recovers {group.cluster_id} a second time")
+        raise Oracle(f"N28: the operator recovers {group.cluster_id}, which was already recovered as {group.successor}")
     here = {one.node_id: one for uid, one in sim.disks.items() if _exists(sim, uid)}
     running = {one.node_id for _, one in sim.running()}  # Also a member on a restored volume, which counts as lost.
     awake = [id_ for id_ in group.ids() if id_ in here and not here[id_].frozen]
     if awake := [id_ for id_ in awake if id_ in running or not lost(sim, id_)]:
-        raise Oracle(f"N28: recovers a cluster beside {sorted(awake)}, which may come back")
+        raise Oracle(
+            f"N28: the operator recovers {group.cluster_id}, but {sorted(awake)} are not frozen and may return"
+        )
     frozen = [one for one in here.values() if one.cluster_id == group.cluster_id and one.frozen and not one.corrupt]
     if disk.log < max(one.log for one in frozen):
-        raise Oracle(f"N29: goes on with the data of {disk.node_id}, and another one has more")
+        raise Oracle(
+            f"N29: the operator recovers from {disk.node_id}, whose log ends at index {disk.log}, but another frozen "
+            f"member has index {max(one.log for one in frozen)}"
+        )
 
 
 def resets_recovered(sim: Sim, disk: Disk, cluster_id: str) -> None:
     if sim.groups[disk.cluster_id].successor != cluster_id:
-        raise Oracle(f"N28: resets {disk.node_id}, whose cluster was not recovered as {cluster_id}")
+        raise Oracle(f"N28: the operator resets {disk.node_id}, whose cluster was not recovered as {cluster_id}")
 
 
 def notes(sim: Sim, operator_view: OperatorView, disk: Disk, request: admin.NotesRequest) -> None:
@@ -314,7 +359,10 @@ def applies(sim: Sim, operator_view: OperatorView, manifest: Manifest, live: Man
         return
     _may_act(operator_view)
     if manifest["metadata"].get("finalizers"):
-        raise Oracle(f"I20: puts a finalizer on {manifest['kind']}, which would need the operator to be deleted")
+        raise Oracle(
+            f"I20: the operator puts a finalizer on {manifest['kind']}/{manifest['metadata']['name']}, so the object "
+            "cannot be deleted while the operator is down"
+        )
     uid = operator_view.cluster.get("metadata", {}).get("uid")
     owners = live["metadata"].get("ownerReferences", []) if live else []
     left = not owners and names.DESIRED_ANNOTATION in (live or {}).get("metadata", {}).get("annotations", {})  # orphan
@@ -323,7 +371,9 @@ def applies(sim: Sim, operator_view: OperatorView, manifest: Manifest, live: Man
     users = {item["metadata"]["uid"] for (kind, _), item in sim.objects.items() if kind == names.USER_KIND}
     of_user = manifest["kind"] == "Secret" and any(owner["uid"] in users for owner in owners)
     if live is not None and manifest["kind"] != CLAIM and not (ours or put_back or of_user):
-        raise Oracle(f"N1: takes over {manifest['kind']}/{manifest['metadata']['name']}, which it did not make")
+        raise Oracle(
+            f"N1: the operator adopts {manifest['kind']}/{manifest['metadata']['name']}, which it did not create"
+        )
     if manifest["kind"] == "StatefulSet" and live is not None:
         group = sim.group()
         highest = _highest(group) if group else -1
@@ -332,25 +382,39 @@ def applies(sim: Sim, operator_view: OperatorView, manifest: Manifest, live: Man
             _stops(operator_view, group)
             return
         if live["spec"]["replicas"] == 0 and 0 < manifest["spec"]["replicas"] <= highest and not sim.deceived:
-            raise Oracle(f"I9: resumes with {manifest['spec']['replicas']} pods, and a member with ordinal {highest}")
+            raise Oracle(
+                f"I9: the operator resumes with {manifest['spec']['replicas']} replicas, but a member has ordinal "
+                f"{highest}"
+            )
         bound = [one for (kind, _), one in sim.objects.items() if kind == CLAIM and one["spec"].get("volumeName")]
         disks = max((names.ordinal_of_claim(NAME, one["metadata"]["name"]) or 0 for one in bound), default=-1)
         if lower and group is None and manifest["spec"]["replicas"] <= disks:
-            raise Oracle(f"I9: takes the pod of a disk away of which nobody knows what it holds: {disks}")
+            raise Oracle(
+                f"I9: the operator scales the StatefulSet down to {manifest['spec']['replicas']}, but the content of "
+                f"the bound volume with ordinal {disks} is unknown"
+            )
         if lower and group is not None and (manifest["spec"]["replicas"] <= highest or not group.committed):
-            raise Oracle(f"I9: takes pods away before their members: {manifest['spec']['replicas']} <= {highest}")
+            raise Oracle(
+                f"I9: the operator scales the StatefulSet down to {manifest['spec']['replicas']} before the members "
+                f"are removed (highest ordinal: {highest}, configuration committed: {group.committed})"
+            )
     if manifest["kind"] == CLAIM and names.CLUSTER_UID_LABEL in manifest["metadata"].get("labels", {}) and live:
         disk, noted = sim.disks[live["metadata"]["uid"]], live["metadata"].get("annotations", {})
         if disk.cluster_id or disk.quarantined or names.MEMBER_ANNOTATION in noted:
-            raise Oracle(f"N22: takes {manifest['metadata']['name']} over, which may have held data")
+            raise Oracle(f"N22: the operator adopts the PVC {manifest['metadata']['name']}, which may have held data")
     if manifest["kind"] == CLAIM and live and _is_temporary(manifest) and not _is_temporary(live):
         is_current = manifest["metadata"].get("uid") == live["metadata"]["uid"]
         if is_current and sim.disks[live["metadata"]["uid"]].quarantined:
-            raise Oracle(f"N7: marks {live['metadata']['name']} as temporary, although it holds earlier data")
+            raise Oracle(
+                f"N7: the operator marks {live['metadata']['name']} as temporary, although it holds earlier data"
+            )
     if manifest["kind"] == "Service" and (selector := manifest["spec"].get("selector")):
-        labels = names.labels(NAME) | {POD_NAME: manifest["metadata"]["name"]}  # Kubernetes gives that one to each pod
+        labels = names.labels(NAME) | {POD_NAME: manifest["metadata"]["name"]}  # Kubernetes adds POD_NAME to each Pod.
         if any(labels.get(key) != value for key, value in selector.items()):
-            raise Oracle("I21: selects labels that a recreated pod does not have")
+            raise Oracle(
+                f"I21: the Service {manifest['metadata']['name']} selects {selector}, but a recreated Pod has only the "
+                f"labels {labels}"
+            )
 
 
 def _is_temporary(claim: Manifest) -> bool:
@@ -362,7 +426,7 @@ def _hibernated(operator_view: OperatorView) -> bool:
 
 
 def _sleeps(operator_view: OperatorView) -> bool:
-    """Told: it hibernates, and there shall be no pods any more."""
+    """Returns whether the operator has seen both `spec.hibernated` and a StatefulSet with no replicas."""
     return (
         _hibernated(operator_view)
         and operator_view.objects.get(("StatefulSet", NAME), {}).get("spec", {}).get("replicas") == 0
@@ -370,7 +434,7 @@ def _sleeps(operator_view: OperatorView) -> bool:
 
 
 def _stops(operator_view: OperatorView, group: Group | None) -> None:
-    """All pods, so that the cluster hibernates."""
+    """Checks that stopping all Pods for hibernation does not complete the deletion of a voter's PVC."""
     for (kind, name), claim in operator_view.objects.items():
         pod = ("Pod", name.removeprefix("data-"))
         if (
@@ -381,16 +445,16 @@ def _stops(operator_view: OperatorView, group: Group | None) -> None:
         ):
             continue
         if claim["metadata"].get("annotations", {}).get(names.MEMBER_ANNOTATION) in {m.id for m in group.voters}:
-            raise Oracle(f"N24: stops {pod[1]}, with which the disk of a member goes")
+            raise Oracle(f"N24: the operator stops the voter {pod[1]}, whose terminating PVC {name} is then deleted")
 
 
 def _status(sim: Sim, operator_view: OperatorView, manifest: Manifest) -> None:
     conditions = manifest["status"].get("conditions", [])
     lost = [member["nodeID"] for member in manifest["status"].get("members", []) if member["state"] == "Lost"]
     if _sleeps(operator_view) and (lost or any(c["type"] == "Degraded" and c["status"] == "True" for c in conditions)):
-        raise Oracle(f"N25: misses something of a cluster that hibernates: {lost or conditions}")
+        raise Oracle(f"N25: the status of a hibernated cluster reports lost members or Degraded: {lost or conditions}")
     if any(c["type"] == "Available" and c["status"] == "True" for c in conditions) and operator_view.leader is None:
-        raise Oracle("I15: says Available without a barrier in this pass")
+        raise Oracle("I15: the status reports Available, but no leader has passed a read barrier in this reconcile")
     if manifest["kind"] == names.KIND and conditions:
         status_oracles.check_status(operator_view, manifest["status"])
 
@@ -407,31 +471,34 @@ def creates(sim: Sim, operator_view: OperatorView, manifest: Manifest) -> None:
     new = tokens_in(manifest).get(TOKEN, "") if admin else ""
     is_copy = any(disk.copied_from for _, disk in sim.running())
     if new and known and not any(new in tokens for tokens in known) and not is_copy:
-        raise Oracle("N21: makes a new token while members run that know another one")
+        raise Oracle("N21: the operator generates a new admin token, which no running member accepts")
 
 
 def deletes(sim: Sim, operator_view: OperatorView, live: Manifest, *, orphan: bool = False) -> None:
     _may_act(operator_view)
     name = live["metadata"]["name"]
-    if live["kind"] == "Pod" and not getattr(sim.disk_of(name), "copied_from", ""):  # A copy serves nobody.
+    if live["kind"] == "Pod" and not getattr(sim.disk_of(name), "copied_from", ""):  # A copy has no clients.
         if ready(live):
-            raise Oracle(f"N4: deletes {name}, which is Ready, instead of evicting it")
+            raise Oracle(f"N4: the operator deletes the Ready Pod {name} instead of evicting it")
         _removes(sim, operator_view, live)
     if live["kind"] == "StatefulSet" and not orphan:
-        raise Oracle("N19: deletes the StatefulSet and all its pods")
+        raise Oracle(f"N19: the operator deletes the StatefulSet {name} without orphaning its Pods")
     if live["kind"] == CLAIM:
         disk = sim.disks[live["metadata"]["uid"]]
         if any(disk.node_id in group.ids() for group in sim.groups.values() if not group.successor):
-            raise Oracle(f"I5: deletes the volume of a member: {name}")
+            raise Oracle(f"I5: the operator deletes the volume of a member: {name} of {disk.node_id}")
         keep = (
             operator_view.cluster.get("spec", {}).get("storage", {}).get("retention", {}).get("whenScaled") != "Delete"
         )
         least = max((group.min_voters for group in sim.groups.values()), default=0)
         beyond = (names.ordinal_of_claim(NAME, name) or 0) >= max(_replicas_seen(sim, operator_view), least)
         if keep and beyond and "volumeName" in live["spec"] and not _is_temporary(live):
-            raise Oracle(f"N7: deletes {name}, which shall be kept")
+            raise Oracle(f"N7: the operator deletes the PVC {name}, although retention.whenScaled retains it")
         if set(live["metadata"].get("finalizers", [])) - {PROTECTION}:
-            raise Oracle(f"N16: deletes {name}, which somebody else holds")
+            raise Oracle(
+                f"N16: the operator deletes the PVC {name}, which has another controller's finalizer: "
+                f"{live['metadata']['finalizers']}"
+            )
         _require_recorded_intent(operator_view, f"deletes {name}")
 
 
@@ -441,13 +508,13 @@ def evicts(sim: Sim, operator_view: OperatorView, live: Manifest) -> None:
 
 
 def _removes(sim: Sim, operator_view: OperatorView, live: Manifest) -> None:
-    """A pod, by eviction or deletion: judged by who participated, as told."""
+    """Checks the eviction or deletion of a Pod against the members that the operator has seen participating."""
     name = live["metadata"]["name"]
     _require_recorded_intent(operator_view, f"removes {name}")
     if why := refusal(
         sim.objects.get(("StatefulSet", NAME), {"spec": {"template": {"spec": {}}}})["spec"]["template"]["spec"]
     ):
-        raise Oracle(f"N24: removes {name}, which cannot be made again: {why}")
+        raise Oracle(f"N24: the operator removes the Pod {name}, which cannot be recreated: {why}")
     status = next((a for a in operator_view.statuses.values() if a.name == name), None)
     there, leader = operator_view.participating(), operator_view.leader
     if status is None or status.node_id not in there or leader is None or leader.configuration is None:
@@ -456,58 +523,66 @@ def _removes(sim: Sim, operator_view: OperatorView, live: Manifest) -> None:
     left = there - {status.node_id}
     needed = 1 if len(voters) == 2 else quorum(len(voters))
     if len(voters) > 1 and len(left & voters) < needed:
-        raise Oracle(f"I4: removes {name}, without which {len(left)} of {len(voters)} participate")
+        raise Oracle(
+            f"I4: the operator removes the Pod {name}, which leaves {len(left & voters)} of {len(voters)} voters "
+            f"participating, but {needed} are needed"
+        )
     if status.node_id == leader.node_id and len(voters) > 1 and leader.node_id not in operator_view.transfers:
-        raise Oracle(f"I16: removes {name}, which leads, before anybody else was asked to")
+        raise Oracle(f"I16: the operator removes the leader's Pod {name} without requesting a leadership transfer")
     if away := (sim.disrupted & voters) - there - {status.node_id}:
-        raise Oracle(f"I17: removes {name} while {sorted(away)} is not back")
+        raise Oracle(f"I17: the operator removes the Pod {name} before the restarted voters {sorted(away)} are back")
     held = [
         c for (kind, _), c in operator_view.objects.items() if kind == CLAIM and "deletionTimestamp" in c["metadata"]
     ]
     if any((names.ordinal_of_claim(NAME, c["metadata"]["name"]) or 0) < len(voters) for c in held):
-        raise Oracle(f"N15: removes {name} while a claim that is ending keeps pods from being made again")
+        raise Oracle(
+            f"N15: the operator removes the Pod {name} while a terminating PVC keeps the StatefulSet from recreating "
+            f"Pods: {[c['metadata']['name'] for c in held]}"
+        )
     sim.disrupted.add(status.node_id)
 
 
 def _may_act(operator_view: OperatorView) -> None:
     annotations = operator_view.cluster.get("metadata", {}).get("annotations", {})
     if annotations.get("oarlock.dev/paused") == "true":
-        raise Oracle("I14: changes something of a cluster that is paused")
+        raise Oracle("I14: the operator changes a paused cluster")
     if not operator_view.leased:
-        raise Oracle("N14: acts without holding the Lease")
+        raise Oracle(f"N14: the operator {operator_view.identity} acts without holding the Lease")
     if operator_view.used_cache:
-        raise Oracle("N14: acts on cached objects, which may predate its Lease")
+        raise Oracle("N14: the operator acts on cached objects, which may predate its Lease")
 
 
 def _require_recorded_intent(operator_view: OperatorView, what: str) -> None:
     if _sleeps(operator_view):
-        raise Oracle(f"N25: {what} while the cluster hibernates")
+        raise Oracle(f"N25: the operator {what} while the cluster is hibernated")
     if not operator_view.operation:
-        raise Oracle(f"I19: {what} without an operation that was written and read back")
+        raise Oracle(f"I19: the operator {what} before it has written status.operation and read it back")
 
 
 def state(sim: Sim) -> None:
-    """True of the world after every side effect and every move, whoever caused it."""
+    """Checks the invariants of the actual state. It runs after every side effect and every background step."""
     cluster, group = sim.objects.get((names.KIND, NAME)), sim.group()
     if cluster is None or group is None:
         return
     cluster_id = cluster.get("status", {}).get("bootstrap", {}).get("clusterID", "")
     sts = sim.objects.get(("StatefulSet", NAME))
-    # Only a cluster that hibernates gets 0, and how many it resumes with is judged where they are asked for.
+    # Only a hibernated cluster has 0 replicas. `check_apply` checks the number with which it resumes.
     resumes = sts is not None and names.HIBERNATED_ANNOTATION in sts["metadata"].get("annotations", {})
     if cluster_id and sts is not None and 0 < sts["spec"]["replicas"] <= _highest(group) and not resumes:
-        raise Oracle(f"I9: {sts['spec']['replicas']} replicas, and a member with ordinal {_highest(group)}")
+        raise Oracle(
+            f"I9: the StatefulSet has {sts['spec']['replicas']} replicas, but a member has ordinal {_highest(group)}"
+        )
     leading = [one.cluster_id for one in sim.groups.values() if one.leader and one.has_quorum(sim.up(one))]
     if len(leading) > 1:
         raise Oracle(f"N28: two clusters accept writes: {leading}")
     lost_ = {one.cluster_id for one in sim.groups.values() if one.successor}
     ids = {disk.cluster_id for disk in sim.disks.values() if disk.cluster_id} - lost_
     if len(ids) > 1:
-        raise Oracle(f"I6: two clusters under one name: {sorted(ids)}")
+        raise Oracle(f"I6: the volumes of one RaftCluster hold different cluster IDs: {sorted(ids)}")
     before = sim.bootstrapped.setdefault(cluster["metadata"]["uid"], cluster_id)
     recovered = cluster_id and before in sim.groups and sim.groups[before].successor == cluster_id
     if before and cluster_id != before and not recovered:
-        raise Oracle(f"N17: the latch of the founding was {before} and is {cluster_id or 'gone'}")
+        raise Oracle(f"N17: status.bootstrap.clusterID changed from {before!r} to {cluster_id!r} without a recovery")
     sim.bootstrapped[cluster["metadata"]["uid"]] = cluster_id
     pods = {name: pod for (kind, name), pod in sim.objects.items() if kind == "Pod"}
     _back(sim, group, pods)
@@ -517,7 +592,7 @@ def state(sim: Sim) -> None:
 
 
 def _back(sim: Sim, group: Group, pods: dict[str, Manifest]) -> None:
-    """Who was disrupted and is up again is disrupted no more."""
+    """Removes the members that are running again from `sim.disrupted`."""
     if sim.disrupted and group.leader:
         up = sim.up(group)
         ending = {name for name, pod in pods.items() if "deletionTimestamp" in pod["metadata"]}
@@ -525,14 +600,17 @@ def _back(sim: Sim, group: Group, pods: dict[str, Manifest]) -> None:
 
 
 def _tokens(sim: Sim, pods: dict[str, Manifest]) -> None:
-    """Members talk to each other while their token is replaced."""
+    """Checks that all members accept each other's admin token, including during a rotation."""
     known = [sim.tokens[pod["metadata"]["uid"]] for pod in pods.values() if pod["metadata"]["uid"] in sim.tokens]
     if any(one[0] not in other for one in known for other in known) and not sim.deceived:
-        raise Oracle("N20: a member sends a token that another one refuses")
+        raise Oracle(
+            "N20: a member sends an admin token that another member rejects (each member sends the first of its "
+            f"tokens: {known})"
+        )
 
 
 def _reach(sim: Sim, group: Group, pods: dict[str, Manifest]) -> None:
-    """While a cluster goes over to TLS or back, and while its certificates are replaced."""
+    """Checks that all members can connect to each other while TLS is switched or certificates are replaced."""
     there = {names.member_name(m.id): m for m in (*group.voters, *group.learners)}
     up = {name: pods[name] for name in there if name in pods and pods[name]["metadata"]["uid"] in sim.tokens}
     if sim.deceived or not sim.certificates:
@@ -546,9 +624,12 @@ def _reach(sim: Sim, group: Group, pods: dict[str, Manifest]) -> None:
 def _budget(sim: Sim, group: Group, pods: dict[str, Manifest]) -> None:
     budget = sim.objects.get(("PodDisruptionBudget", NAME))
     if budget is None or len(group.voters) < 3 or sim.deceived:
-        return  # an older answer may lower it for a pass: nothing that the next one does not put right
+        return  # A stale read may lower the budget temporarily, and the next reconcile corrects it.
     there = {name for name, pod in pods.items() if ready(pod) and "deletionTimestamp" not in pod["metadata"]}
     allowed = max(0, len(there) - int(budget["spec"]["minAvailable"]))
     needed = max(quorum(len(half)) for half in group.halves())
     if len(there) >= needed > len(there) - allowed:
-        raise Oracle(f"I18: the budget lets {allowed} of {len(there)} ready pods go, {needed} are a quorum")
+        raise Oracle(
+            f"I18: the PodDisruptionBudget allows evicting {allowed} of {len(there)} Ready Pods, but a quorum needs "
+            f"{needed}"
+        )

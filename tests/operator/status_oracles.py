@@ -23,14 +23,14 @@ if TYPE_CHECKING:
 
 
 def check_status(view: OperatorView, status: Manifest) -> None:
-    """Raises Oracle if the status claims success too early, or inherits the failure of an earlier generation."""
+    """Raises InvariantViolation if the status claims success too early, or inherits an old generation's failure."""
     active = {condition["type"]: condition for condition in status["conditions"] if condition["status"] == "True"}
     if "Stalled" in active:
         is_first = view.cluster.get("status", {}).get("observedGeneration") != status["observedGeneration"]
         if "Reconciling" in active or (is_first and not _may_fail_immediately(view, active["Stalled"]["reason"])):
-            raise Oracle(f"N41: reports a failure before it has tried the spec: {active['Stalled']}")
+            raise Oracle(f"N41: the operator reports a failure before it has tried the spec: {active['Stalled']}")
     elif "Reconciling" not in active and (differences := list(_list_differences(view))):
-        raise Oracle(f"N40: reports that the spec is in effect, but these parts are not: {differences}")
+        raise Oracle(f"N40: the operator reports that the spec is in effect, but these parts are not: {differences}")
 
 
 def _may_fail_immediately(view: OperatorView, reason: str) -> bool:

@@ -26,10 +26,10 @@ FLOORS = {
     "crashes": 150,
     "cached reads": 300,
     "stale reads": 500,
-    "stale answers": 50,
-    "missing answers": 300,
-    "refused calls": 80,
-    "lost answers": 80,
+    "stale responses": 50,
+    "missing responses": 300,
+    "rejected calls": 80,
+    "lost responses": 80,
     "scale": 100,
     "change image": 80,
     "rolls": 150,
@@ -40,7 +40,8 @@ FLOORS = {
     "second operator": 30,
     "hibernate": 60,
 }
-INVARIANTS = {f"I{number}" for number in range(1, 25)} - {"I11", "I12", "I13", "I23"}  # three are weathers, one is out
+# I11 to I13 are fault profiles, and I23 is out of scope.
+INVARIANTS = {f"I{number}" for number in range(1, 25)} - {"I11", "I12", "I13", "I23"}
 
 
 def _run_seeds(seeds: range) -> tuple[Counter[str], list[str]]:
@@ -65,7 +66,7 @@ def test_first_scenarios_keep_every_invariant(seed: int) -> None:
 
 @pytest.mark.long
 def test_a_hundred_thousand_steps_keep_every_invariant(capsys: pytest.CaptureFixture[str]) -> None:
-    """I1 to I24 and every "never" of `oracles`, under all weathers; a crash may follow each side effect (I11)."""
+    """Checks every invariant under all fault profiles. A crash may follow each side effect (I11)."""
     seeds = [range(FIRST_SEED * (1 + worker), FIRST_SEED * (1 + worker) + 5000) for worker in range(WORKERS)]
     counts: Counter[str] = Counter()
     wrong: list[str] = []

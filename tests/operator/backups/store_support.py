@@ -24,7 +24,7 @@ DESTINATION = Destination.model_validate({"persistentVolumeClaim": {"claimName":
 
 
 class Members:
-    """Three, of which the first leads."""
+    """Three fake members, of which the first is the leader."""
 
     def __init__(self) -> None:
         self.index, self.leads, self.differs = 7, True, False

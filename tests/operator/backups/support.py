@@ -23,7 +23,7 @@ def schedule(cron: str = "0 * * * *", **fields: Any) -> ScheduleSpec:
 
 
 async def live(sim: BackupSim, minutes: int, *, step: int = 1, until: Callable[[], bool] = lambda: False) -> None:
-    """The operator's passes while time goes by; it starts anew where it dies."""
+    """Advances the time, runs the Jobs and reconciles. Restarts the operator after a crash."""
     passes = sim.passes()
     for _ in range(0, minutes, step):
         sim.now += timedelta(minutes=step)

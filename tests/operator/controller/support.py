@@ -31,14 +31,14 @@ def pods(sim: Sim) -> set[str]:
 
 
 def shown(sim: Sim) -> set[str]:
-    """Ids of the certificates that the members show."""
+    """Returns the IDs of the certificates that the members present."""
     return {simtls.certificate_model(sim.certificates[uid]).id for uid in pods(sim)}  # type: ignore[union-attr]  # they have some
 
 
 def give(
     sim: Sim, authority: KeyPair, hosts: list[str], *, name: str = "mine", days: float = 90, **others: bytes
 ) -> str:
-    """A Secret as cert-manager writes it, or with `others` in it; the certificate's id."""
+    """Stores a Secret as cert-manager does, and returns the certificate's ID. `others` overrides its files."""
     made = issue(authority, NAME, hosts, sim.wall(), days)
     files = {"tls.crt": made.certificate, "tls.key": made.key, "ca.crt": authority.certificate}
     files |= {key.replace("_", "."): value for key, value in others.items()}
@@ -76,7 +76,7 @@ ADMIN = ("Secret", names.client_admin(NAME))
 
 
 class AuthSim(Sim):
-    """A cluster with access rights, and namespaces around it. `refuses`: (verb, kind, name) and the status for it."""
+    """A cluster with authentication. `refuses` maps (verb, kind, name) to the status that rejects that request."""
 
     def __init__(self, replicas: int = 3, **auth: Any):
         self.refuses: dict[tuple[str, str, str], int] = {}
@@ -104,11 +104,11 @@ class AuthSim(Sim):
         return {key: base64.b64decode(text).decode() for key, text in data.items()}
 
     def lets_in(self, name: str) -> TokenModel | None:
-        """Whom the members let in with the token in this Secret."""
+        """Returns the record of the token in this Secret, or None if the members reject the token."""
         return self.book.knows(self.secret(name)["token"])
 
     async def grows(self, reconciler: Reconciler) -> None:
-        """It is carried as ever."""
+        """Checks that the operator still manages the cluster, by scaling it to five voters."""
         self.scale(5)
         await self.run(30, reconciler)
         group = self.group()

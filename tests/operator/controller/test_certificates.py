@@ -427,5 +427,5 @@ async def test_oracle_detects_a_tls_only_member_with_an_http_url() -> None:
     group = sim.group()
     assert group is not None
     group.voters = [one.model_copy(update={"peer_url": one.peer_url.replace("https", "http")}) for one in group.voters]
-    with pytest.raises(Oracle, match=r"N23: demo-0 does not reach demo-1 at http://.*: it speaks TLS alone"):
+    with pytest.raises(Oracle, match=r"N23: demo-0 does not reach demo-1 at http://.*: the server requires TLS"):
         await sim.run(10, reconciler)

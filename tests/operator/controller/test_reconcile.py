@@ -460,7 +460,7 @@ async def test_oracles_detect_injected_violations() -> None:
     sts = await kube.get("apps/v1", "StatefulSet", "default", NAME)
     assert sts is not None
     sts["spec"]["replicas"] = 1
-    with pytest.raises(Oracle, match="pods away"):
+    with pytest.raises(Oracle, match="before the members are removed"):
         await kube.apply({**sts, "metadata": {"name": NAME, "namespace": "default"}})
     claim = await kube.get("v1", "PersistentVolumeClaim", "default", "data-demo-1")
     assert claim is not None
@@ -473,7 +473,7 @@ async def test_oracles_detect_injected_violations() -> None:
     token = base64.b64decode(secret["data"]["token"]).decode()
     leader = [m for m in group.voters if m.id == group.leader]
     others = [m for m in group.voters if m.id != group.leader]
-    for voters_, why in ((leader + others[:1], "sound member"), (others, "leader|sound")):
+    for voters_, why in ((leader + others[:1], "data is intact"), (others, "leader|data is intact")):
         with pytest.raises(Oracle, match=why):
             await members.configure(
                 Endpoint(ip, token), ConfigurationRequest(voters=voters_, if_config=group.model().id)
@@ -482,5 +482,5 @@ async def test_oracles_detect_injected_violations() -> None:
         await members.reset(Endpoint(ip, token), ResetRequest(request_id="r", node_id=group.leader))
     sim.empty_disk(1)
     sim.settle()
-    with pytest.raises(Oracle, match="beside an old disk"):
+    with pytest.raises(Oracle, match="a volume holds an existing cluster"):
         await members.bootstrap(Endpoint("10.0.0.1", token), BootstrapRequest(request_id="r", cluster_id="c"))

@@ -1,4 +1,4 @@
-"""The members' admin interface, over a `Sim`: the refusals of design and wire contract."""
+"""Implements the members' admin API on a `Sim`, with the preconditions and error codes of the real API."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ STORAGE = admin_models.StorageModel(healthy=True, free_bytes=1, wal_bytes=1, cut
 
 
 class FakeMembers(AccessCalls):
-    """Calls to members. `operator_view` is what this operator was told, for the oracles."""
+    """Replaces the operator's admin client, and records the responses in `operator_view` for the checkers."""
 
     def __init__(self, sim: Sim, operator_view: oracles.OperatorView | None = None):
         self.sim = sim
@@ -176,7 +176,7 @@ class FakeMembers(AccessCalls):
         return admin_models.ResetResponse(node_id=disk.node_id, quarantine=f"quarantine-{disk.quarantined}")
 
     async def step(self, endpoint: Endpoint, call: AdminCall) -> BaseModel | None:
-        """For the recovery of a lost quorum."""
+        """Executes one call of a quorum recovery."""
         match call.body:
             case None if call.response_type is admin_models.StatusResponse:
                 return await self.status(endpoint)
@@ -231,17 +231,20 @@ class FakeMembers(AccessCalls):
         self.sim.maybe_crash()
         if self.sim.lose_response:
             self.sim.lose_response = False
-            raise MemberError("the answer was lost", "timeout", 504)
+            raise MemberError("the response was lost", "timeout", 504)
 
 
 def shared_addresses(voters: list[MemberModel], learners: list[MemberModel]) -> set[frozenset[str]]:
-    """Pairs with one peer URL, of those that vote or shall (rule 13)."""
+    """Returns the pairs of current or future voters that share a peer URL.
+
+    See rule 13 (unique peer URLs and promotion).
+    """
     coming = [*voters, *(m for m in learners if m.promote)]
     return {frozenset((a.id, b.id)) for a, b in combinations(coming, 2) if a.peer_url == b.peer_url}
 
 
 def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
-    """What the member in this pod says of itself now. Its configuration is the one that its own log holds."""
+    """Returns the current status of the member in this Pod, with the configuration from its own log."""
     group = sim.groups.get(disk.cluster_id)
     name = pod["metadata"]["name"]
     state = state_of(sim, name, disk, group)

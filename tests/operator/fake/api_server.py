@@ -1,7 +1,7 @@
-"""The operator's port to Kubernetes, over a `Sim`: reads, server-side apply, preconditions, Eviction.
+"""Implements the operator's Kubernetes client on a `Sim`: reads, server-side apply, preconditions and evictions.
 
-Refused here is what a real API server refuses (uid, resourceVersion, immutable fields, a disruption budget). What the
-operator may never even ask for is judged in `oracles`.
+Like a real API server, it enforces UIDs, resourceVersions, immutable fields and disruption budgets. The checkers in
+tests/operator/oracles.py detect the requests that the operator must never make.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from oarlock_operator.resources.admin_secret import TOKEN, tokens_in
 if TYPE_CHECKING:
     from tests.operator.fake.cluster import Sim
 
-ATOMIC = ("selector", "nodeSelector")  # maps that have one owner: applied as a whole
+ATOMIC = ("selector", "nodeSelector")  # maps that server-side apply replaces instead of merging
 IMMUTABLE = ("volumeClaimTemplates", "serviceName", "selector", "podManagementPolicy")
 
 
@@ -31,7 +31,7 @@ def merge(live: Any, wanted: Any) -> Any:
 
 
 def prune(live: Any, before: Any, wanted: Any) -> None:
-    """Server-side apply: what this manager applied before and now does not is taken away."""
+    """Removes the fields that a field manager applied before and now omits, as server-side apply does."""
     if not (isinstance(live, dict) and isinstance(before, dict) and isinstance(wanted, dict)):
         return
     for key in before:
@@ -43,7 +43,7 @@ def prune(live: Any, before: Any, wanted: Any) -> None:
 
 
 def field(manifest: Manifest, path: str) -> str:
-    """What a field selector compares: the field at `a.b`, empty where there is none."""
+    """Returns the value at a field selector's path, such as `a.b`, or an empty string if it is absent."""
     found: Any = manifest
     for key in path.split("."):
         found = found.get(key) if isinstance(found, dict) else None
@@ -51,12 +51,15 @@ def field(manifest: Manifest, path: str) -> str:
 
 
 def within(namespace: str, manifest: Manifest) -> bool:
-    """Names are unique among all namespaces here. What says nothing of its own is in the one that is asked for."""
+    """Returns whether the object is in the namespace.
+
+    An object without a namespace matches every namespace. In this model, names are unique across namespaces.
+    """
     return not namespace or manifest["metadata"].get("namespace", namespace) == namespace
 
 
 class FakeKube:
-    """The port to Kubernetes. `operator_view` is what this operator was shown, for the oracles."""
+    """Replaces the operator's Kubernetes client, and records its reads in `operator_view` for the checkers."""
 
     def __init__(self, sim: Sim, operator_view: oracles.OperatorView | None = None):
         self.sim = sim
@@ -92,7 +95,7 @@ class FakeKube:
         force: bool = True,
         dry_run: bool = False,
     ) -> Manifest:
-        """Server-side apply: merges, and takes away what this manager applied before and now does not."""
+        """Models server-side apply, which also removes the fields that this manager no longer applies."""
         sim, meta = self.sim, manifest["metadata"]
         key = (manifest["kind"], meta["name"])
         await sim.before("apply", *key)
@@ -156,7 +159,7 @@ class FakeKube:
             raise KubeError(409, "resourceVersion differs")
         if live is None and key[0] == "Lease" and "uid" in wanted["metadata"]:
             raise KubeError(409, "uid differs")
-        if live is not None:  # a Lease that is gone is made anew
+        if live is not None:  # Otherwise, the update recreates a deleted Lease.
             wanted["metadata"]["uid"] = live["metadata"]["uid"]
         if key[0] != "Lease":
             oracles.creates(self.sim, self.operator_view, wanted)
@@ -196,7 +199,7 @@ class FakeKube:
         self._respond({})
 
     async def evict(self, manifest: Manifest) -> None:
-        """The Eviction API: refused with 429 where the disruption budget allows none. By uid."""
+        """Evicts the Pod if its UID matches. Raises KubeError 429 if the disruption budget forbids the eviction."""
         meta = manifest["metadata"]
         key = ("Pod", meta["name"])
         await self.sim.before("evict", *key)
@@ -215,21 +218,21 @@ class FakeKube:
         return True
 
     def _respond(self, response: Manifest) -> Manifest:
-        """The answer, unless it gets lost on the way."""
+        """Returns the response, or raises KubeError if the test has asked to lose it."""
         if self.sim.lose_kube_response:
             self.sim.lose_kube_response = False
-            raise KubeError(0, "the answer was lost")
+            raise KubeError(0, "the response was lost")
         return response
 
 
 def token_of(sim: Sim) -> str:
-    """The one that is sent."""
+    """Returns the current admin token from the cluster's Secret."""
     from tests.operator.fake.cluster import NAME
 
     return tokens_in(sim.objects.get(("Secret", names.admin_secret(NAME)))).get(TOKEN, "")
 
 
 def allowed_disruptions(budget: Manifest, pods: list[Manifest]) -> int:
-    """As the disruption controller counts: ready pods beyond minAvailable."""
+    """Returns the number of Ready Pods above minAvailable, as the disruption controller computes it."""
     healthy = sum(ready(pod) and "deletionTimestamp" not in pod["metadata"] for pod in pods)
     return max(0, healthy - int(budget["spec"]["minAvailable"]))

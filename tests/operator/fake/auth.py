@@ -1,4 +1,4 @@
-"""Access rights of the members in a `Sim`: the tokens that they know, and how they are changed."""
+"""Models the authentication state of the fake members, and the admin calls that change it."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ RIGHTS = ("read", "write", "lock", "call", "admin")
 
 @dataclass
 class Book:
-    """What the members agree on."""
+    """The replicated authentication state: whether authentication is enabled, and the tokens by name."""
 
     on: bool = False
     tokens: dict[str, TokenModel] = field(default_factory=dict)
 
     def knows(self, token: str) -> TokenModel | None:
-        """Whom this token lets in, as a member finds out."""
+        """Returns the record of a valid token, or None if a member would reject the token."""
         found = self.tokens.get(token.rpartition(".")[0])
         return found if found is not None and found.sha256 == hash_token(token) else None
 
 
 class AccessCalls:
-    """The part of the members' admin interface that is about access rights."""
+    """Implements the admin API's calls for authentication and tokens."""
 
     async def tokens(self: FakeMembers, endpoint: Endpoint) -> TokensResponse:
         await self.sim.before("tokens", "Member", endpoint.ip)
@@ -66,7 +66,10 @@ class AccessCalls:
             raise MemberError("every member must run version 0.2 first", "version_not_in_force", 503)
 
     def _keep(self: FakeMembers, request: TokenRequest) -> None:
-        assert request.sha256 or request.certificate, "a secret would travel, and be lost with the answer"
+        assert request.sha256 or request.certificate, (
+            f"the request for the token {request.name} has no hash or certificate, so a lost response would lose the "
+            "generated secret"
+        )
         known, tokens = self.sim.book.tokens.get(request.name), self.sim.book.tokens
         rights = {key: getattr(request, key) for key in RIGHTS}
         made = TokenModel(

@@ -1,6 +1,6 @@
-"""A namespace with backups, as values: the API server's part of it, and the Jobs' program by its rules.
+"""Models a namespace for the backup controller: the API server, the backup Jobs and the backup store.
 
-What a Job does is told by chance: it ends well, fails, is killed after any of its steps, or its last words get lost.
+A Job's outcome is random. It succeeds, fails, is killed partway, or loses its termination message.
 """
 
 from __future__ import annotations
@@ -34,15 +34,15 @@ def copied(manifest: Any) -> Any:
 
 
 class Wrong(AssertionError):
-    """The operator did what it may never do."""
+    """The operator violated an invariant of backups."""
 
 
 class Crash(BaseException):
-    """The operator dies here."""
+    """Simulates a crash of the operator."""
 
 
 class BackupSim:
-    """The port to Kubernetes, and everybody else. `rng` decides what happens to Jobs and requests."""
+    """Replaces the Kubernetes client and runs the Jobs. `fault_rate` controls how often Jobs and requests fail."""
 
     def __init__(self, seed: int = 0, *, trouble: float = 0.0, namespace: str = NAMESPACE):
         self.rng, self.trouble = random.Random(seed), trouble
@@ -55,16 +55,16 @@ class BackupSim:
         self.storage_error = ""  # every Job fails with it
         self.unchecked: str = ""  # why the Jobs cannot check new backups
         self.created: set[str] = set()  # names of all RaftBackups that a schedule ever made
-        self.removed: set[str] = set()  # uids of those whose stored backup was deleted
-        self.ended: dict[str, datetime] = {}  # Jobs, by uid
+        self.removed: set[str] = set()  # UIDs of the RaftBackups whose stored data was deleted
+        self.ended: dict[str, datetime] = {}  # when each Job finished, by UID
         self.metrics = Metrics()
-        self.restore_requests: list[str] = []  # requests of clusters that began with a backup
-        self.terminating = False  # the namespace
+        self.restore_requests: list[str] = []  # the bootstrap request IDs of the restore Jobs
+        self.terminating = False  # whether the namespace is being deleted
         self.crash_in: int | None = None
         self.counter = 0
 
     def passes(self) -> BackupReconciler:
-        """Of an operator that has just started."""
+        """Returns the reconciler of a newly started operator."""
 
         async def ask(ip: str) -> JobProgress | None:
             return JobProgress(transferred_bytes=5, size_bytes=10) if ip else None
@@ -78,7 +78,7 @@ class BackupSim:
             fetch_progress=ask,
         )
 
-    # ---- the person
+    # ---- user actions
 
     def put(self, kind: str, name: str, spec: Manifest, api: str = names.API_VERSION, **meta: Any) -> Manifest:
         self.counter += 1
@@ -106,7 +106,7 @@ class BackupSim:
         pod["status"] = {"phase": "Running", "podIP": "10.0.0.1"}
 
     def remove(self, key: Key) -> None:
-        """As the API server does."""
+        """Deletes an object and its dependents, or marks the object as terminating if it has finalizers."""
         live = self.objects[key]
         if live["metadata"].get("finalizers"):
             live["metadata"].setdefault("deletionTimestamp", "2026-01-01T00:00:00Z")
@@ -127,7 +127,7 @@ class BackupSim:
     # ---- Jobs
 
     def work(self) -> None:
-        """Each Job comes a step further."""
+        """Gives each pending Job a chance to run, and removes the deleted and expired Jobs."""
         for job in self.of("Job"):
             meta = job["metadata"]
             if "deletionTimestamp" in meta:
@@ -163,7 +163,7 @@ class BackupSim:
             and not one["metadata"]["name"].endswith("-find")
         }
         if len(both) > 1:
-            raise Wrong(f"takes a backup and deletes it at once: {sorted(both)}")
+            raise Wrong(f"the operator takes and deletes the same backup concurrently, with the Jobs {sorted(both)}")
         if order.action == "delete":
             if self.rng.random() < self.trouble:
                 return self._end(job, None, failed=True)
@@ -171,7 +171,7 @@ class BackupSim:
             self.removed.add(owner)
             return self._end(job, JobOutcome(location=order.directory), failed=False)
         if owner in self.removed:
-            raise Wrong("takes a backup again that was deleted")
+            raise Wrong(f"the operator takes the backup {order.backup} again after its data was deleted")
         if "manifest" not in files:
             files.clear()
             files.add("data")
@@ -224,14 +224,14 @@ class BackupSim:
             state = {"containerStatuses": [{"name": "backup", "state": {"terminated": ended}}]}
             pod["status"] = {"phase": "Failed" if failed else "Succeeded", **state}
 
-    # ---- the port
+    # ---- the Kubernetes client
 
     async def get(self, api: str, kind: str, namespace: str, name: str) -> Manifest | None:
         return copied(self.objects.get((kind, name)))
 
     async def list(self, api: str, kind: str, namespace: str, selector: str = "", fields: str = "") -> list[Manifest]:
         found = copied(self.of(kind))
-        for cluster in found if kind == names.KIND else ():  # as the loop of the cluster reports it
+        for cluster in found if kind == names.KIND else ():  # The cluster's reconciler would set this condition.
             condition = {
                 "status": str(not self.unavailable),
                 "reason": self.unavailable or "QuorumHealthy",
@@ -253,7 +253,7 @@ class BackupSim:
             raise KubeError(409, "exists")
         if kind == names.BACKUP_KIND and names.SCHEDULE_LABEL in meta["labels"]:
             if meta["name"] in self.created:
-                raise Wrong(f"{meta['name']}: one time of a schedule is counted twice")
+                raise Wrong(f"the operator creates the scheduled backup {meta['name']} a second time")
             self.created.add(meta["name"])
         extra = {key: value for key, value in meta.items() if key not in ("name", "namespace")}
         made = self.put(kind, meta["name"], {}, manifest["apiVersion"], **copied(extra))
@@ -321,7 +321,7 @@ class BackupSim:
         return True
 
     def _may_go(self, live: Manifest) -> None:
-        """A person may delete anything; the operator never the newest backup that is whole."""
+        """Checks that the operator deletes neither a verified final backup nor a schedule's newest verified backup."""
 
         def verified(one: Manifest) -> bool:
             return any(
@@ -334,7 +334,7 @@ class BackupSim:
         schedule = live["metadata"]["labels"].get(names.SCHEDULE_LABEL)
         if schedule is None:
             if verified(live):
-                raise Wrong(f"deletes the last backup of a cluster, {live['metadata']['name']}")
+                raise Wrong(f"the operator deletes the final backup of a cluster: {live['metadata']['name']}")
             return
         same = [
             one
@@ -342,11 +342,11 @@ class BackupSim:
             if one["metadata"].get("labels", {}).get(names.SCHEDULE_LABEL) == schedule and verified(one)
         ]
         if verified(live) and at(live) == max(map(at, same)):
-            raise Wrong(f"deletes the newest verified backup {live['metadata']['name']}")
+            raise Wrong(f"the operator deletes the newest verified backup {live['metadata']['name']}")
 
     def _before(self) -> None:
         if self.rng.random() < self.trouble / 3:
-            raise KubeError(0, "no answer")
+            raise KubeError(0, "no response")
 
     def _after(self, response: Manifest) -> Manifest:
         if self.crash_in is not None:
@@ -355,5 +355,5 @@ class BackupSim:
                 self.crash_in = None
                 raise Crash
         if self.rng.random() < self.trouble / 3:
-            raise KubeError(0, "the answer was lost")
+            raise KubeError(0, "the response was lost")
         return copied(response)

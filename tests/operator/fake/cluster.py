@@ -1,8 +1,11 @@
-"""A Kubernetes and its members as values, for the operator's tests: the ports it uses, over a small model.
+"""Models a Kubernetes cluster and the members of one RaftCluster in memory, for the operator's tests.
 
-The model refuses what the real ones refuse (resourceVersion, uid, `if_config`, a quorum, a disruption budget), and
-*asserts* what the operator may never even ask for (`oracles`). Everything happens when it is called; the rest moves
-in `settle()`, or one controller at a time (`simcontrollers`), as a test likes.
+`Sim` holds the state, which the real operator accesses through `FakeKube` and `FakeMembers`. They reject the requests
+that the real APIs reject, for example because of a resourceVersion, a UID, `if_config`, a missing quorum or a
+disruption budget. A request that the operator must never make fails the test (tests/operator/oracles.py).
+
+Nothing runs in the background. A test advances the controllers and Raft with `settle()`, or calls one of the
+controllers in controllers.py.
 """
 
 from __future__ import annotations
@@ -45,11 +48,11 @@ Key = tuple[str, str]
 
 
 class Crash(BaseException):
-    """The operator dies here: not an Exception, so that no handler of its own sees it."""
+    """Simulates a crash of the operator. It is not an Exception, so the operator's handlers do not catch it."""
 
 
 class Sim:
-    """One RaftCluster `demo` and everything around it. `rng` decides only names of new things."""
+    """Holds the RaftCluster `demo` and its environment. `rng` generates IDs and selects the stale reads."""
 
     def __init__(self, replicas: int = 3, *, seed: int = 0, spec: Manifest | None = None, nodes: int = 3):
         self.rng = random.Random(seed)
@@ -58,20 +61,20 @@ class Sim:
         self.managed: dict[tuple[str, str, str], Manifest] = {}
         self.disks: dict[str, Disk] = {}  # by uid of the claim
         self.groups: dict[str, Group] = {}
-        self.down: set[str] = set()  # pods whose member does not answer, and does not run
-        self.cut_off: set[str] = set()  # pods whose member answers us, and cannot reach its peers
+        self.down: set[str] = set()  # Pods whose member is not running
+        self.cut_off: set[str] = set()  # Pods whose member responds to the operator, but cannot reach its peers
         self.full: dict[str, str] = {}  # Pods that are low on space while their PVC has this size
         self.out_of_memory: set[str] = set()  # Pods whose member is killed as soon as it starts
-        self.heard_at: dict[str, float] = {}  # when the leader last heard each member
+        self.heard_at: dict[str, float] = {}  # when the leader last had contact with each member
         self.isolated_at: dict[str, float] = {}  # when each isolated member first reported that state
         self.one_pod_per_node = False  # as with a required anti-affinity
-        self.stuck: set[str] = set()  # pods that do not end
-        self.states: dict[str, State] = {}  # pods whose member says this of itself, whatever is true
-        self.nodes_off: dict[str, float] = {}  # nodes without power, since when
+        self.stuck: set[str] = set()  # Pods that never finish terminating
+        self.states: dict[str, State] = {}  # overrides of the state that a member reports, by Pod name
+        self.nodes_off: dict[str, float] = {}  # when each powered-off Node lost its power
         self.network_disks = False
-        self.ends: dict[str, list[float]] = {}  # start and ends of a container, by uid of its pod
-        self.tokens: dict[str, tuple[str, ...]] = {}  # that are in a pod's files, by its uid; the first is sent
-        self.certificates: dict[str, Files] = {}  # the same of certificates, where a pod has one
+        self.ends: dict[str, list[float]] = {}  # when a container first started and when it exited, by Pod UID
+        self.tokens: dict[str, tuple[str, ...]] = {}  # the mounted admin tokens, by Pod UID; a member sends the first
+        self.certificates: dict[str, Files] = {}  # the mounted certificate files, by Pod UID
         self.old_files: set[str] = set()  # pods whose certificate files the kubelet does not bring up to date
         self.old_images: set[str] = set()  # images that do not know --tls-client-ca
         self.knows_copies = True  # False: the members run a release that has no state Copied
@@ -89,21 +92,21 @@ class Sim:
         self.writes: list[str] = []
         self.calls: list[str] = []
         self.fail_after: int | None = None  # side effects until a Crash
-        self.lose_response = False  # the next call to a member takes effect, but its answer is lost
-        self.lose_kube_response = False  # the same of the next write to the API server
+        self.lose_response = False  # The next admin call takes effect, but its response is lost.
+        self.lose_kube_response = False  # The next write to the API server takes effect, but its response is lost.
         self.stale = 0.0  # chance that a read from the API server is as old as the last `settle`
         self.past: dict[Key, Manifest] = {}
         self.disrupted: set[str] = set()  # members whose pods an operator removed, and that are not back
-        self.deceived = 0  # passes until an operator that saw something old has surely seen what is
-        self.requests = 0  # for a recovery, not carried out yet
+        self.deceived = 0  # the number of reconciles for which a stale read still suspends some checks
+        self.requests = 0  # 1 while a user's request for a quorum recovery is pending
         self.bootstrapped: dict[str, str] = {}  # the recorded cluster ID, by UID of the RaftCluster
-        self.watch: list[Callable[[str], None]] = []  # told of each side effect, after it
+        self.watch: list[Callable[[str], None]] = []  # callbacks that run after each side effect
         self.now = 1000.0
         for number in range(nodes):
             self.add_node(f"node-{number}")
         self.make_cluster(replicas, spec)
 
-    # ---- the person
+    # ---- user actions
 
     def make_cluster(self, replicas: int, spec: Manifest | None = None) -> None:
         retention = {"whenDeleted": "Retain", "whenScaled": "Retain"}
@@ -118,7 +121,7 @@ class Sim:
         self.put({"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": full, "status": {}})
 
     def edit(self, **fields: object) -> None:
-        """Change top-level fields of spec; None takes one away."""
+        """Changes top-level fields of the spec. None removes a field."""
         cluster = self.objects[(names.KIND, NAME)]
         spec = {key: value for key, value in {**cluster["spec"], **fields}.items() if value is not None}
         if spec != cluster["spec"]:
@@ -130,7 +133,7 @@ class Sim:
         self.edit(replicas=replicas)
 
     def annotate(self, key: str, value: str | None) -> None:
-        """On the RaftCluster; None takes it away."""
+        """Sets an annotation of the RaftCluster. None removes it."""
         cluster = self.objects[(names.KIND, NAME)]
         annotations = {k: v for k, v in cluster["metadata"].get("annotations", {}).items() if k != key}
         if value is not None:
@@ -141,7 +144,7 @@ class Sim:
         self.touch(cluster)
 
     def delete_cluster(self, *, orphan: bool = False) -> None:
-        """With garbage collection: children go with their owner, claims without one stay. Or `--cascade=orphan`."""
+        """Deletes the RaftCluster and the objects that it owns. `orphan` acts like `--cascade=orphan`."""
         uid = self.objects.pop((names.KIND, NAME))["metadata"]["uid"]
         self.managed.clear()
         for key, child in list(self.objects.items()):
@@ -157,7 +160,7 @@ class Sim:
             del self.objects[key]
 
     def delete_pod(self, ordinal: int) -> None:
-        """By force: it is gone at once."""
+        """Force-deletes a Pod, without a grace period."""
         self.objects.pop(("Pod", names.pod(NAME, ordinal)), None)
 
     def delete_claim(self, ordinal: int) -> None:
@@ -166,7 +169,7 @@ class Sim:
             self.delete(key)
 
     def hold_claim(self, ordinal: int, finalizer: str | None = "example.com/hold") -> None:
-        """Put a foreign finalizer on a claim, or take it away."""
+        """Puts another controller's finalizer on a PVC. None removes it."""
         claim = self.objects.get(("PersistentVolumeClaim", names.claim(NAME, ordinal)))
         if claim is not None:
             ours = [f for f in claim["metadata"].get("finalizers", []) if f == controllers.PROTECTION]
@@ -174,7 +177,7 @@ class Sim:
             self.touch(claim)
 
     def empty_disk(self, ordinal: int) -> None:
-        """Its directory is wiped, and its process restarted: a new incarnation, Idle."""
+        """Wipes a member's data directory and restarts it, so that it is Idle with a new node ID."""
         claim = self.objects.get(("PersistentVolumeClaim", names.claim(NAME, ordinal)))
         if claim is not None:
             uid = claim["metadata"]["uid"]
@@ -186,7 +189,7 @@ class Sim:
     # ---- nodes
 
     def add_node(self, name: str, zone: str | None = None) -> None:
-        """Each in a zone of its own, unless it is told which."""
+        """Adds a Node, by default in a zone of its own."""
         meta = {"name": name, "labels": {controllers.HOSTNAME: name, controllers.ZONE: zone or f"zone-of-{name}"}}
         status = {"conditions": [{"type": "Ready", "status": "True"}]}
         self.put({"apiVersion": "v1", "kind": "Node", "metadata": meta, "spec": {"taints": []}, "status": status})
@@ -205,7 +208,7 @@ class Sim:
         self.nodes_off.pop(node, None)
 
     def delete_node(self, node: str) -> None:
-        """For good: the machine and its local volumes are gone."""
+        """Deletes a Node permanently, which makes its local volumes unusable."""
         self.objects.pop(("Node", node), None)
         self.nodes_off.pop(node, None)
 
@@ -215,7 +218,7 @@ class Sim:
         self.touch(manifest)
 
     def drain(self, node: str) -> bool:
-        """`kubectl drain`, one try: cordon, and evict what the budget allows. True when nothing of ours is left."""
+        """Cordons the Node and tries to evict its Pods, like `kubectl drain`. Returns whether no Pod is left."""
         manifest = self.objects[("Node", node)]
         if not manifest["spec"].get("unschedulable"):
             manifest["spec"]["unschedulable"] = True
@@ -235,7 +238,7 @@ class Sim:
     # ---- controllers and members
 
     def settle(self) -> None:
-        """Kubernetes' controllers, elections, commits and promotions: as far as they get by themselves."""
+        """Runs the Kubernetes controllers and Raft until nothing changes, for at most 12 rounds."""
         self.past = copied(self.objects) if self.stale else {}
         for _ in range(12):
             moved = controllers.nodes(self)
@@ -258,11 +261,11 @@ class Sim:
         return bool(moved | raft.promote(group, disks, up) or group.leader != before)
 
     def lead(self, group: Group, node_id: str) -> None:
-        """An election that this member wins if its log is long enough."""
+        """Holds an election, which this member wins if its log is long enough."""
         raft.elect(group, self.logs(group), self.up(group), prefer=node_id)
 
     def up(self, group: Group) -> set[str]:
-        """Ids of this group whose process runs and reaches its peers."""
+        """Returns the node IDs of the group's members that are running and can reach their peers."""
         return {
             disk.node_id
             for pod, disk in self.running()
@@ -280,7 +283,7 @@ class Sim:
                 yield pod, disk
 
     def runs(self, name: str, pod: Manifest) -> bool:
-        """Is there a process that answers?"""
+        """Returns whether the member's process is running in this Pod."""
         node, image = pod["spec"].get("nodeName"), pod["spec"]["containers"][0]["image"]
         if node is None or node in self.nodes_off or ("Node", node) not in self.objects or name in self.down:
             return False
@@ -299,7 +302,7 @@ class Sim:
         return pod["spec"]["containers"][0]["image"] in self.old_images and has_client_ca(pod)
 
     def is_ready(self, name: str) -> bool:
-        """As the member's readiness probe answers: a voter that participates or is isolated, and accepts writes."""
+        """Models the readiness probe, which requires a participating or isolated voter that accepts writes."""
         pod, disk = self.objects.get(("Pod", name)), self.disk_of(name)
         group = self.groups.get(disk.cluster_id) if disk else None
         if pod is None or disk is None or group is None or name in self.down or group.min_voters:
@@ -322,10 +325,10 @@ class Sim:
         return self.disks.get(claim["metadata"]["uid"]) if claim else None
 
     def group(self) -> Group | None:
-        """The cluster of this test, if there is one; the last, where it was recovered."""
+        """Returns the Raft cluster, or None before the bootstrap. After a recovery, it returns the new cluster."""
         return next(iter(self.groups.values()), None)
 
-    # ---- what Kubernetes asks of the model
+    # ---- helpers for the fake controllers and API server
 
     def new_disk(self, claim_uid: str, ordinal: int) -> None:
         self.disks[claim_uid] = Disk(self.incarnation(ordinal))
@@ -334,7 +337,7 @@ class Sim:
         return str(self.objects[("Node", node)]["metadata"]["labels"][controllers.ZONE])
 
     def bind(self, claim: Manifest, node: str) -> None:
-        """A local volume on this node, and for ever there; or a network disk of its zone."""
+        """Binds the PVC to a new local volume on this Node, or to a network disk in the Node's zone."""
         name = f"pv-{claim['metadata']['uid']}"
         key = controllers.ZONE if self.network_disks else controllers.HOSTNAME
         value = self.zone_of(node) if self.network_disks else node
@@ -351,17 +354,17 @@ class Sim:
 
     @staticmethod
     def bad_image(image: str) -> bool:
-        """One that cannot be pulled."""
+        """Returns whether the image cannot be pulled."""
         return "bad" in image
 
     @staticmethod
     def crashing(image: str) -> bool:
-        """One whose program ends at once."""
+        """Returns whether the image's process exits immediately."""
         return "crash" in image
 
     @staticmethod
     def crashing_late(image: str) -> bool:
-        """One whose program ends again and again, after it was Ready for a while."""
+        """Returns whether the image's process exits repeatedly, each time after it has been Ready for a while."""
         return "late" in image
 
     @staticmethod
@@ -374,7 +377,7 @@ class Sim:
         self.touch(manifest)
 
     def delete(self, key: Key, *, orphan: bool = False) -> None:
-        """As the API server does: gracefully for a pod, and not before the last finalizer is gone."""
+        """Deletes an object as the API server does. A Pod or an object with finalizers only starts terminating."""
         live = self.objects[key]
         if key[0] == "Pod" or live["metadata"].get("finalizers"):
             if "deletionTimestamp" not in live["metadata"]:
@@ -391,7 +394,7 @@ class Sim:
                     self.delete((child["kind"], child["metadata"]["name"]))
 
     def evict(self, name: str) -> None:
-        """By anybody. Raises KubeError 429 where the budget allows none, and 500 for a pod under several."""
+        """Evicts a Pod. Raises KubeError 429 if its budget forbids that, and 500 if several budgets select it."""
         pod = self.objects[("Pod", name)]
         budgets = [one for (kind, _), one in self.objects.items() if kind == "PodDisruptionBudget"]
         counts = "deletionTimestamp" not in pod["metadata"] and pod["status"]["phase"] != "Pending"
@@ -409,27 +412,27 @@ class Sim:
         if "deletionTimestamp" not in pod["metadata"]:
             self.mark_deleted(pod)
 
-    # ---- hooks of a test that disturbs (`chaos`); here nothing does
+    # ---- hooks for fault injection, which faults.py overrides
 
     async def before(self, verb: str, kind: str, name: str) -> None:
-        """Before each call of an operator arrives. May raise what the port raises, and may let others act."""
+        """Runs before each request of an operator. An override may raise a client error, or yield to other tasks."""
 
     def seen(self, key: Key) -> Manifest | None:
-        """What a read of this object gives."""
+        """Returns the result of reading this object, which may be stale."""
         return self._view().get(key)
 
     def seen_all(self, kind: str) -> list[Manifest]:
         return [item for (of, _), item in sorted(self._view().items()) if of == kind]
 
     def deliver_status(self, pod: Manifest, now: admin_models.StatusResponse) -> admin_models.StatusResponse:
-        """What arrives when this member says this."""
+        """Returns the status that the operator receives if the member's current status is `now`."""
         return now
 
     def _view(self) -> dict[Key, Manifest]:
         old = self.past and self.rng.random() < self.stale
         return self.past if old else self.objects
 
-    # ---- small things
+    # ---- utilities
 
     def incarnation(self, ordinal: int) -> str:
         return f"{names.pod(NAME, ordinal)}-{self.rng.getrandbits(64):016x}"
@@ -446,7 +449,7 @@ class Sim:
         manifest["metadata"]["resourceVersion"] = str(self.version)
 
     def effect(self, what: str, *, write: bool = False) -> None:
-        """Every side effect passes here; the operator may die right after any of them."""
+        """Records a side effect of the operator, checks the invariants, and counts down to an injected crash."""
         (self.writes if write else self.calls).append(what)
         oracles.state(self)
         for callback in self.watch:
@@ -492,7 +495,7 @@ class Sim:
         return Reconciler(context, ClusterKey(NAMESPACE, NAME, uid), lease, archiver_observer(self))
 
     async def run(self, passes: int = 30, reconciler: Reconciler | None = None) -> Reconciler:
-        """Passes, with the world settling before each, as if every event woke the loop."""
+        """Runs `passes` reconciles, one second apart, and lets the cluster settle before each of them."""
         reconciler = reconciler or self.reconciler()
         for _ in range(passes):
             self.settle()

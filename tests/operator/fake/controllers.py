@@ -1,8 +1,11 @@
-"""Kubernetes' own controllers over a `Sim`: StatefulSet, kubelet, scheduler, volumes, node life cycle.
+"""Models the StatefulSet controller, the kubelet, the scheduler, PVC protection and the Node lifecycle on a `Sim`.
 
-Each function is one controller's sync: it moves what it can, and returns whether anything moved. What was tried on a
-real Kubernetes 1.36 is kept: a claim that is ending stops the StatefulSet controller at its ordinal and all later ones;
-with OnDelete a recreated pod runs the update revision; a claim is protected while a pod names it.
+Each controller's function performs one sync, and returns whether it changed anything. The model reproduces these
+behaviors, which were observed on Kubernetes 1.36:
+
+* A terminating PVC keeps the StatefulSet controller from creating the Pods at its ordinal and at all higher ordinals.
+* With the OnDelete strategy, a recreated Pod runs the update revision.
+* A PVC is not deleted while a Pod refers to it.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
 UNREACHABLE = "node.kubernetes.io/unreachable"
 CLASSES = ("standard", "fast", "slow")  # the first is the default
 CRASH_OUTPUT = "ImportError in the state machine"  # of an image whose name contains "broken"
-LATE_SECONDS = 20.0  # after which an image that crashes late does so
+LATE_SECONDS = 20.0  # how long an image whose name contains "late" runs before it crashes
 UNREACHABLE_SECONDS = 300.0  # the toleration that every pod has by default
 
 
@@ -86,18 +89,20 @@ def statefulset(sim: Sim, name: str) -> bool:
 
 
 def _scaled_in(sim: Sim, sts: Manifest, pod: str) -> None:
-    """Its volume, by the StatefulSet's own policy. Kubernetes knows nothing of members."""
+    """Applies the StatefulSet's retention policy to the PVC of a removed Pod, regardless of the Raft membership."""
     key, policy = ("PersistentVolumeClaim", f"data-{pod}"), sts["spec"]["persistentVolumeClaimRetentionPolicy"]
     if policy["whenScaled"] != "Delete" or key not in sim.objects:
         return
     disk = sim.disk_of(pod)
     if disk is not None and any(disk.node_id in group.ids() for group in sim.groups.values()):
-        raise Oracle(f"I5: lets the StatefulSet delete the volume of a member: {key[1]}")
+        raise Oracle(
+            f"I5: the StatefulSet's retention policy deletes the volume of a member: {key[1]} of {disk.node_id}"
+        )
     sim.delete(key)
 
 
 def refusal(pod: Manifest) -> str:
-    """Why admission would refuse a pod with this spec; empty where it would not."""
+    """Returns why admission rejects a Pod with this spec, or an empty string if the Pod is admitted."""
     missing = pod.get("priorityClassName") == "missing"
     return "no PriorityClass with name missing was found" if missing else ""
 
@@ -132,7 +137,7 @@ def _make_pod(sim: Sim, sts: Manifest, name: str, ordinal: int, update: str) -> 
 
 
 def _keep_revision(sim: Sim, sts: Manifest, name: str) -> None:
-    """What a StatefulSet's template was, as a patch of it."""
+    """Stores the StatefulSet's current template in a ControllerRevision."""
     meta = {"name": name, "namespace": sts["metadata"]["namespace"], "ownerReferences": [_owner(sts)]}
     template = {**copied(sts["spec"]["template"]), "$patch": "replace"}
     data = {"spec": {"template": template}}
@@ -165,7 +170,7 @@ def ready(pod: Manifest) -> bool:
 
 
 def kubelet(sim: Sim, pod: Manifest) -> bool:
-    """One pod's next step: scheduled, started, ready or not, gone."""
+    """Advances a Pod by one step: schedules it, starts it, updates its status or completes its deletion."""
     meta, name = pod["metadata"], pod["metadata"]["name"]
     node = pod["spec"].get("nodeName")
     if node is None:
@@ -174,7 +179,7 @@ def kubelet(sim: Sim, pod: Manifest) -> bool:
             return True
         return _schedule(sim, pod)
     if ("Node", node) not in sim.objects or node in sim.nodes_off:
-        return False  # nobody there to do it; the node life cycle speaks for it
+        return False  # No kubelet is running, so `nodes` handles this Pod.
     if "deletionTimestamp" in meta:
         if name in sim.stuck:
             return False
@@ -182,7 +187,8 @@ def kubelet(sim: Sim, pod: Manifest) -> bool:
         return True
     secret = names.admin_secret(meta["labels"][names.CLUSTER_LABEL])
     if tokens := tokens_in(sim.objects.get(("Secret", secret))):
-        sim.tokens[meta["uid"]] = tuple(tokens.values())  # its files follow; they stay when the Secret is gone
+        # The mounted files follow the Secret, and outlive its deletion.
+        sim.tokens[meta["uid"]] = tuple(tokens.values())
     late = name in sim.old_files and meta["uid"] in sim.certificates
     if stage_of_template(pod) and not late and (files := tls.files_of(sim, meta["labels"][names.CLUSTER_LABEL])):
         loaded = sim.certificates.get(meta["uid"], files)  # A member keeps its CAs if their file is missing or empty.
@@ -213,7 +219,7 @@ def _schedule(sim: Sim, pod: Manifest) -> bool:
 
 
 def _node_for(sim: Sim, claim: Manifest | None) -> str | None:
-    """The volume's own node if it has one; else the usable node with the fewest pods, to which it is bound now."""
+    """Returns a Node that can use the PVC. An unbound PVC is bound on the usable Node with the fewest Pods."""
     assert claim is not None
     usable = [node for node in sim.node_names() if node not in sim.nodes_off and not _tainted(sim, node)]
     if sim.one_pod_per_node:
@@ -242,7 +248,7 @@ def can_use(node: Manifest, volume: Manifest) -> bool:
 
 
 def host_of(volume: Manifest) -> str:
-    """The only Node that can use it, there or not; empty for a network disk."""
+    """Returns the Node of a local volume, even if that Node is deleted, or an empty string for a network disk."""
     (one,) = volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"]
     return str(one["values"][0]) if one["key"] == HOSTNAME else ""
 
@@ -299,7 +305,7 @@ def _immediate_exit(sim: Sim, pod: Manifest) -> Manifest:
 
 
 def _ended(sim: Sim, pod: Manifest) -> Manifest:
-    """It ends after a while by itself, and is started again."""
+    """Returns the status fields of a container that crashes every `LATE_SECONDS`. `now` marks a new crash."""
     ends = sim.ends.setdefault(pod["metadata"]["uid"], [sim.now])
     now = sim.now - ends[-1] >= LATE_SECONDS
     if now:
@@ -325,7 +331,7 @@ def _set_status(sim: Sim, pod: Manifest, status: Manifest) -> bool:
 
 
 def volumes(sim: Sim) -> bool:
-    """Claims that are ending: protected while a pod names them, gone with their last finalizer."""
+    """Releases the terminating PVCs that no Pod uses, and deletes those that have no finalizer left."""
     moved = False
     for key, claim in list(sim.objects.items()):
         if key[0] != "PersistentVolumeClaim" or "deletionTimestamp" not in claim["metadata"]:
@@ -343,7 +349,7 @@ def volumes(sim: Sim) -> bool:
 
 
 def nodes(sim: Sim) -> bool:
-    """What Kubernetes says and does about nodes that do not answer or are gone."""
+    """Taints unreachable Nodes, and updates or deletes the Pods of unreachable and deleted Nodes."""
     moved = False
     for node in sim.node_names():
         moved |= _taint(sim, node, off=node in sim.nodes_off)

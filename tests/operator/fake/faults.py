@@ -1,11 +1,12 @@
-"""A `Sim` in which nothing is as it should be: the observations of the operator, and the moment at which it is cut off.
+"""Extends the fake cluster with random faults in the operator's requests.
 
-* Each read of an object may be an older version of it, or of an earlier object of that name, each object by itself; or
-  it fails. Each answer of a member may be an older one, or be missing.
-* Each write and call may be refused, or take effect while its answer is lost; after each one the operator may die.
-* Between any two calls of an operator the world moves, and another operator may act.
+* A read may fail, or return an older version of an object, including a deleted object of the same name. Each object of
+  a list is stale independently. A member's status may also be stale or time out.
+* A write or an admin call may be rejected, or take effect although its response is lost. The operator may crash after
+  each of them.
+* Between any two requests, Kubernetes and the members may take background steps, and another operator may act.
 
-Everything follows from the seed: no clock, no threads; tasks change places only where `before` lets them.
+The seed determines everything. There are no real clocks or threads, and tasks switch only in `before`.
 """
 
 from __future__ import annotations
@@ -29,27 +30,27 @@ from oarlock_operator.api.base import Manifest
 from oarlock_operator.k8s.client import KubeError
 
 READS = ("get", "list", "status", "barrier")
-KEPT = 5  # older versions of each object
+KEPT = 5  # the number of versions of each object that a stale read can return
 
 
 @dataclass(frozen=True)
 class FaultRates:
-    """How often what goes wrong, each as a probability; `none` is a calm day."""
+    """The probability of each fault per request."""
 
     stale: float = 0.0
-    deaf: float = 0.0  # reads that fail, members that do not answer
+    deaf: float = 0.0  # A read from the API server or from a member times out.
     refused: float = 0.0
-    lost: float = 0.0  # answers to writes
-    crash: float = 0.0  # the operator dies after a write or call
-    moves: float = 0.0  # the world moves before a call
-    turns: float = 0.0  # another operator goes on before a call
+    lost: float = 0.0  # A write takes effect, but its response is lost.
+    crash: float = 0.0  # The operator crashes after a write or an admin call.
+    moves: float = 0.0  # Kubernetes or the members take a step before the request.
+    turns: float = 0.0  # Another operator runs before the request.
 
 
 CALM = FaultRates()
 
 
 class _Objects(dict[Key, Manifest]):
-    """The live objects; tells what is gone."""
+    """Holds the live objects, and reports each deletion to a callback."""
 
     def __init__(self, gone: Callable[[Key], None]):
         super().__init__()
@@ -66,7 +67,7 @@ class _Objects(dict[Key, Manifest]):
 
 
 class Chaos(Sim):
-    """A `Sim` under a `FaultRates`. `dice` decides everything that happens by chance."""
+    """A `Sim` that injects faults at `fault_rates`. All its random choices come from `fault_rng`."""
 
     def __init__(self, replicas: int = 3, *, seed: int = 0, spec: Manifest | None = None, nodes: int = 3):
         self.dice = random.Random(f"chaos {seed}")
@@ -82,13 +83,13 @@ class Chaos(Sim):
         for number in range(nodes):
             self.add_node(f"node-{number}")
 
-    # ---- what is remembered
+    # ---- object history
 
     def touch(self, manifest: Manifest) -> None:
         super().touch(manifest)
         self._past[(manifest["kind"], manifest["metadata"]["name"])].append(marshal.dumps(manifest))
 
-    # ---- what is seen
+    # ---- stale reads
 
     def seen(self, key: Key) -> Manifest | None:
         if self._chance(self.fault_rates.stale) and self._past.get(key):
@@ -116,11 +117,11 @@ class Chaos(Sim):
         before = self._responses[now.name]
         before.append(now)
         if self._chance(self.fault_rates.stale):
-            self._deceive("stale answers")
+            self._deceive("stale responses")
             return self.dice.choice(before)
         return now
 
-    # ---- what becomes of a call
+    # ---- request faults
 
     async def before(self, verb: str, kind: str, name: str) -> None:
         if self._quiet or verb == "tokens":  # These scenarios have no client tokens, so that list decides nothing.
@@ -133,17 +134,17 @@ class Chaos(Sim):
         member = kind == "Member"
         if verb in READS:
             if self._chance(self.fault_rates.deaf):
-                self.counts["missing answers"] += 1
+                self.counts["missing responses"] += 1
                 raise MemberError("timed out") if member else KubeError(0, "timed out")
             return
         if kind == "Lease":
             return
         if self._chance(self.fault_rates.refused):
-            self.counts["refused calls"] += 1
+            self.counts["rejected calls"] += 1
             status = self.dice.choice((409, 429, 500, 503))
             raise MemberError("not now", "busy", 503) if member else KubeError(status, "refused")
         if self._chance(self.fault_rates.lost):
-            self.counts["lost answers"] += 1
+            self.counts["lost responses"] += 1
             self.lose_response, self.lose_kube_response = member, not member
         else:
             self.lose_response = self.lose_kube_response = False
@@ -154,11 +155,11 @@ class Chaos(Sim):
         elif self._chance(self.fault_rates.crash):
             raise Crash
 
-    # ---- how the world moves
+    # ---- background activity
 
     def move(self) -> None:
-        """One controller's sync, or one thing that happens between members."""
-        self.counts["moves"] += 1
+        """Takes one random step, such as a controller's sync or an election, and checks the invariants."""
+        self.counts["background steps"] += 1
         move = self.dice.choice(MOVES)
         move(self)
         oracles.state(self)
@@ -178,7 +179,7 @@ class Chaos(Sim):
         return probability > 0 and self.dice.random() < probability
 
 
-# ---- moves: each a part of what `settle` does, by itself
+# ---- background steps, which are finer than `settle`
 
 
 def _statefulset(sim: Chaos) -> None:
@@ -205,7 +206,7 @@ def _elect(sim: Chaos) -> None:
 
 
 def _usurp(sim: Chaos) -> None:
-    """An election for no reason: a long pause, a lost heartbeat."""
+    """Holds an election although there is a leader, as after a long pause or lost heartbeats."""
     for group in sim.groups.values():
         if group.leader:
             sim.lead(group, sim.dice.choice(sorted(m.id for m in group.voters)))

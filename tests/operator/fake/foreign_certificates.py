@@ -1,4 +1,4 @@
-"""Certificates as the authorities of many clusters issue them: without the key identifiers that Python 3.13 wants."""
+"""Issues certificates as the CAs of many clusters do, without the key identifiers that Python 3.13 requires."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ DAY = datetime.timedelta(days=1)
 
 
 def authority(directory: Path, *, host: str = "127.0.0.1", expired: bool = False) -> ssl.SSLContext:
-    """A new one, in `ca.crt`; gives the TLS of a server that it names `host`."""
+    """Writes a new CA to `ca.crt`, and returns a server context with a certificate from that CA for `host`."""
     directory.mkdir(exist_ok=True)
     issuer, key = ec.generate_private_key(ec.SECP256R1()), ec.generate_private_key(ec.SECP256R1())
     now = datetime.datetime.now(datetime.UTC)

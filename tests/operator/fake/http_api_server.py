@@ -1,4 +1,4 @@
-"""An API server of a few lines on loopback, for what a real one does rarely, and a kubeconfig that names it."""
+"""Runs a minimal API server on loopback, to test responses that a real server rarely sends."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ KINDS = {
     "/api/v1": ["pods", "persistentvolumeclaims", "namespaces"],
     "/apis/apiextensions.k8s.io/v1": [
         "customresourcedefinitions"
-    ],  # kopf waits for it and namespaces, and asks neither
+    ],  # kopf waits until CRDs and namespaces are discovered, but requests neither.
     "/apis/apps/v1": ["statefulsets"],
     f"/apis/{names.API_VERSION}": [names.PLURAL],
 }
@@ -43,7 +43,7 @@ async def api_server(
 
 
 def kubeconfig(path: Path, url: str, user: dict[str, Any] | None = None, **cluster: Any) -> Path:
-    """`cluster`: more about how to reach it, by the names of Kubernetes with `_` for `-`."""
+    """Writes a kubeconfig. `cluster` has additional fields of the cluster entry, with `_` in place of `-`."""
     about = {"server": url, **{key.replace("_", "-"): value for key, value in cluster.items()}}
     content = {
         "current-context": "a",
@@ -56,7 +56,7 @@ def kubeconfig(path: Path, url: str, user: dict[str, Any] | None = None, **clust
 
 
 def running(pid: int) -> bool:
-    """One that was killed is not, even if nobody has waited for it yet."""
+    """Returns whether the process is running. A zombie does not count."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] not in ("Z", "X")
     except FileNotFoundError:
@@ -64,9 +64,9 @@ def running(pid: int) -> bool:
 
 
 class Clusters:
-    """What the operator reads of an API server: the kinds that it watches, and RaftClusters, which may come and go.
+    """Serves API discovery, and lists and watches of a changing set of RaftClusters.
 
-    `refuses` gives the status of a refusal, or 0; `asked` has the requests.
+    `refuses` returns the HTTP status with which to reject a request, or 0 to serve it. `asked` records the requests.
     """
 
     def __init__(self, refuses: Callable[[web.Request], int] = lambda _: 0) -> None:
@@ -105,6 +105,6 @@ class Clusters:
         changed = self._changed
         await response.prepare(request)
         await changed.wait()
-        gone = {"type": "ERROR", "object": {"kind": "Status", "code": 410}}  # whoever watches lists anew
+        gone = {"type": "ERROR", "object": {"kind": "Status", "code": 410}}  # This makes the client list again.
         await response.write(json.dumps(gone).encode() + b"\n")
         return response

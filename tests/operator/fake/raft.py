@@ -1,8 +1,9 @@
-"""Members as values: what is on a disk, and the replicated state of a cluster. Elections, commits and promotions.
+"""Models the members' disks and Raft's elections, commits and promotions.
 
-The log is counted, not kept: `Disk.log` is the last index that a disk holds, `Group.acked` the last that a client was
-told of. A leader is elected only with a quorum of both halves and a log as long as theirs (paper, 5.4.1); a winner
-whose log ends below `acked` is an acknowledged write that was lost (I22).
+The model stores log indexes instead of entries. `Disk.log` is the last index on a disk, and `Group.acked` is the last
+index that was acknowledged to a client. A candidate needs a quorum of each voter set (or half) of a joint
+configuration, and a log that is at least as long as theirs (Raft paper, section 5.4.1). If the winner's log ends before
+`acked`, an acknowledged write was lost, which violates invariant I22.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from oarlock.wire.admin_models import MemberModel
 
 
 class Oracle(AssertionError):
-    """The operator did what it may never do. The text begins with the invariant's name and a colon."""
+    """The operator violated an invariant. The message starts with the invariant's ID and a colon."""
 
     @property
     def name(self) -> str:
@@ -25,7 +26,7 @@ class Oracle(AssertionError):
 
 @dataclass
 class Disk:
-    """What is on a volume: an identity, and the cluster it belongs to ("" is Idle)."""
+    """The content of a member's volume. `cluster_id` is empty if the member is Idle."""
 
     node_id: str
     cluster_id: str = ""
@@ -34,9 +35,9 @@ class Disk:
     quarantined: int = 0
     log: int = 0
     snapshot: admin_models.SnapshotModel | None = None
-    frozen: str = ""  # the request that holds it
-    survivor: str = ""  # whose data was chosen to go on
-    recovered_from: str = ""  # the cluster that its own began from, if it did so here
+    frozen: str = ""  # the ID of the recovery request that froze the member
+    survivor: str = ""  # the node ID of the member whose data the recovery keeps
+    recovered_from: str = ""  # the previous cluster ID, if a recovery started from this disk
     copied_from: str = ""  # the scope of its data, if that is not the scope of this cluster
 
 
@@ -76,17 +77,17 @@ class Group:
         return max(self.acked, self.position[1] if self.committed else 0)
 
     def model_at(self, log: int) -> admin_models.ConfigurationModel:
-        """The latest configuration that a member with so long a log knows of."""
+        """Returns the latest configuration in a log that ends at the index `log`."""
         known = [model for index, model in self.history if index <= log]
         return known[-1] if log < self.position[1] and known else self.model()
 
     def append(self) -> None:
-        """The configuration was changed: it is a new entry of this term."""
+        """Appends an entry for the changed configuration in the current term."""
         self.index += 1
         self.position = (self.term, self.index)
 
     def remember(self) -> None:
-        """Keep the latest configuration, for members that lag behind the next."""
+        """Saves the current configuration before a change, because lagging members still report it."""
         self.history = [*self.history[-7:], (self.position[1], self.model())]
 
     def halves(self) -> list[list[MemberModel]]:
@@ -100,7 +101,7 @@ class Group:
 
 
 def elect(group: Group, disks: dict[str, Disk], up: set[str], prefer: str = "") -> None:
-    """A leader where a quorum can talk, and none where it cannot. `disks`: by node id, of those that are up."""
+    """Elects a leader if `up` contains a quorum, and clears the leader otherwise. `disks` is keyed by node ID."""
     if not group.has_quorum(up):
         group.leader = ""
         return
@@ -109,7 +110,7 @@ def elect(group: Group, disks: dict[str, Disk], up: set[str], prefer: str = "") 
         return
     eligible = [id_ for id_ in sorted(up & voters) if _electable(group, disks, up, id_)]
     if not eligible:
-        group.leader = ""  # the longest log is an outgoing voter's: it leads until the change is committed
+        group.leader = ""  # An outgoing voter with the longest log leads until the change is committed.
         candidates = [id_ for id_ in sorted(up & {m.id for m in group.outgoing}) if _electable(group, disks, up, id_)]
         if not candidates:
             return
@@ -117,7 +118,10 @@ def elect(group: Group, disks: dict[str, Disk], up: set[str], prefer: str = "") 
     group.leader = prefer if prefer in eligible else eligible[0]
     log = disks[group.leader].log
     if log < group.acked:
-        raise Oracle(f"I22: {group.leader} leads with a log of {log}, a write at {group.acked} was acknowledged")
+        raise Oracle(
+            f"I22: an acknowledged write at index {group.acked} is lost, because the log of the new leader "
+            f"{group.leader} ends at index {log}"
+        )
     group.term += 1
     if log < group.position[1] and not group.committed:
         _roll_back(group)
@@ -126,14 +130,14 @@ def elect(group: Group, disks: dict[str, Disk], up: set[str], prefer: str = "") 
 
 
 def _electable(group: Group, disks: dict[str, Disk], up: set[str], id_: str) -> bool:
-    """Do a quorum of each half hold no longer a log than this one?"""
+    """Returns whether the candidate's log is at least as long as the logs of a quorum of each voter set."""
     mine = disks[id_].log
     behind = {one for one in up if one in disks and disks[one].log <= mine}
     return group.has_quorum(behind)
 
 
 def _roll_back(group: Group) -> None:
-    """An appended configuration that the new leader never had is gone (rule 14)."""
+    """Discards an uncommitted configuration that the new leader lacks. See rule 14 (joint consensus)."""
     if not group.history:
         return
     index, before = group.history[-1]
@@ -144,7 +148,7 @@ def _roll_back(group: Group) -> None:
 
 
 def replicate(group: Group, disks: dict[str, Disk], up: Collection[str]) -> bool:
-    """The leader's log, to these. True if anything moved."""
+    """Copies the leader's log to the members in `up`. Returns whether any log grew."""
     moved = False
     members = group.ids()
     for id_ in up:
@@ -169,7 +173,10 @@ def commit(group: Group, disks: dict[str, Disk]) -> bool:
 
 
 def promote(group: Group, disks: dict[str, Disk], up: set[str]) -> bool:
-    """Rule 13: all learners with the intent, in one joint change, once each of them is caught up."""
+    """Promotes all learners that are marked `promote` in one joint change, once they have all caught up.
+
+    See rule 13 (unique peer URLs and promotion).
+    """
     coming = [m for m in group.learners if m.promote]
     caught_up = all(
         m.id in up and m.id in disks and disks[m.id].log >= max(group.position[1], group.acked) for m in coming
@@ -186,7 +193,7 @@ def promote(group: Group, disks: dict[str, Disk], up: set[str]) -> bool:
 
 
 def write(group: Group, disks: dict[str, Disk], up: Collection[str]) -> bool:
-    """A client's write, acknowledged if these are a quorum: its index, or nothing."""
+    """Replicates a client's write to the members in `up`. Returns whether a quorum acknowledged it."""
     if not group.leader or group.leader not in up or group.min_voters:
         return False
     group.index += 1

@@ -1,5 +1,7 @@
-"""What members do for the recovery of a lost quorum (rule 37), over a `Sim`. The real ones are told other scenarios in
-tests/simulation/scenarios/recoveries.py."""
+"""Implements the fake members' part of rule 37 (quorum recovery).
+
+tests/simulation/scenarios/recoveries.py tests the real implementation.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +54,7 @@ def recover(sim: Sim, pod: Manifest, disk: Disk, request: admin_models.RecoverRe
     if disk.frozen != request.request_id:
         raise MemberError("another request froze it", "not_frozen", 409)
     if disk.survivor != disk.node_id:
-        raise MemberError("another one goes on", "not_chosen", 409)
+        raise MemberError("a different member was chosen as the survivor", "not_chosen", 409)
     old = sim.groups[disk.cluster_id]
     oracles.recovers(sim, disk, old)
     name = pod["metadata"]["name"]

@@ -1,4 +1,4 @@
-"""Certificates in the model: what is in a pod's files, who can speak with whom, and what a member says of it."""
+"""Models the Pods' certificate files, the TLS handshakes that they permit, and the related status fields."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Files(NamedTuple):
-    """Of one pod: as the kubelet wrote them last."""
+    """The certificate files that the kubelet last wrote for one Pod."""
 
     certificate: bytes
     authorities: bytes
@@ -29,7 +29,7 @@ class Files(NamedTuple):
 
 
 def files_of(sim: Sim, cluster: str) -> Files | None:
-    """What is in the Secret now; None where a member would keep what it had."""
+    """Returns the files from the current Secrets, or None if they are invalid and a member would not load them."""
     data = sim.objects.get(("Secret", names.certificate_secret(cluster)), {}).get("data") or {}
     certificate, key, authorities = (base64.b64decode(data.get(one, "")) for one in ("tls.crt", "tls.key", "ca.crt"))
     if not key_matches(KeyPair(certificate, key)) or b"BEGIN CERTIFICATE" not in authorities:
@@ -46,7 +46,7 @@ def certificate_model(files: Files | None) -> CertificateModel | None:
 
 
 def believes(authorities: bytes, certificate: bytes) -> bool:
-    """Did one of these sign it?"""
+    """Returns whether one of these CAs signed the certificate."""
     shown = x509.load_pem_x509_certificate(certificate)
     return any(
         one.subject == shown.issuer and _signed(one, shown) for one in x509.load_pem_x509_certificates(authorities)
@@ -62,7 +62,7 @@ def _signed(authority: x509.Certificate, shown: x509.Certificate) -> bool:
 
 
 def answers(sim: Sim, pod: Manifest, endpoint: Endpoint) -> None:
-    """Raises MemberError where the operator does not get through."""
+    """Raises MemberError if the TLS settings keep the operator from connecting to this Pod."""
     stage, files = stage_of_template(pod), sim.certificates.get(pod["metadata"]["uid"])
     if not endpoint.host:
         if stage.scheme == "https":
@@ -79,17 +79,17 @@ def answers(sim: Sim, pod: Manifest, endpoint: Endpoint) -> None:
 
 
 def reaches(sim: Sim, one: Manifest, other: Manifest, url: str) -> str:
-    """Why the member in pod `one` does not get through to `other` at this URL; empty where it does."""
+    """Returns why the member in the Pod `one` cannot connect to `other` at this URL, or an empty string if it can."""
     mine, yours = (sim.certificates.get(pod["metadata"]["uid"]) for pod in (one, other))
     if url.startswith("http:"):
-        return "it speaks TLS alone" if stage_of_template(other).scheme == "https" else ""
+        return "the server requires TLS" if stage_of_template(other).scheme == "https" else ""
     if yours is None:
-        return "it has no certificate"
+        return "the server has no certificate"
     if mine is None:
-        return "who asks has none"
+        return "the client has no certificate"
     if not believes(mine.authorities, yours.certificate):
-        return "its certificate is not believed"
-    return "" if believes(yours.authorities, mine.certificate) else "it does not believe who asks"
+        return "the client does not trust the server's CA"
+    return "" if believes(yours.authorities, mine.certificate) else "the server does not trust the client's CA"
 
 
 def has_client_ca(pod: Manifest) -> bool:

@@ -17,7 +17,7 @@ from oarlock_operator.manager.loops import Loops
 
 
 class Passes:
-    """Counts its passes; `outcomes` are what each does, the last for ever."""
+    """A fake reconciler that records its calls. Each call takes the next of `outcomes`, and the last one repeats."""
 
     def __init__(self, *outcomes: Any):
         self.outcomes = list(outcomes)
