@@ -1,9 +1,9 @@
-/* Moves the clocks that a process reads, while it runs: two offsets in a mapped file, of the wall clock and of the
- * monotonic ones, in nanoseconds. After them in the file: those by which the process was last told a clock.
+/* Shifts the clocks of a running process through LD_PRELOAD. A mapped file holds four values in nanoseconds: the
+ * offsets of the wall clock and the monotonic clocks, and then the nonzero offsets that the process last read.
  *
- * Whoever computes a deadline from a moved clock and hands it to the kernel gets it moved back, or a thread would wait
- * for the offset as well. (That is what libfaketime 0.9.10 does to Python's locks; with the wall clock alone it makes
- * them spin.) The calls are those that CPython and libuv make.
+ * The offset is subtracted from deadlines that are passed to the kernel, because a thread would otherwise wait for the
+ * offset too. (libfaketime 0.9.10 has that effect on Python's locks, and makes them spin if it shifts only the wall
+ * clock.) Only the functions that CPython and libuv call are wrapped.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -96,7 +96,7 @@ int sem_clockwait(sem_t *semaphore, clockid_t clock, const struct timespec *unti
     return next(semaphore, clock, &real);
 }
 
-/* Python's and libuv's conditions wait by the monotonic clock. */
+/* Python's and libuv's condition variables use the monotonic clock. */
 int pthread_cond_timedwait(pthread_cond_t *condition, pthread_mutex_t *mutex, const struct timespec *until) {
     static __typeof__(&pthread_cond_timedwait) next;
     if (!next)

@@ -1,8 +1,8 @@
-"""Clocks of a member that are not the test's: set apart at its start by the kernel, or moved while it runs (clocks.c).
+"""Shifts the clocks of one member, without changing the host's clocks.
 
-Rules of this module: a time namespace moves the monotonic clocks alone, and only when a process starts; what moves them
-later stands between the process and its C library. Neither touches the machine's clocks. The monotonic clocks never
-move back: Linux has no fault that would do that.
+`offset` uses a time namespace, which shifts only the monotonic clocks and is fixed when the process starts.
+`MovableClock` preloads clocks.c, which can shift all clocks of a running process. Monotonic clocks never jump backward,
+because no fault on Linux has that effect.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ SOURCE = pathlib.Path(__file__).with_name("clocks.c")
 
 
 def offset(seconds: int) -> tuple[str, ...]:
-    """Goes before a command: its monotonic clock and time since boot are `seconds` ahead (or behind)."""
+    """Returns a command prefix that adds `seconds`, which may be negative, to the monotonic and boot-time clocks."""
     return ("unshare", "-T", "--monotonic", str(seconds), "--boottime", str(seconds))
 
 
@@ -27,12 +27,12 @@ def has_own_clocks(pid: int) -> bool:
 
 
 def offsets(pid: int) -> str:
-    """By which its monotonic clock and time since boot are ahead, as the kernel tells it."""
+    """Returns the offsets of the process's time namespace, as the kernel reports them."""
     return pathlib.Path(f"/proc/{pid}/timens_offsets").read_text()
 
 
 class MovableClock:
-    """The clocks of the process that `wrapper` starts follow `jump`, at once."""
+    """Controls the clocks of a process that is started with the command prefix `wrapper`."""
 
     def __init__(self, root: pathlib.Path, name: str) -> None:
         self._library = root / f"{name}.clocks.so"
@@ -46,13 +46,13 @@ class MovableClock:
         return ("env", f"LD_PRELOAD={self._library}", f"MOVED_CLOCKS={self._file}")
 
     def jump(self, *, wall: float = 0.0, monotonic: float = 0.0) -> None:
-        """By so many seconds from where they are."""
-        assert monotonic >= 0, "no fault moves it back"
+        """Immediately shifts the clocks by these numbers of seconds, in addition to earlier jumps."""
+        assert monotonic >= 0, f"a monotonic clock cannot jump backward, but the jump is {monotonic} s"
         self._seconds = [self._seconds[0] + wall, self._seconds[1] + monotonic]
         with self._file.open("r+b") as file, mmap.mmap(file.fileno(), 32) as mapped:
             mapped[:16] = struct.pack("qq", *(round(seconds * 1e9) for seconds in self._seconds))
 
     def read(self) -> tuple[float, float]:
-        """By how much the wall clock and the monotonic one were ahead, in seconds, when the process last read them."""
+        """Returns the offsets of the wall clock and the monotonic clock that the process last read, in seconds."""
         wall, monotonic = struct.unpack("16xqq", self._file.read_bytes())
         return wall / 1e9, monotonic / 1e9

@@ -1,7 +1,4 @@
-"""Commands of the system, run to their end.
-
-Rule of this module: a command that fails raises, with what it said.
-"""
+"""Runs the system commands that set up and inject faults."""
 
 from __future__ import annotations
 
@@ -9,13 +6,15 @@ import subprocess
 
 
 class CommandFailed(AssertionError):
-    """A command of the system did not do what a fault needs."""
+    """A system command exited with a nonzero status."""
 
 
 def run(*command: object, given: str = "", seconds: float = 20) -> str:
-    """Its output. Raises CommandFailed."""
+    """Runs a command with `given` as its input, and returns its output. Raises CommandFailed if it fails."""
     arguments = [str(part) for part in command]
     done = subprocess.run(arguments, input=given, capture_output=True, text=True, timeout=seconds)
     if done.returncode:
-        raise CommandFailed(f"{' '.join(arguments)}: {done.returncode} {done.stderr.strip()} {given}")
+        raise CommandFailed(
+            f"`{' '.join(arguments)}` exited with status {done.returncode}: {done.stderr.strip()} {given}"
+        )
     return done.stdout

@@ -1,8 +1,7 @@
-"""Disks of the test's own: small file systems on loop devices that lose their power, hang, fill up and slow down.
+"""Provides small file systems on loop devices that can lose power, hang, fill up and slow down.
 
-Rules of this module:
-* What is here is done by the kernel to a real file system; nothing is patched in the member.
-* `close` ends whatever a test left: frozen, throttled, full or mounted. A mount's name holds the test's process id.
+The kernel injects these faults into a real file system, so the member runs unmodified. `close` cleans up a disk in any
+state. The name of each mount point contains the test's process ID.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from typing import Self
 from tests.chaos.commands import CommandFailed, run
 
 EXT4_IOC_SHUTDOWN = 0x8004587D
-NOLOGFLUSH = 2  # what the journal has not yet written is lost, as with the power
+NOLOGFLUSH = 2  # Discards the unwritten part of the journal, as a power loss does.
 BLKIO = pathlib.Path("/sys/fs/cgroup/blkio")
 MIB = 1 << 20
 MAKE = {"ext4": ("mkfs.ext4", "-q", "-F", "-m", "0"), "xfs": ("mkfs.xfs", "-q", "-f")}
@@ -52,7 +51,7 @@ class Disk:
         self.close()
 
     def close(self) -> None:
-        """Whoever has files open there must have ended: a frozen disk lets nobody end, so thaw it first."""
+        """Removes the disk. Processes with open files on it must have exited, which requires a thawed disk."""
         self.thaw()
         self.throttle_off()
         if os.path.ismount(self.mount_point):
@@ -72,7 +71,7 @@ class Disk:
             try:
                 run("umount", self.mount_point)
                 return
-            except CommandFailed:  # a killed process' files are closed a moment after its end
+            except CommandFailed:  # The files of a killed process are closed shortly after it exits.
                 if time.monotonic() > end:
                     raise
                 time.sleep(0.05)
@@ -80,7 +79,7 @@ class Disk:
     # .. power ..
 
     def lose_power(self) -> None:
-        """From now on every write fails, and what was not synced is gone once `mount` has been done again."""
+        """Makes all further writes fail. Unsynced data is missing after the disk is mounted again."""
         handle = os.open(self.mount_point, os.O_RDONLY)
         try:
             fcntl.ioctl(handle, EXT4_IOC_SHUTDOWN, struct.pack("I", NOLOGFLUSH))
@@ -88,7 +87,7 @@ class Disk:
             os.close(handle)
 
     def refuses_writes(self) -> bool:
-        """Does a write get EIO?"""
+        """Returns whether a write fails with EIO."""
         try:
             with (self.mount_point / "probe").open("wb") as probe:
                 probe.write(b"x")
@@ -101,7 +100,7 @@ class Disk:
     # .. hanging ..
 
     def freeze(self) -> None:
-        """Whoever writes waits until `thaw`; kill -9 does not help it."""
+        """Blocks all writes until `thaw` is called. Even SIGKILL does not end a blocked process."""
         run("fsfreeze", "-f", self.mount_point)
         self._frozen = True
 
@@ -113,7 +112,7 @@ class Disk:
     # .. filling ..
 
     def fill(self, leave_bytes: int = 0) -> None:
-        """Until only so much is free; 0: until nothing fits any more."""
+        """Fills the disk until only about `leave_bytes` are free."""
         handle = os.open(self._filler, os.O_CREAT | os.O_RDWR, 0o600)
         size = 0
         try:
@@ -126,7 +125,10 @@ class Disk:
             os.close(handle)
 
     def grow(self, mebibytes: int) -> None:
-        """While it is in use, as Kubernetes does with a volume. XFS only: ext4 needs a right that machines may lack."""
+        """Expands the mounted disk, as Kubernetes expands a volume.
+
+        This supports only XFS, because resizing ext4 needs a capability that some hosts lack.
+        """
         with self._image.open("r+b") as image:
             image.truncate(mebibytes * MIB)
         (device,) = run("losetup", "-n", "-O", "NAME", "-j", self._image).split()
@@ -143,7 +145,7 @@ class Disk:
     # .. slowness ..
 
     def throttle(self, pid: int, *, writes_a_second: int = 0, bytes_a_second: int = 0) -> None:
-        """The process gets so many writes, or bytes, a second from this disk (cgroup v1's blkio); 0: no limit."""
+        """Limits the process's write rate on this disk with cgroup v1's blkio controller. Zero means no limit."""
         if self._group is None:
             self._group = BLKIO / f"oarlock-chaos-{os.getpid()}-{self.name}"
             self._group.mkdir()

@@ -1,10 +1,9 @@
-"""A network of the test's own: members in network namespaces on a bridge, links between them cut one way by nft.
+"""Runs members in network namespaces on a private bridge, and partitions them with nftables.
 
-Rules of this module:
-* The test itself stands in the middle: it reaches every member always, whatever is cut between them.
-* A link (A, B) is what A sends to B. It is cut where B receives, and what was cut is counted there.
-* No namespace has a name or a file: when the processes that hold them have ended, the kernel removes them with all that
-  is in them. Nothing here has a route to the machine's own network.
+* The test runs in the bridge's namespace, so it reaches every member during any partition.
+* A link (A, B) carries the packets from A to B. They are filtered and counted in B's namespace.
+* The namespaces are anonymous, so the kernel removes them when their processes exit. They have no route to the host's
+  network.
 """
 
 from __future__ import annotations
@@ -25,22 +24,22 @@ CLONE_NEWNET = 0x40000000
 TABLE = "chaos"
 MIDDLE = "10.77.0.1"
 
-Link = tuple[str, str]  # (who sends, who receives)
+Link = tuple[str, str]  # (sender, receiver)
 
-# What happens to a packet,
+# These nftables verdicts decide what happens to a matching packet.
 DROP = "drop"
 RESET = "reject with tcp reset"
-# and to which ones.
+# The empty expression matches every packet.
 EACH = ""
 
 
 def some(percent: int) -> str:
-    """So many of a hundred, at random."""
+    """Returns an nftables expression that matches this percentage of the packets at random."""
     return f"numgen random mod 100 < {percent}"
 
 
 def beyond(mebibytes_a_second: int) -> str:
-    """Those that are more than this."""
+    """Returns an nftables expression that matches the packets that exceed this rate."""
     return f"limit rate over {mebibytes_a_second} mbytes/second"
 
 
@@ -48,23 +47,26 @@ def beyond(mebibytes_a_second: int) -> str:
 
 
 def between(some: Iterable[str], others: Iterable[str]) -> set[Link]:
-    """Every link between two groups, both ways."""
+    """Returns all links between two groups, in both directions."""
     pairs = list(itertools.product(some, others))
     return {link for a, b in pairs for link in ((a, b), (b, a)) if a != b}
 
 
 def deaf(member: str, names: Iterable[str]) -> set[Link]:
-    """It sends, and hears nobody."""
+    """Returns the links to a member. If they are cut, the member can send but not receive."""
     return {(other, member) for other in names if other != member}
 
 
 def mute(member: str, names: Iterable[str]) -> set[Link]:
-    """It hears, and nobody hears it."""
+    """Returns the links from a member. If they are cut, the member can receive but not send."""
     return {(member, other) for other in names if other != member}
 
 
 def ring(names: Sequence[str]) -> set[Link]:
-    """Each reaches only its neighbours in a ring: of five, everyone sees a majority, and no two the same one."""
+    """Returns the links to cut so that each member reaches only its neighbors in a ring.
+
+    With five members, each member then reaches a different majority.
+    """
     size, apart = len(names), set()
     for i, j in itertools.combinations(range(size), 2):
         if min(j - i, size - (j - i)) > (size // 2) // 2:
@@ -73,7 +75,7 @@ def ring(names: Sequence[str]) -> set[Link]:
 
 
 def ruleset(cut: Mapping[str, Sequence[str]], verdict: str = DROP, which: str = EACH) -> dict[str, str]:
-    """Receiver -> nft's text. `cut`: receiver -> addresses whose packets meet the verdict on their arrival."""
+    """Returns the nftables rules of each receiver. `cut` maps receivers to the source addresses to filter."""
     return {
         receiver: "\n".join(
             [
@@ -90,7 +92,7 @@ def ruleset(cut: Mapping[str, Sequence[str]], verdict: str = DROP, which: str = 
 
 
 def packets(listed: Mapping[str, Any]) -> int:
-    """The sum of all counters in what `nft -j list table` says."""
+    """Returns the sum of all packet counters in the output of `nft -j list table`."""
     return sum(
         expression["counter"]["packets"]
         for item in listed["nftables"]
@@ -104,19 +106,19 @@ def packets(listed: Mapping[str, Any]) -> int:
 
 @dataclass(frozen=True)
 class Host:
-    """Where a member lives."""
+    """A member's network namespace, which the process `holder` keeps alive."""
 
     address: str
     holder: subprocess.Popen[bytes]
 
     @property
     def wrapper(self) -> tuple[str, ...]:
-        """Goes before a command, to run it there."""
+        """The prefix that runs a command in this namespace."""
         return ("nsenter", f"--net=/proc/{self.holder.pid}/ns/net", "--")
 
 
 class Network:
-    """The calling thread is in its middle between `__enter__` and `__exit__`."""
+    """Creates the network, and keeps the calling thread in the bridge's namespace until the block exits."""
 
     def __init__(self, *names: str) -> None:
         self._names = names
@@ -152,7 +154,9 @@ class Network:
         holder = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", "unshare", "--net", "sleep", "infinity"])
         host = self.hosts[name] = Host(f"10.77.0.{number}", holder)
         while os.readlink(f"/proc/{holder.pid}/ns/net") == own:
-            assert holder.poll() is None, "the holder of a namespace ended"
+            assert holder.poll() is None, (
+                f"the process that holds the network namespace of {name} exited with status {holder.returncode}"
+            )
             time.sleep(0.005)
         run("ip", "link", "add", f"to{number}", "type", "veth", "peer", "name", "eth0", "netns", holder.pid)
         run("ip", "link", "set", f"to{number}", "master", "middle", "up")
@@ -161,7 +165,7 @@ class Network:
         return host
 
     def cut(self, links: Iterable[Link], *, verdict: str = DROP, which: str = EACH) -> None:
-        """Cut these links, and no others; or only some of the packets that go through them."""
+        """Replaces the current partition: applies `verdict` to the packets on these links that match `which`."""
         self.heal()
         senders: dict[str, list[str]] = {}
         for sender, receiver in sorted(links):
@@ -176,12 +180,12 @@ class Network:
         self._cut.clear()
 
     def lost(self, receiver: str) -> int:
-        """Packets that were cut on their way to it since `cut`."""
+        """Returns the number of packets to this receiver that were dropped or rejected since the last `cut`."""
         listed = run(*self.hosts[receiver].wrapper, "nft", "-j", "list", "table", "inet", TABLE)
         return packets(json.loads(listed))
 
     def lost_packets(self) -> dict[str, int]:
-        """By receiver, of those with a link that is cut."""
+        """Returns the number of lost packets for each receiver that has a cut link."""
         return {receiver: self.lost(receiver) for receiver in sorted(self._cut)}
 
 

@@ -1,8 +1,8 @@
-"""What must hold after a scenario, besides what the history checker and `Cluster.elected` look for.
+"""Checks the result of a chaos test, in addition to tests/support/load/history_checker.py.
 
-Rules of this module: pure functions of what was seen; each says what is wrong (nothing: all is well), or raises
-AssertionError. Each fires in test_oracles.py. A scenario in which the fault was not seen to strike proves nothing, and
-fails.
+The checkers use only recorded data. Each either returns a list of violations or raises AssertionError, and
+test_oracles.py shows that each can fail. A test also fails without evidence that its fault took effect, because it
+would prove nothing.
 """
 
 from __future__ import annotations
@@ -13,76 +13,86 @@ from typing import Any
 from tests.support.load.history_checker import Outcome, Read, Write
 from tests.support.load.linearizability import Decision, check_load
 
-LEAST_OPERATIONS = 200  # answered for certain before the fault strikes
-WGL_SECONDS = 10.0  # for each key; what it cannot decide by then is a failure
+LEAST_OPERATIONS = 200  # operations with a definite outcome that must precede a fault
+WGL_SECONDS = 10.0  # the search time per key, after which an undecided history is a failure
 
 
 class NotObserved(AssertionError):
-    """The fault of a scenario was not seen to strike."""
+    """There is no evidence that an injected fault took effect."""
 
 
 class Observation:
-    """What a scenario saw of its fault."""
+    """Collects the evidence that a fault took effect."""
 
     def __init__(self, fault: str) -> None:
         self.fault = fault
         self.seen: dict[str, object] = {}
 
     def saw(self, what: str, evidence: object) -> None:
-        """`evidence` is a count, a text or a truth; empty means that it was not seen. Raises NotObserved."""
+        """Records evidence, such as a count or a log line. Raises NotObserved if it is zero, empty or false."""
         self.seen[what] = evidence
         if not evidence:
-            raise NotObserved(f"{self.fault}: {what}: {evidence!r}")
+            raise NotObserved(
+                f"the fault {self.fault!r} had no observed effect: expected {what!r}, but got {evidence!r}"
+            )
 
     def measured(self, what: str, value: float, least: float) -> None:
-        """Raises NotObserved if it is less."""
+        """Records a measurement. Raises NotObserved if it is below `least`."""
         self.seen[what] = f"{value:.3g}"
         if value < least:
-            raise NotObserved(f"{self.fault}: {what}: {value:.3g}, it should be {least:.3g} at least")
+            raise NotObserved(
+                f"the fault {self.fault!r} had too little effect: {what!r} is {value:.3g}, expected at least "
+                f"{least:.3g}"
+            )
 
     def check(self) -> None:
-        """Raises NotObserved if nobody looked."""
+        """Raises NotObserved if the test has recorded no evidence."""
         if not self.seen:
-            raise NotObserved(f"{self.fault}: nothing was observed")
+            raise NotObserved(
+                f"nothing was observed during the fault {self.fault!r}; call saw() or measured() in its block"
+            )
 
     def __str__(self) -> str:
         return f"{self.fault}: " + ", ".join(f"{what} ({evidence})" for what, evidence in self.seen.items())
 
 
 def enough(history: Sequence[Write | Read], least: int = LEAST_OPERATIONS) -> None:
-    """Raises AssertionError where too little happened before a fault for it to disturb anything.
+    """Raises AssertionError if too few operations have completed for a fault to be meaningful.
 
-    A refused or unknown write does not count: a cluster that takes nothing makes thousands of them.
+    Rejected writes and unknown outcomes do not count, because an unavailable cluster produces thousands of them.
     """
     certain = (Outcome.ACKNOWLEDGED, Outcome.PRECONDITION)
     count = sum(isinstance(op, Read) or op.outcome in certain for op in history)
-    assert count >= least, f"{count} operations before the fault, {least} are needed"
+    assert count >= least, f"only {count} operations had a definite outcome before the fault, but {least} are needed"
 
 
 def incomparable(statuses: Mapping[str, Mapping[str, Any]], names: Iterable[str]) -> list[str]:
-    """Why the states of these members cannot be compared: somebody has not answered, or they are at several indices."""
+    """Returns why the states cannot be compared. That needs two or more members, all at the same applied index."""
     expected = sorted(names)
     if missing := [name for name in expected if name not in statuses]:
-        return [f"no status of {', '.join(missing)}"]
+        return [f"no status response from {', '.join(missing)}"]
     indices = {name: statuses[name]["applied_index"] for name in expected}
     if len(expected) > 1 and len(set(indices.values())) == 1:
         return []
-    return [f"nothing to compare: {indices}"]
+    return [f"nothing to compare at the applied indexes {indices}"]
 
 
 def unequal_states(statuses: Mapping[str, Mapping[str, Any]], names: Iterable[str]) -> list[str]:
-    """Equal applied index means equal state (rule 26). To have compared nothing is a complaint too."""
+    """Reports state hashes that differ at the same applied index, and states that cannot be compared.
+
+    See rule 26 (state hash comparison).
+    """
     expected = sorted(names)
     if why := incomparable(statuses, expected):
         return why
     hashes = {name: statuses[name]["state_hash"] for name in expected}
     if all(hashes.values()) and len(set(hashes.values())) == 1:
         return []
-    return [f"at {statuses[expected[0]]['applied_index']}: {hashes}"]
+    return [f"different or missing hashes at index {statuses[expected[0]]['applied_index']}: {hashes}"]
 
 
 def not_linearizable(history: Sequence[Write | Read], seconds: float = WGL_SECONDS) -> list[str]:
-    """Keys whose history no order of their operations explains, and those of which nobody can tell."""
+    """Reports the keys whose history is not linearizable, or for which the search ran out of budget."""
     writes = [op for op in history if isinstance(op, Write)]
     reads = [op for op in history if isinstance(op, Read)]
     responses = check_load(writes, reads, seconds)
@@ -90,6 +100,6 @@ def not_linearizable(history: Sequence[Write | Read], seconds: float = WGL_SECON
 
 
 def unexpected(complaints: Iterable[str], caused: Iterable[str] = ()) -> list[str]:
-    """Complaints in the members' logs, but for those with words that the fault itself must cause."""
+    """Returns the logged errors that contain none of the substrings in `expected_errors`."""
     words = tuple(caused)
     return [line for line in complaints if not any(word in line for word in words)]

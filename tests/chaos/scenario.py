@@ -1,15 +1,15 @@
-"""One scenario: real members, a load, faults that were seen to strike, and in the end everything that must hold.
+"""Runs a chaos test: starts real members under load, lets the test inject faults, and then runs all checkers.
 
     async with trial(tmp_path, "a", "b", "c") as t:
         async with t.fault("kill -9 of the leader") as seen:
-            ...
+            ...  # Inject the fault, and record evidence that it took effect.
             seen.saw("ended by the signal", member.process.returncode == -9)
-            ...                                      # and made whole again, or after the block
-    # here every oracle was asked
+            ...  # Heal the fault, here or after this block.
+    # All checkers have passed at this point.
 
-Rules of this module: a fault strikes only under a steady load and after enough operations; when the body of a trial
-ends, whatever it broke must be whole, so that every member has to answer; what is started here is ended here, also on a
-failure.
+A fault starts only under a steady load, and after a minimum number of operations. The test must heal its faults before
+the trial ends, because the final checks need a response from every member. The members and the load are always stopped,
+even after a failure.
 """
 
 from __future__ import annotations
@@ -31,15 +31,15 @@ from tests.support.load.history_checker import ABSENT, Read, Seen
 from tests.support.metrics import metric
 from tests.support.process_cluster import MemberProcess, ProcessCluster
 
-ELECTION_SECONDS = 1.0  # each wait is random in [T, 2T)
-REQUEST_SECONDS = 2.0  # the members' patience; the clients' is a little longer
+ELECTION_SECONDS = 1.0  # Each election timeout is chosen randomly from [T, 2T).
+REQUEST_SECONDS = 2.0  # the members' request timeout; the clients wait one second longer
 OPTIONS = ("--request-timeout-ms", str(int(REQUEST_SECONDS * 1000)))
-STATUS_SECONDS = 1.0  # a member that is paused or hangs does not answer: do not wait for it
+STATUS_SECONDS = 1.0  # This timeout is short, because a paused or hung member never responds.
 
 
 @dataclass
 class ChaosMember(MemberProcess):
-    """It may live in a network namespace (`host`, `wrapper`) and on a disk of its own (`mount_point`)."""
+    """A member that can have its own network namespace (`host`, `wrapper`) and its own disk (`mount_point`)."""
 
     wrapper: tuple[str, ...] = ()
     mount_point: pathlib.Path | None = None
@@ -53,24 +53,24 @@ class ChaosMember(MemberProcess):
 
     @property
     def pid(self) -> int:
-        assert self.process is not None, "not started"
+        assert self.process is not None, f"member {self.name} has not been started"
         return self.process.pid
 
     def kernel_state(self) -> str:
-        """One letter, as in /proc/PID/stat: T is stopped, D waits for a disk."""
+        """Returns the process state from /proc/PID/stat, such as T (stopped) or D (waiting for a disk)."""
         return _state_letter(pathlib.Path(f"/proc/{self.pid}/stat"))
 
     def thread_states(self) -> str:
-        """The letters of all of its threads."""
+        """Returns one state letter for each thread of the process."""
         return "".join(_state_letter(task / "stat") for task in pathlib.Path(f"/proc/{self.pid}/task").iterdir())
 
     def log_lines_with(self, word: str, since: int = 0) -> list[str]:
-        """Lines of its log that hold `word`, from the byte `since` on."""
+        """Returns the log lines that contain `word`, starting at the byte offset `since`."""
         return [line for line in self.log.read_bytes()[since:].decode().splitlines() if word in line]
 
 
 class ChaosCluster(ProcessCluster):
-    """Asks all members at once, and waits for none that does not answer."""
+    """A cluster that polls its members concurrently, so that an unresponsive member does not block the test."""
 
     members: dict[str, ChaosMember]  # type: ignore[assignment]
 
@@ -79,7 +79,7 @@ class ChaosCluster(ProcessCluster):
     ) -> None:
         super().__init__(root, options)
         self.network, self.disks = network, disks
-        self.wrappers: dict[str, tuple[str, ...]] = {}  # of one member each, to be set before it is added
+        self.wrappers: dict[str, tuple[str, ...]] = {}  # command prefixes by member, which must be set before `add`
 
     def add(self, name: str) -> ChaosMember:
         member = ChaosMember(name, self.root, self.token_file, self.options, self.python)
@@ -94,7 +94,7 @@ class ChaosCluster(ProcessCluster):
         return member
 
     async def statuses(self, *names: str) -> dict[str, dict[str, Any]]:
-        """Of those that answer soon."""
+        """Returns the statuses of the members that respond within `STATUS_SECONDS`."""
 
         async def one(name: str) -> tuple[str, dict[str, Any]] | None:
             with contextlib.suppress(httpx.HTTPError):
@@ -108,14 +108,17 @@ class ChaosCluster(ProcessCluster):
         return dict(each for each in found if each is not None)
 
     async def until(self, what: str, true: Callable[[dict[str, dict[str, Any]]], object], seconds: float = 20) -> float:
-        """Wait until the statuses are so; the seconds that it took. Raises AssertionError."""
+        """Waits until the statuses satisfy `condition`, and returns the elapsed seconds. Fails after `seconds`."""
         started_at = time.monotonic()
         while True:
             found = await self.statuses()
             if true(found):
                 return time.monotonic() - started_at
             summary = {n: (s["state"], s["role"], s["term"], s["applied_index"]) for n, s in found.items()}
-            assert time.monotonic() < started_at + seconds, f"not within {seconds} s: {what}; {summary}"
+            assert time.monotonic() < started_at + seconds, (
+                f"timed out after {seconds} s waiting for {what!r}; (state, role, term, applied index) by member: "
+                f"{summary}"
+            )
             await asyncio.sleep(0.05)
 
     async def metric(self, name: str, series: str) -> float:
@@ -123,7 +126,7 @@ class ChaosCluster(ProcessCluster):
         return (await self.metrics(name, series))[0]
 
     async def metrics(self, name: str, *wanted: str) -> list[float]:
-        """Those of one moment: a histogram's `_count` and `_sum` belong together."""
+        """Returns several metrics from one scrape, so that a histogram's `_count` and `_sum` are consistent."""
         text = (await self.http.get(f"{self.members[name].ops_url}/metrics")).text
         return [metric(text, series) for series in wanted]
 
@@ -134,7 +137,7 @@ class Trial:
     load: Load
     names: tuple[str, ...]
     observations: list[oracles.Observation] = field(default_factory=list)
-    caused: list[str] = field(default_factory=list)  # words of complaints that a fault itself must cause
+    caused: list[str] = field(default_factory=list)  # substrings of the errors that the faults may log
 
     def member(self, name: str) -> ChaosMember:
         return self.cluster.members[name]
@@ -147,7 +150,10 @@ class Trial:
 
     @contextlib.asynccontextmanager
     async def fault(self, name: str) -> AsyncIterator[oracles.Observation]:
-        """Strike inside, under a steady load; say what was seen. Ends with the first acknowledgement after it."""
+        """Waits for a steady load, runs the block that injects a fault, and waits for the next acknowledged write.
+
+        The block must record evidence of the fault in the yielded `Observation`.
+        """
         seen = oracles.Observation(name)
         await self.load.steady()
         await self.acknowledged(oracles.LEAST_OPERATIONS - len(self.load.acknowledged))
@@ -158,44 +164,52 @@ class Trial:
         self.observations.append(seen)
 
     async def acknowledged(self, count: int = 50, seconds: float = 20) -> None:
-        """Wait until so many writes more have been acknowledged: the cluster works while the fault lasts."""
+        """Waits until `count` more writes are acknowledged, which shows that the cluster is available."""
         target, end = len(self.load.acknowledged) + count, time.monotonic() + seconds
         while len(self.load.acknowledged) < target:
-            assert time.monotonic() < end, f"{target - len(self.load.acknowledged)} acknowledgements are missing"
+            assert time.monotonic() < end, (
+                f"{target - len(self.load.acknowledged)} of {count} expected writes were not acknowledged within "
+                f"{seconds} s"
+            )
             await asyncio.sleep(0.02)
 
     async def nothing_acknowledged(self) -> None:
-        """Without a majority, once what was under way has ended."""
-        await asyncio.sleep(3 * ELECTION_SECONDS)  # what is awaited is that nothing happens
+        """Checks that a cluster without a majority acknowledges no write, once the requests in flight have ended."""
+        await asyncio.sleep(3 * ELECTION_SECONDS)  # There is no event to wait for.
         count = len(self.load.acknowledged)
         await asyncio.sleep(ELECTION_SECONDS)
-        assert len(self.load.acknowledged) == count, "acknowledged without a majority"
+        assert len(self.load.acknowledged) == count, (
+            f"{len(self.load.acknowledged) - count} writes were acknowledged without a majority"
+        )
 
     async def wait_until_healthy(self, *names: str) -> None:
         """Wait until every member participates."""
         await self.cluster.participating(*(names or self.names))
 
     async def check_oracles(self) -> None:
-        """Every oracle. Call it when the load has ended."""
+        """Runs all checkers. The load must have stopped."""
         await self.cluster.participating(*self.names)
         elected = self.cluster.elected()
-        assert elected, "no log names a leader: nobody looked for two in a term"
+        assert elected, "no log names a leader, so the check for two leaders in one term has no input"
         verdict = self.load.check_history(await self.load.final_reads(), elected)
         print(verdict.table())
         for observation in self.observations:
             print(observation)
         verdict.check()
-        assert self.observations, "no fault struck"
+        assert self.observations, "no fault was injected; use Trial.fault()"
         wrong = oracles.not_linearizable(self.load.history)
-        assert not wrong, wrong
+        assert not wrong, f"the linearizability check failed (no) or was undecided (unknown) for these keys: {wrong}"
         unequal = oracles.unequal_states(await self.all_at_one_index(), self.names)
-        assert not unequal, unequal
+        assert not unequal, f"the comparison of the members' states failed: {unequal}"
         complaints = oracles.unexpected(self.cluster.complaints(), self.caused)
-        assert not complaints, complaints
+        assert not complaints, f"members logged unexpected errors: {complaints}"
         self.load.record()
 
     async def all_at_one_index(self) -> dict[str, dict[str, Any]]:
-        """The statuses that were found to be so: who asks again may get others, or none."""
+        """Waits until all members report the same applied index, and returns those statuses.
+
+        A second poll could return different indexes, or time out.
+        """
         accepted: dict[str, dict[str, Any]] = {}
 
         def equal(found: dict[str, dict[str, Any]]) -> bool:
@@ -216,7 +230,7 @@ async def trial(
     wrappers: Mapping[str, tuple[str, ...]] | None = None,
     options: Iterable[str] = (),
 ) -> AsyncIterator[Trial]:
-    """A cluster under load, judged in the end and ended whatever happens."""
+    """Yields a cluster under load. Runs all checkers after the block, and always stops the members."""
     cluster = ChaosCluster(root, [*OPTIONS, *options], network, {disk.name: disk for disk in disks})
     cluster.wrappers.update(wrappers or {})
     try:
@@ -231,13 +245,13 @@ async def trial(
         _print_log_tails(cluster)
         raise
     finally:
-        for disk in disks:  # or nobody can end who waits for it
+        for disk in disks:  # A process that is blocked on a frozen disk cannot exit.
             disk.thaw()
         await cluster.close()
 
 
 def _print_log_tails(cluster: ChaosCluster) -> None:
-    """The ends of the members' logs, for whoever looks at the failure."""
+    """Prints the last lines of each member's log, to help diagnose a failure."""
     for member in cluster.members.values():
         if member.log.exists():
             print(f"--- {member.name}", *member.log.read_text(errors="replace").splitlines()[-25:], sep="\n")
@@ -251,9 +265,10 @@ def _state_letter(stat: pathlib.Path) -> str:
 
 
 async def read_late(load: Load, member: str, url: str, keys: Iterable[str], started: asyncio.Event) -> int:
-    """A linearizable read of each key through one member, all in flight at once; they go into the load's history.
+    """Reads all keys concurrently through a paused member, and returns the number of successful reads.
 
-    For a member that is paused: its kernel takes the requests, and it finds them when it wakes. The answers' count.
+    The kernel queues the requests, and the caller resumes the member once `started` is set. The reads are linearizable,
+    and are added to the load's history.
     """
 
     async def one(http: httpx.AsyncClient, key: str) -> int:
@@ -271,7 +286,7 @@ async def read_late(load: Load, member: str, url: str, keys: Iterable[str], star
     limits = httpx.Limits(max_connections=None)
     async with httpx.AsyncClient(timeout=20, trust_env=False, limits=limits) as http:
         tasks = [asyncio.ensure_future(one(http, key)) for key in keys]
-        await asyncio.sleep(0.3)  # the requests are on their way: nothing tells when a paused member's kernel has them
+        await asyncio.sleep(0.3)  # No event shows when the kernel has queued the requests.
         started.set()
         return sum(await asyncio.gather(*tasks))
 

@@ -1,7 +1,7 @@
-"""System calls of a running member that fail or take long, by strace.
+"""Uses strace to fail or delay the system calls of a running member.
 
-Rules of this module: strace attaches to a process that runs, so that the fault strikes when the scenario says; what it
-injected is read from its own words; it has let go of the process, or the process has ended, when the block ends.
+strace attaches when the block starts, so the test decides when the fault begins. Its output is the evidence of each
+injection. When the block exits, strace has detached or the member has exited.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import signal
 import subprocess
 from collections.abc import AsyncIterator
 
-DURABLE = "pwritev2,fdatasync"  # what makes the log durable: RWF_DSYNC, and fdatasync where that is unknown
+DURABLE = "pwritev2,fdatasync"  # The log is synced with RWF_DSYNC, or with fdatasync if that is unsupported.
 INJECTED = ("(INJECTED)", "(DELAYED)")
 
 
@@ -23,20 +23,20 @@ class Injection:
 
     @property
     def lines(self) -> list[str]:
-        """Calls that were tampered with, as strace tells them."""
+        """The lines of strace's output for the calls that it failed or delayed."""
         return [line for line in self._output.read_text().splitlines() if line.rstrip().endswith(INJECTED)]
 
     async def struck(self, seconds: float = 10) -> str:
-        """The first such call, as soon as there is one."""
+        """Waits until strace has failed or delayed a call, and returns the first such line."""
         async with asyncio.timeout(seconds):
-            while not self.lines:  # noqa: ASYNC110 - strace tells nobody
+            while not self.lines:  # noqa: ASYNC110 - the output file must be polled
                 await asyncio.sleep(0.02)
         return self.lines[0]
 
 
 @contextlib.asynccontextmanager
 async def injected(pid: int, root: pathlib.Path, fault: str, calls: str = DURABLE) -> AsyncIterator[Injection]:
-    """`fault` in strace's words, on each of `calls` of all threads: `error=EIO:when=1`, `delay_enter=300000`."""
+    """Injects `fault` into `calls` in all threads. It has strace's syntax, as in `error=EIO:when=1`."""
     output, words = root / f"strace-{pid}", root / f"strace-{pid}.words"
     command = [
         "strace",
@@ -57,12 +57,14 @@ async def injected(pid: int, root: pathlib.Path, fault: str, calls: str = DURABL
     try:
         async with asyncio.timeout(10):
             while "attached" not in words.read_text():
-                assert tracer.returncode is None, words.read_text()
+                assert tracer.returncode is None, (
+                    f"strace exited before it attached to process {pid}: {words.read_text()}"
+                )
                 await asyncio.sleep(0.02)
         yield Injection(output)
     finally:
         if tracer.returncode is None:
-            tracer.send_signal(signal.SIGINT)  # it lets go of what it traces
+            tracer.send_signal(signal.SIGINT)  # This makes strace detach.
             try:
                 async with asyncio.timeout(5):
                     await tracer.wait()

@@ -1,4 +1,4 @@
-"""Bytes that are no message of ours, too many of them or too few, on every port of every member, under load."""
+"""Sends malformed, oversized and truncated requests to every port of every member, under load."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.chaos.oracles import Observation
 from tests.chaos.scenario import Trial, trial
 
 THREE = ("a", "b", "c")
-RESPONSE_SECONDS = 1.0  # what is cut short gets none
+RESPONSE_SECONDS = 1.0  # A truncated request gets no response.
 TWO_LENGTHS = b"PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab"
 HUGE_HEADER = b"GET / HTTP/1.1\r\nHost: x\r\nX: " + b"a" * (1 << 20) + b"\r\n\r\n"
 HUGE_BODY = b"PUT /v1/kv/huge HTTP/1.1\r\nHost: x\r\nContent-Length: 4000000\r\n\r\n" + b"x" * 4_000_000
@@ -38,22 +38,25 @@ PUT_KEY = "PUT /v1/kv/{key}"
 
 
 class Message(NamedTuple):
-    kind: str  # each is sent and counted apart from the others
+    kind: str  # Each kind is sent and counted separately.
     data: bytes
-    counted: str  # the sample of the member's metrics that grows by it; "": none does
+    counted: str  # the metric series that the message increments, or empty if there is none
 
 
 def messages(choice: random.Random, port: str, token: bytes) -> list[Message]:
-    """Garbage, oversized and truncated, and how this port tells that it has refused each of them. The peer port also
-    gets some with the cluster's token, which get past its door."""
+    """Returns the invalid messages for a port, each with the metric that counts its rejection.
+
+    Some messages have the cluster's token, so that they pass the peer port's authentication.
+    """
     malformed, large_head = (REJECTED % (port, reason) for reason in ("malformed", "head_too_large"))
-    # How the port refuses a body that is too large and one that is cut short, of those that have no token.
+    # These series count an oversized body and a truncated body in a request without a token.
     large, cut = {
         "client": (RESPONSES % (413, PUT_KEY), RESPONSES % (499, PUT_KEY)),
         "peer": (RESPONSES % (401, "other"),) * 2,
         "ops": (RESPONSES % (405, "other"),) * 2,
     }[port]
-    garbage = [choice.randbytes(choice.randrange(64, 1 << 14)) for _ in range(8)]  # fewer bytes may begin a request
+    # Shorter data could be the start of a valid request.
+    garbage = [choice.randbytes(choice.randrange(64, 1 << 14)) for _ in range(8)]
     streams = [STREAM % (token, handshake) for handshake in (b"", b"{}", b"garbage", b"{" * 5000)]
     unknown = BAD_HELLO if port == "peer" else RESPONSES % (404, "other")
     made = [
@@ -73,7 +76,7 @@ def messages(choice: random.Random, port: str, token: bytes) -> list[Message]:
 
 
 async def send(url: str, data: bytes) -> None:
-    """All of it, or as much as is taken; hangs up after the answer, or soon if there is none."""
+    """Sends as much of the data as the member accepts, and disconnects after the response or a short timeout."""
     at = urlsplit(url)
     try:
         reader, writer = await asyncio.open_connection(at.hostname, at.port)
@@ -89,18 +92,18 @@ async def send(url: str, data: bytes) -> None:
 
 
 async def samples(t: Trial, name: str) -> Counter[str]:
-    """All that the member counts."""
+    """Returns all metric samples of the member."""
     text = (await t.cluster.http.get(f"{t.member(name).ops_url}/metrics")).text
     lines = (line.rsplit(" ", 1) for line in text.splitlines() if not line.startswith("#"))
     return Counter({sample: int(float(value)) for sample, value in lines})
 
 
 async def refused(t: Trial, name: str, port: str, url: str, sent: list[Message], seen: Observation) -> None:
-    """Send these, of one kind; each of them is counted where this port counts such a one."""
+    """Sends messages of one kind, and checks that each increments its metric."""
     kind, before = sent[0].kind, await samples(t, name)
     await asyncio.gather(*(send(url, message.data) for message in sent))
     expected = Counter(message.counted for message in sent if message.counted)
-    with contextlib.suppress(TimeoutError):  # a member notices a moment later that a client has hung up
+    with contextlib.suppress(TimeoutError):  # A member notices a disconnect with a short delay.
         async with asyncio.timeout(5):
             while not expected <= await samples(t, name) - before:  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
@@ -111,7 +114,7 @@ async def refused(t: Trial, name: str, port: str, url: str, sent: list[Message],
 
 @pytest.mark.long
 async def test_garbage_on_every_port_is_rejected_without_disturbing_clients(tmp_path: pathlib.Path) -> None:
-    """It is refused and counted, kind by kind; nothing of it is written, no term passes, and clients see nothing."""
+    """Each message is rejected and counted, and causes no write, no election and no pause for clients."""
     choice = random.Random(4)
     async with trial(tmp_path, *THREE) as t:
         term = (await t.cluster.status(await t.leader()))["term"]
@@ -129,6 +132,8 @@ async def test_garbage_on_every_port_is_rejected_without_disturbing_clients(tmp_
             assert (await t.cluster.status(name))["pod_uid"] is None
             for key in ("cut", "huge", "a"):
                 response = await t.cluster.http.get(f"{t.member(name).client_url}/v1/kv/{key}")
-                assert (response.status_code, response.json()["code"]) == (404, "key_not_found"), f"{key} was written"
+                assert (response.status_code, response.json()["code"]) == (404, "key_not_found"), (
+                    f"member {name} did not report the key {key} of a rejected request as absent: {response.text[:200]}"
+                )
         gap = t.load.disturbances[0].gap_seconds
-        assert gap < 1, f"{gap} s without an acknowledgement"
+        assert gap < 1, f"no write was acknowledged for {gap:.2f} s, expected less than 1 s"

@@ -1,4 +1,4 @@
-"""Clocks that differ between members, and that jump under a running one: no promise rests on what a clock says."""
+"""Checks that the guarantees hold if the members' clocks differ or jump."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ DAY = 86400
 
 
 async def transferred(t: Trial, target: str) -> None:
-    """Leadership is handed to `target`; every member logs that."""
+    """Transfers leadership to `target`, which makes every member write a log line."""
     leader = await t.leader()
     node = (await t.cluster.status(target))["node_id"]
     url = f"{t.member(leader).peer_url}/admin/transfer"
@@ -26,7 +26,7 @@ async def transferred(t: Trial, target: str) -> None:
 
 
 def hours_ahead(member: ChaosMember) -> float:
-    """Of the machine's clock, by the last line of its log."""
+    """Returns how many hours the timestamp of the member's last log line is ahead of the host's clock."""
     *_, last = member.log_lines()
     logged_at = datetime.datetime.fromisoformat(last["timestamp"])
     return (logged_at.timestamp() - time.time()) / HOUR
@@ -34,7 +34,7 @@ def hours_ahead(member: ChaosMember) -> float:
 
 @pytest.mark.long
 async def test_cluster_tolerates_different_monotonic_clocks_after_restarts(tmp_path: pathlib.Path) -> None:
-    """As on machines that were started at other times: a member's own deadlines are all that its clock is for."""
+    """Imitates hosts with different boot times. A member must use its monotonic clock only for its own deadlines."""
     behind = -int(min(1000.0, time.monotonic() / 2))
     async with trial(tmp_path, *THREE) as t:
         for name, seconds in (("a", DAY), ("b", behind), ("c", 365 * DAY)):
@@ -49,7 +49,7 @@ async def test_cluster_tolerates_different_monotonic_clocks_after_restarts(tmp_p
 
 @pytest.mark.long
 async def test_cluster_tolerates_wall_clock_jumps(tmp_path: pathlib.Path) -> None:
-    """The leader's an hour ahead, a follower's an hour back, which then leads."""
+    """The leader's clock jumps an hour ahead. A follower's clock jumps an hour back, and that follower then leads."""
     clocks = {name: MovableClock(tmp_path, name) for name in THREE}
     async with trial(tmp_path, *THREE, wrappers={name: clock.wrapper for name, clock in clocks.items()}) as t:
         leader = await t.leader()
@@ -73,7 +73,7 @@ async def test_cluster_tolerates_wall_clock_jumps(tmp_path: pathlib.Path) -> Non
 @pytest.mark.long
 @pytest.mark.parametrize("role", ["leader", "follower"])
 async def test_cluster_tolerates_a_jump_of_all_clocks_of_one_member(tmp_path: pathlib.Path, role: str) -> None:
-    """As after the pause of a virtual machine that nobody told it of: every deadline has passed at once."""
+    """Imitates a virtual machine that resumes after a pause, when all its deadlines expire together."""
     clocks = {name: MovableClock(tmp_path, name) for name in THREE}
     async with trial(tmp_path, *THREE, wrappers={name: clock.wrapper for name, clock in clocks.items()}) as t:
         leader = await t.leader()

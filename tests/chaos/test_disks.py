@@ -1,4 +1,4 @@
-"""Disks that lose their power, fail, hang, slow down and fill up, each below the file system of a real member."""
+"""Runs real members on disks that lose power, fail, hang, slow down and fill up."""
 
 from __future__ import annotations
 
@@ -23,16 +23,17 @@ from tests.support.settings import override
 from oarlock.kv.retention import RETAIN_MS
 
 THREE = ("a", "b", "c")
-FLOODED_BYTES_A_SECOND = 10 << 20  # 64 MiB in one write would take six time-outs
+FLOODED_BYTES_A_SECOND = 10 << 20  # At this rate, one write of 64 MiB would take six election timeouts.
 FLOOD_SECONDS = 6.0
-FLOODERS = 100  # with 1 MiB each: more than a member takes at once
-MAX_HELD_BYTES = 640 << 20  # ten times what may be in flight: log, two windows, state and buffers hold it too
-TWO_TIME_OUTS = 2 * 2 * ELECTION_SECONDS  # of the longest: each is drawn from [T, 2T)
-LAST_WORDS = ("Input/output error", "member_failed")  # of one whose disk has failed it: the log's, or the store's
+FLOODERS = 100  # With 1 MiB each, the writers exceed what a member admits concurrently.
+# This is ten times the in-flight limit, because the log, two replication windows, the state and buffers hold copies.
+MAX_HELD_BYTES = 640 << 20
+TWO_TIME_OUTS = 2 * 2 * ELECTION_SECONDS  # Each election timeout is shorter than 2 * ELECTION_SECONDS.
+LAST_WORDS = ("Input/output error", "member_failed")  # logged if a write to the log or the store fails
 
 
 async def ended(member: ChaosMember, seconds: float = 15) -> int:
-    """The exit code of a member that ends by itself."""
+    """Waits for the member to exit, and returns its exit code."""
     assert member.process is not None
     return await asyncio.to_thread(member.process.wait, seconds)
 
@@ -54,7 +55,7 @@ async def test_cluster_survives_a_power_loss_of_one_member(tmp_path: pathlib.Pat
             async with t.fault(f"power loss of the {role}") as seen:
                 on[dark].lose_power()
                 seen.saw("a write gets EIO", on[dark].refuses_writes())
-                seen.saw("the member ends by itself", await ended(t.member(dark)) != 0)
+                seen.saw("the member exits with an error", await ended(t.member(dark)) != 0)
                 await t.leader(other_than=dark)
                 await t.acknowledged()
                 power_returns(on[dark], t.member(dark))
@@ -77,7 +78,10 @@ async def test_cluster_survives_a_simultaneous_power_loss_of_all_members(tmp_pat
 
 @pytest.mark.parametrize("role", ["leader", pytest.param("follower", marks=pytest.mark.long)])
 async def test_member_exits_after_a_failed_log_sync(tmp_path: pathlib.Path, role: str) -> None:
-    """A failed write of the log is never tried again: who knows what the kernel has dropped (rule 5)."""
+    """A failed log write is never retried, because the kernel may have dropped the data.
+
+    See rule 5 (disk failures and full disks).
+    """
     async with trial(tmp_path, *THREE) as t:
         leader = await t.leader()
         t.caused += LAST_WORDS
@@ -85,7 +89,7 @@ async def test_member_exits_after_a_failed_log_sync(tmp_path: pathlib.Path, role
         async with t.fault(f"EIO from the log's disk on the {role}") as seen:
             async with injected(t.member(bad).pid, tmp_path, "error=EIO:when=1") as injection:
                 seen.saw("strace", await injection.struck())
-                seen.saw("the member ends by itself", await ended(t.member(bad)) != 0)
+                seen.saw("the member exits with an error", await ended(t.member(bad)) != 0)
             await t.leader(other_than=bad)
             await t.acknowledged()
             t.member(bad).start()
@@ -93,7 +97,7 @@ async def test_member_exits_after_a_failed_log_sync(tmp_path: pathlib.Path, role
 
 
 async def another_leads(t: Trial, old: str) -> float:
-    """The moment at which that is so. The old leader is not asked: it may take its time not to answer."""
+    """Waits for a new leader, and returns the monotonic time. It skips the old leader, whose status could hang."""
     async with asyncio.timeout(20):
         while True:
             found = await t.cluster.statuses(*t.others(old))
@@ -103,8 +107,11 @@ async def another_leads(t: Trial, old: str) -> float:
 
 
 async def test_leader_whose_disk_hangs_steps_down(tmp_path: pathlib.Path) -> None:
-    """Another leads within two time-outs. The old one applies what was committed, on the same disk, so its loop hangs
-    too: it falls silent at once, and steps down when it wakes and hears of the other's term."""
+    """Another member becomes the leader within two election timeouts.
+
+    The old leader applies entries on the same disk, so its event loop hangs and its heartbeats stop immediately. It
+    steps down when it resumes and receives the new term.
+    """
     with disks(tmp_path, *THREE) as on:
         async with trial(tmp_path, *THREE, disks=on.values()) as t:
             old = await t.leader()
@@ -118,17 +125,18 @@ async def test_leader_whose_disk_hangs_steps_down(tmp_path: pathlib.Path) -> Non
                 on[old].thaw()
                 await t.cluster.until("the old leader follows", lambda found: follows(found.get(old), term))
                 await t.wait_until_healthy()
-            assert took < TWO_TIME_OUTS, f"{took:.1f} s until another led"
+            assert took < TWO_TIME_OUTS, (
+                f"replacing the leader {old} took {took:.1f} s, expected less than {TWO_TIME_OUTS} s"
+            )
 
 
 def follows(status: Mapping[str, Any] | None, term: int) -> bool:
-    """Somebody of a later term."""
+    """Returns whether the member is a follower in a term after `term`."""
     return status is not None and status["role"] == "follower" and status["term"] > term
 
 
 async def test_leader_whose_log_hangs_steps_down_in_its_term(tmp_path: pathlib.Path) -> None:
-    """Its heartbeats would go on and on, and nothing would ever be written: it gives way by itself,
-    before anybody tells it of a later term."""
+    """The leader's heartbeats would prevent an election, so it must step down without seeing a higher term."""
     async with trial(tmp_path, *THREE) as t:
         old = await t.leader()
         term = (await t.cluster.status(old))["term"]
@@ -139,12 +147,14 @@ async def test_leader_whose_log_hangs_steps_down_in_its_term(tmp_path: pathlib.P
                 seen.saw("strace", await injection.struck())
                 await t.acknowledged()
             await t.wait_until_healthy()
-        assert took < TWO_TIME_OUTS, f"{took:.1f} s until another led"
+        assert took < TWO_TIME_OUTS, (
+            f"replacing the leader {old} took {took:.1f} s, expected less than {TWO_TIME_OUTS} s"
+        )
         assert next_leader_event(t.member(old), term) == ("leader_lost", term)
 
 
 def next_leader_event(member: ChaosMember, term: int) -> tuple[str, int]:
-    """(event, term): what its log says of leaders right after it had begun to lead `term`."""
+    """Returns the leadership event, and its term, that the member logged next after its election in `term`."""
     lines = [line for line in member.log_lines() if line.get("event") in ("leader_elected", "leader_lost")]
     events = [(line["event"], line["term"]) for line in lines]
     return events[events.index(("leader_elected", term)) + 1]
@@ -152,13 +162,13 @@ def next_leader_event(member: ChaosMember, term: int) -> tuple[str, int]:
 
 @pytest.mark.long
 async def test_slow_follower_disk_does_not_affect_clients(tmp_path: pathlib.Path) -> None:
-    """Two of three are fast enough: clients see nothing of it."""
+    """The other two members form a quorum, so clients do not wait for the slow disk."""
     with disks(tmp_path, *THREE) as on:
         async with trial(tmp_path, *THREE, disks=on.values()) as t:
             leader = await t.leader()
             slow = t.others(leader)[0]
             async with t.fault("a slow disk under a follower") as seen, slowed(t, on[slow], seen):
-                seen.measured("seconds a write", await write_seconds(t, slow), 0.05)
+                seen.measured("seconds per write", await write_seconds(t, slow), 0.05)
                 await t.acknowledged(300)
             await t.wait_until_healthy()
             assert await t.leader() == leader
@@ -167,21 +177,24 @@ async def test_slow_follower_disk_does_not_affect_clients(tmp_path: pathlib.Path
 
 @pytest.mark.long
 async def test_slow_leader_disk_causes_no_election(tmp_path: pathlib.Path) -> None:
-    """Slow is not hung: heartbeats do not wait for the disk, and no election is held."""
+    """A slow disk does not count as hung, and heartbeats do not wait for it."""
     with disks(tmp_path, *THREE) as on:
         async with trial(tmp_path, *THREE, disks=on.values()) as t:
             leader = await t.leader()
             async with t.fault("a slow disk under the leader") as seen, slowed(t, on[leader], seen):
-                seen.measured("seconds a write", await write_seconds(t, leader), 0.05)
+                seen.measured("seconds per write", await write_seconds(t, leader), 0.05)
                 await t.acknowledged(100)
             await t.wait_until_healthy()
             assert await t.leader() == leader
 
 
-@pytest.mark.skipif(not can_throttle(), reason="needs cgroup v1's blkio: strace delays calls, however much they write")
+@pytest.mark.skipif(not can_throttle(), reason="needs cgroup v1's blkio controller to limit the disk's bandwidth")
 async def test_leader_with_a_slow_disk_stays_leader_and_bounds_memory_in_a_write_flood(tmp_path: pathlib.Path) -> None:
-    """The others commit in no time what the leader has still to write. It leads on, since its disk answers, and takes
-    no more than it may hold (rules 6 and 33)."""
+    """The followers commit entries long before the leader has written them.
+
+    The leader stays the leader because its disk makes progress, and it limits its backlog. See rules 6 (segment
+    deletion) and 33 (bounded resources).
+    """
     with disks(tmp_path, *THREE, mebibytes=1024) as on:
         async with trial(tmp_path, *THREE, disks=on.values(), options=["--request-memory-mib=192"]) as t:
             leader = await t.leader()
@@ -196,21 +209,26 @@ async def test_leader_with_a_slow_disk_stays_leader_and_bounds_memory_in_a_write
                 flood = asyncio.gather(*(writer.run(url, end) for writer in writers))
                 # The backlog drains at full speed, because a snapshot on the slow disk can still depose the leader.
                 await asyncio.wait([flood], timeout=FLOOD_SECONDS + 3)
-                seen.measured("seconds a write", mean_seconds(written, await writes(t, leader)), 0.05)
+                seen.measured("seconds per write", mean_seconds(written, await writes(t, leader)), 0.05)
                 on[leader].throttle_off()
                 await asyncio.wait_for(flood, 60)
                 codes = sum((writer.codes for writer in writers), Counter[int]())
                 seen.measured("acknowledged writes", codes[200] + codes[201], FLOODERS // 2)
                 grown = t.member(leader).most_resident_bytes() - small
                 now = await t.cluster.status(leader)
-                assert (now["role"], now["term"]) == ("leader", before["term"]), codes
-                assert grown < MAX_HELD_BYTES, f"{grown >> 20} MiB, {codes}"
+                assert (now["role"], now["term"]) == ("leader", before["term"]), (
+                    f"{leader} lost its leadership during the flood; HTTP statuses: {codes}"
+                )
+                assert grown < MAX_HELD_BYTES, (
+                    f"the memory of {leader} grew by {grown >> 20} MiB, expected less than {MAX_HELD_BYTES >> 20} MiB; "
+                    f"HTTP statuses: {codes}"
+                )
             await t.wait_until_healthy()
 
 
 @contextlib.asynccontextmanager
 async def slowed(t: Trial, disk: Disk, seen: Observation) -> AsyncIterator[None]:
-    """By the kernel where it can throttle a process' writes, else by strace; `seen` is told by which."""
+    """Slows the member's writes with blkio if the host has it, or else with strace. Records the method in `seen`."""
     member = t.member(disk.name)
     if can_throttle():
         disk.throttle(member.pid, writes_a_second=10)
@@ -226,7 +244,7 @@ async def slowed(t: Trial, disk: Disk, seen: Observation) -> AsyncIterator[None]
 
 
 async def writes(t: Trial, name: str) -> list[float]:
-    """How many its log has made, and how many seconds they took, from its own metrics."""
+    """Returns the number of the member's log syncs and their total seconds, from its metrics."""
     return await t.cluster.metrics(name, "oarlock_wal_fsync_seconds_count", "oarlock_wal_fsync_seconds_sum")
 
 
@@ -235,7 +253,7 @@ def mean_seconds(before: list[float], now: list[float]) -> float:
 
 
 async def write_seconds(t: Trial, name: str) -> float:
-    """The mean time of the next ten writes of its log."""
+    """Returns the mean duration of the member's next ten log syncs."""
     before = now = await writes(t, name)
     async with asyncio.timeout(30):
         while now[0] < before[0] + 10:
@@ -244,7 +262,7 @@ async def write_seconds(t: Trial, name: str) -> float:
     return mean_seconds(before, now)
 
 
-STILL_FREE = 16 << 20  # below the bound at which puts are refused
+STILL_FREE = 16 << 20  # less than the free space that a member needs to accept puts
 
 
 @pytest.mark.parametrize(
@@ -259,7 +277,7 @@ STILL_FREE = 16 << 20  # below the bound at which puts are refused
 async def test_full_disks_reject_puts_but_allow_reads_and_deletes_until_space_is_freed(
     tmp_path: pathlib.Path, kind: str, leave_bytes: int
 ) -> None:
-    """Of a majority: puts are refused, reads and deletes go on, and it clears by itself when there is space again."""
+    """The disks of a majority fill up. Puts resume automatically when space is available again."""
     with disks(tmp_path, *THREE, kind=kind) as on:
         async with trial(tmp_path, *THREE, disks=on.values()) as t:
             leader = await t.leader()
@@ -271,7 +289,7 @@ async def test_full_disks_reject_puts_but_allow_reads_and_deletes_until_space_is
                 for name in full:
                     await asyncio.to_thread(on[name].fill, leave_bytes)
                 most = leave_bytes + (1 << 20)
-                seen.saw("little is free", all(on[name].free_bytes < most for name in full))
+                seen.saw("the disks are full", all(on[name].free_bytes < most for name in full))
                 refused = await put_until(t, url, 507)
                 assert refused.json()["outcome"] == "not_applied", refused.text
                 seen.saw("507", refused.json()["code"])
@@ -288,7 +306,7 @@ async def test_full_disks_reject_puts_but_allow_reads_and_deletes_until_space_is
 
 @pytest.mark.long
 async def test_writes_resume_without_a_restart_when_full_disks_are_expanded(tmp_path: pathlib.Path) -> None:
-    """Their members take the room into use, without a restart."""
+    """The running members detect and use the additional space."""
     with disks(tmp_path, *THREE, kind="xfs") as on:
         async with trial(tmp_path, *THREE, disks=on.values()) as t:
             url, processes = t.member("a").client_url, [t.member(name).pid for name in THREE]
@@ -304,8 +322,10 @@ async def test_writes_resume_without_a_restart_when_full_disks_are_expanded(tmp_
 
 
 async def test_disk_filled_by_old_revisions_is_freed_automatically(tmp_path: pathlib.Path) -> None:
-    """To the last byte, since others write there as well. The member lives in this process: its clock is moved over the
-    five minutes."""
+    """Another writer fills the rest of the disk.
+
+    The member runs in this process, so that the test can advance its clock past the five minutes of history retention.
+    """
     with disks(tmp_path, "m", mebibytes=100) as on:
         disk = on["m"]
         small_disk = override(
@@ -327,7 +347,7 @@ async def test_disk_filled_by_old_revisions_is_freed_automatically(tmp_path: pat
 
 
 def held(t: Trial, names: list[str]) -> str:
-    """What each keeps back for such a day, for whoever looks at a failure."""
+    """Describes the size of each member's ballast file, for a failure message."""
     ballasts = {name: t.member(name).directory / "ballast" for name in names}
     return ", ".join(
         f"{name}: ballast {path.stat().st_size if path.exists() else 0}" for name, path in ballasts.items()
@@ -335,12 +355,15 @@ def held(t: Trial, names: list[str]) -> str:
 
 
 async def put_until(t: Trial, url: str, status: int, seconds: float = 20) -> httpx.Response:
-    """Puts of new keys until the answer is this one."""
+    """Puts new keys until a response has this status, and returns that response."""
     end, n = time.monotonic() + seconds, 0
     while True:
         n += 1
         response = await t.cluster.http.put(f"{url}/v1/kv/try/{status}/{n}", content=b"x")
         if response.status_code == status:
             return response
-        assert time.monotonic() < end, f"no {status} within {seconds} s: {response.status_code} {response.text}"
+        assert time.monotonic() < end, (
+            f"no put to {url} returned {status} within {seconds} s; the last response was {response.status_code} "
+            f"{response.text}"
+        )
         await asyncio.sleep(0.05)

@@ -1,4 +1,4 @@
-"""Members exchanged while the network is cut: a change needs majorities of both sets; who is cut off has none."""
+"""Changes the membership during partitions. A change needs a majority of both the old and the new voters."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ THREE = ("a", "b", "c")
 
 
 async def test_member_that_is_cut_off_is_replaced(tmp_path: pathlib.Path) -> None:
-    """The two that are left take a third; the one that returns is told that it is removed, and disturbs nobody."""
+    """The majority replaces the isolated member, which later learns of its removal and causes no election."""
     with Network(*THREE, "d") as network:
         async with trial(tmp_path, *THREE, network=network) as t:
             leader = await t.leader()
@@ -20,22 +20,24 @@ async def test_member_that_is_cut_off_is_replaced(tmp_path: pathlib.Path) -> Non
             new = (*t.others(away), "d")
             async with t.fault("a member exchanged while it is cut off") as seen:
                 network.cut(between([away], [*t.others(away), "d"]))
-                await t.cluster.until("it knows that it is alone", lambda found: found[away]["state"] == "Isolated")
+                await t.cluster.until(f"{away} is Isolated", lambda found: found[away]["state"] == "Isolated")
                 t.cluster.add("d")
                 await t.cluster.reconfigure(*new)
                 t.load.endpoints.remove(t.load.members.pop(away))
                 seen.saw("packets lost", sum(network.lost_packets().values()))
                 network.heal()
-                await t.cluster.until("it is told", lambda found: found[away]["state"] == "Removed")
+                await t.cluster.until(f"{away} is Removed", lambda found: found[away]["state"] == "Removed")
             t.names = new
             t.load.members["d"] = t.member("d").client_url
             await t.wait_until_healthy()
-            assert await t.leader() == leader, "the one that was removed deposed a leader"
+            assert await t.leader() == leader, (
+                f"the leader {leader} was deposed while {away} was replaced or after it returned"
+            )
 
 
 @pytest.mark.long
 async def test_leader_that_is_cut_off_cannot_remove_the_others(tmp_path: pathlib.Path) -> None:
-    """Asked to make itself the only member, it would be a second cluster (Redis-Raft, issue 17)."""
+    """An isolated leader that made itself the only voter would form a second cluster (Redis-Raft, issue 17)."""
     with Network(*THREE) as network:
         async with trial(tmp_path, *THREE, network=network) as t:
             old = await t.leader()
@@ -49,7 +51,7 @@ async def test_leader_that_is_cut_off_cannot_remove_the_others(tmp_path: pathlib
                 response = await t.cluster.http.put(url, json=body)
                 assert (response.status_code, response.json()["outcome"]) == (504, "unknown"), response.text
                 await t.cluster.until(
-                    "it has stepped down", lambda found: found[old]["role"] != "leader", 2 * ELECTION_SECONDS + 2
+                    f"{old} has stepped down", lambda found: found[old]["role"] != "leader", 2 * ELECTION_SECONDS + 2
                 )
                 await t.leader(other_than=old)
                 await t.acknowledged()

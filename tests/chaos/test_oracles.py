@@ -1,4 +1,4 @@
-"""Every oracle of this tier fires, and every means strikes: a check that cannot fail is a defect."""
+"""Checks that every checker of the chaos tests can fail, and that the fault injectors have an effect."""
 
 from __future__ import annotations
 
@@ -82,12 +82,21 @@ def statuses(**states: tuple[int, str]) -> dict[str, dict[str, object]]:
     [
         (statuses(a=(7, "x"), b=(7, "x"), c=(7, "x")), ""),
         (statuses(a=(7, "x"), b=(7, "x"), c=(7, "x"), guest=(3, "y")), ""),
-        (statuses(a=(7, "x"), b=(7, "x"), c=(7, "z")), "at 7: {'a': 'x', 'b': 'x', 'c': 'z'}"),
-        (statuses(a=(7, ""), b=(7, ""), c=(7, "")), "at 7: {'a': '', 'b': '', 'c': ''}"),
-        (statuses(a=(7, "x"), c=(7, "x")), "no status of b"),
-        (statuses(a=(7, "x")), "no status of b, c"),
-        (statuses(), "no status of a, b, c"),
-        (statuses(a=(7, "x"), b=(8, "y"), c=(7, "x")), "nothing to compare: {'a': 7, 'b': 8, 'c': 7}"),
+        (
+            statuses(a=(7, "x"), b=(7, "x"), c=(7, "z")),
+            "different or missing hashes at index 7: {'a': 'x', 'b': 'x', 'c': 'z'}",
+        ),
+        (
+            statuses(a=(7, ""), b=(7, ""), c=(7, "")),
+            "different or missing hashes at index 7: {'a': '', 'b': '', 'c': ''}",
+        ),
+        (statuses(a=(7, "x"), c=(7, "x")), "no status response from b"),
+        (statuses(a=(7, "x")), "no status response from b, c"),
+        (statuses(), "no status response from a, b, c"),
+        (
+            statuses(a=(7, "x"), b=(8, "y"), c=(7, "x")),
+            "nothing to compare at the applied indexes {'a': 7, 'b': 8, 'c': 7}",
+        ),
     ],
 )
 def test_differing_or_uncompared_states_are_reported(found: dict[str, dict[str, object]], complaint: str) -> None:
@@ -96,12 +105,11 @@ def test_differing_or_uncompared_states_are_reported(found: dict[str, dict[str, 
 
 
 def test_single_member_is_reported_as_nothing_to_compare() -> None:
-    assert oracles.unequal_states(statuses(a=(7, "x")), "a") == ["nothing to compare: {'a': 7}"]
+    assert oracles.unequal_states(statuses(a=(7, "x")), "a") == ["nothing to compare at the applied indexes {'a': 7}"]
 
 
 async def test_states_are_compared_once_all_members_report_the_same_index(tmp_path: pathlib.Path) -> None:
-    """One does not answer, then they are at two indices; the first answers that can be compared are the ones judged,
-    though everybody falls silent after them."""
+    """The first comparable statuses are checked, although no member responds afterward."""
     responses = [
         statuses(a=(7, "x"), b=(7, "x")),
         statuses(a=(7, "x"), b=(8, "y"), c=(7, "x")),
@@ -117,13 +125,15 @@ async def test_states_are_compared_once_all_members_report_the_same_index(tmp_pa
         found = await Trial(cluster, Load(["http://unused"]), ("a", "b", "c")).all_at_one_index()
     finally:
         await cluster.close()
-    assert oracles.unequal_states(found, "abc") == ["at 8: {'a': 'y', 'b': 'y', 'c': 'z'}"]
+    assert oracles.unequal_states(found, "abc") == [
+        "different or missing hashes at index 8: {'a': 'y', 'b': 'y', 'c': 'z'}"
+    ]
 
 
 def report_leaders(
     cluster: ChaosCluster, name: str, *, by_log: tuple[int, str] | None, by_word: dict[str, object]
 ) -> None:
-    """A member that has ended, and left a log with the no-op of a leader (term, node id) and a line of its own."""
+    """Adds a stopped member, with a leader's no-op entry (term, node ID) in its WAL and one event in its log file."""
     member = cluster.members[name] = ChaosMember(name, cluster.root, cluster.token_file)
     member.directory.mkdir()
     if by_log is not None:
@@ -135,7 +145,7 @@ def report_leaders(
 
 
 class Ended(Load):
-    """A load that has ended, with one write that every member knows."""
+    """A finished load, with one write that every member has applied."""
 
     async def final_reads(self, timeout_seconds: float = 0) -> dict[str, dict[str, Seen]]:
         self.history = [Write(0, "k", 1, ABSENT, 0, 1, Outcome.ACKNOWLEDGED, 1, 1), read("k", 2, 3, 1)]
@@ -155,8 +165,8 @@ def leads(term: int, leader: str, itself: bool = True) -> dict[str, object]:
         (((2, "a-1"), NOTHING), ((2, "b-1"), NOTHING), "two leaders:  term 2: a-1, b-1"),
         ((None, leads(2, "a-1")), (None, leads(2, "b-1")), "two leaders:  term 2: a-1, b-1"),
         (((2, "a-1"), NOTHING), (None, leads(2, "b-1")), "two leaders:  term 2: a-1, b-1"),
-        (((2, "a-1"), leads(2, "a-1")), ((2, "a-1"), leads(3, "b-1")), "no fault struck"),  # which comes after it
-        (((2, "a-1"), NOTHING), (None, leads(2, "b-1", itself=False)), "no fault struck"),  # who heard of it, only
+        (((2, "a-1"), leads(2, "a-1")), ((2, "a-1"), leads(3, "b-1")), "no fault was injected"),  # a later check
+        (((2, "a-1"), NOTHING), (None, leads(2, "b-1", itself=False)), "no fault was injected"),  # a follower's event
         ((None, NOTHING), (None, leads(2, "b-1", itself=False)), "no log names a leader"),
     ],
 )
@@ -166,7 +176,7 @@ async def test_two_leaders_in_one_term_fail_the_check(
     other: tuple[tuple[int, str] | None, dict[str, object]],
     verdict: str,
 ) -> None:
-    """By the logs' entries, by the members' words, or by one of each; where neither names a leader, nobody looked."""
+    """Leaders are found in both WAL entries and log events. The check also fails if it finds no leader at all."""
     cluster = ChaosCluster(tmp_path, (), None, {})
     try:
         for name, (by_log, by_word) in (("a", one), ("b", other)):
@@ -178,7 +188,7 @@ async def test_two_leaders_in_one_term_fail_the_check(
 
 
 def test_stale_read_is_reported_as_not_linearizable() -> None:
-    """Two writes, one after the other, then the first is read."""
+    """A read returns the first of two sequential writes."""
     first = Write(0, "k", 1, ABSENT, 0, 1, Outcome.ACKNOWLEDGED, 1, 1)
     second = Write(0, "k", 2, Seen(1, 1, 1), 2, 3, Outcome.ACKNOWLEDGED, 2, 2)
     assert oracles.not_linearizable([first, second, read("k", 4, 5, 2)]) == []
@@ -201,8 +211,8 @@ def test_partition_shapes_cut_the_expected_links() -> None:
     assert deaf("a", "abc") == {("b", "a"), ("c", "a")}
     assert mute("a", "abc") == {("a", "b"), ("a", "c")}
     reached = {m: {n for n in "abcde" if (m, n) not in ring("abcde")} for m in "abcde"}
-    assert all(len(names) == 3 for names in reached.values()), "each sees a majority"
-    assert len({frozenset(names) for names in reached.values()}) == 5, "and no two the same one"
+    assert all(len(names) == 3 for names in reached.values()), f"each member must reach a majority: {reached}"
+    assert len({frozenset(names) for names in reached.values()}) == 5, f"the majorities must all differ: {reached}"
 
 
 def test_nftables_rules_are_generated_and_their_counters_are_summed() -> None:
@@ -230,7 +240,7 @@ def test_network_cuts_and_heals(verdict: str, error: type[OSError]) -> None:
             return done.stderr
 
         assert dialled() == ""
-        listening.accept()[0].close()  # or its late acknowledgement would be lost in the cut
+        listening.accept()[0].close()  # Otherwise, a late ACK would count as a lost packet.
         assert network.lost_packets() == {}
         network.hosts["middle"] = type(host)("10.77.0.1", host.holder)
         network.cut({("middle", "a")}, verdict=verdict)
@@ -273,7 +283,7 @@ def test_frozen_disk_blocks_writes_and_full_disk_fails_them(tmp_path: pathlib.Pa
         disk.freeze()
         written.start()
         written.join(0.3)
-        assert written.is_alive(), "a write to a frozen disk waits"
+        assert written.is_alive(), "a write to a frozen disk did not block"
         disk.thaw()
         written.join(5)
         assert not written.is_alive()
@@ -301,7 +311,7 @@ uvloop.run(main())
 
 
 def test_clocks_move_under_uvloop(tmp_path: pathlib.Path) -> None:
-    """The loop's too; and a thread that waits by the clock does not wait for the jump as well."""
+    """The event loop's clock jumps too, and a lock's timeout is not extended by the jump."""
     clock = MovableClock(tmp_path, "a")
     command = [*clock.wrapper, sys.executable, "-c", PROBE]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as probe:

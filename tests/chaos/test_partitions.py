@@ -1,7 +1,6 @@
-"""Networks that are cut, in one way and in both, that lose packets and that reset connections; the load reaches all.
+"""Runs real members under one-way and two-way partitions, packet loss and connection resets.
 
-The members live in namespaces, the test in the middle: clients are never cut off, so what they get from the wrong side
-of a cut is judged like everything else.
+Clients always reach every member, so the checked history includes the responses from the minority side.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from tests.chaos.scenario import ELECTION_SECONDS, Trial, trial
 
 THREE = ("a", "b", "c")
 FIVE = ("a", "b", "c", "d", "e")
-STEPPED_DOWN_SECONDS = 2 * ELECTION_SECONDS + 2  # and what a busy machine of two cores adds
+STEPPED_DOWN_SECONDS = 2 * ELECTION_SECONDS + 2  # This includes a margin for a busy two-core host.
 
 
 @contextlib.asynccontextmanager
@@ -31,7 +30,7 @@ async def networked(root: pathlib.Path, *names: str) -> AsyncIterator[tuple[Tria
 async def cut(
     t: Trial, network: Network, what: str, links: Iterable[Link], *, verdict: str = DROP, which: str = EACH
 ) -> AsyncIterator[None]:
-    """While the body runs. Something must have been lost on the way to each receiver; then all become whole again."""
+    """Cuts the links during the block. Then checks that each receiver lost packets, and heals the cluster."""
     async with t.fault(what) as seen:
         network.cut(links, verdict=verdict, which=which)
         yield
@@ -58,13 +57,13 @@ async def test_isolated_leader_steps_down_and_is_replaced(tmp_path: pathlib.Path
 
 @pytest.mark.long
 async def test_isolated_follower_does_not_depose_the_leader_when_it_returns(tmp_path: pathlib.Path) -> None:
-    """By pre-vote it does not depose the leader when it returns."""
+    """Pre-vote keeps the isolated follower from raising its term."""
     async with networked(tmp_path, *THREE) as (t, network):
         leader = await t.leader()
         term = (await t.cluster.status(leader))["term"]
         away = t.others(leader)[0]
         async with cut(t, network, "a follower cut off from both others", between([away], t.others(away))):
-            await t.cluster.until("it knows that it is alone", lambda found: found[away]["state"] == "Isolated")
+            await t.cluster.until(f"{away} is Isolated", lambda found: found[away]["state"] == "Isolated")
             await t.acknowledged(200)
         assert (await t.cluster.status(leader))["term"] == term
 
@@ -85,16 +84,18 @@ async def test_majority_of_five_elects_a_leader_when_the_leader_is_in_the_minori
 
 @pytest.mark.long
 async def test_ring_of_overlapping_majorities_keeps_accepting_writes(tmp_path: pathlib.Path) -> None:
-    """Each of five reaches a majority, and no two the same one: whoever leads goes on, or another does."""
+    """Each of the five members reaches a different majority. The leader may change, but elections must stop."""
     async with networked(tmp_path, *FIVE) as (t, network), cut(t, network, "a ring of majorities", ring(FIVE)):
         await t.acknowledged(300, seconds=40)
         term = await highest_term(t)
         await t.acknowledged(300, seconds=40)
-        assert await highest_term(t) <= term + 2, "elections without an end"
+        assert await highest_term(t) <= term + 2, (
+            f"elections continue in the ring: more than two terms have passed since term {term}"
+        )
 
 
 async def test_bridge_partition_does_not_cause_repeated_elections(tmp_path: pathlib.Path) -> None:
-    """A and B do not reach each other, C reaches both: no endless elections between the two (Cloudflare, 2020)."""
+    """A and B cannot reach each other, but C reaches both, as in Cloudflare's outage of 2020."""
     async with networked(tmp_path, *THREE) as (t, network):
         leader = await t.leader()
         other = t.others(leader)[0]
@@ -104,14 +105,15 @@ async def test_bridge_partition_does_not_cause_repeated_elections(tmp_path: path
             before = await highest_term(t)
             await t.acknowledged(300)
             after = await highest_term(t)
-            assert after <= before + 1, f"from term {before} to {after}"
+            assert after <= before + 1, (
+                f"elections continue during the partition: the term rose from {before} to {after}"
+            )
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("how", [deaf, mute])
 async def test_leader_steps_down_in_a_one_way_partition(tmp_path: pathlib.Path, how: object) -> None:
-    """Deaf, it is heard, and its heartbeats do not hold the others. Mute, it hears, and the others' words do not hold
-    it: check-quorum makes both step down."""
+    """Check-quorum makes the leader step down, whether it cannot receive (deaf) or cannot send (mute)."""
     async with networked(tmp_path, *THREE) as (t, network):
         old = await t.leader()
         links = deaf(old, THREE) if how is deaf else mute(old, THREE)
@@ -130,7 +132,7 @@ async def test_leader_steps_down_in_a_one_way_partition(tmp_path: pathlib.Path, 
 async def test_split_without_a_majority_has_no_leader_no_writes_and_no_new_term(
     tmp_path: pathlib.Path, sides: tuple[str, ...]
 ) -> None:
-    """No side has a majority: nobody leads and nothing is acknowledged; by pre-vote no term passes meanwhile."""
+    """No side has a majority, and pre-vote keeps the term from rising."""
     names = "".join(sides)
     async with networked(tmp_path, *names) as (t, network):
         links = set[Link]().union(*(between(one, other) for one, other in itertools.combinations(sides, 2)))
@@ -151,7 +153,7 @@ async def test_split_without_a_majority_has_no_leader_no_writes_and_no_new_term(
 @pytest.mark.long
 @pytest.mark.parametrize("how", [deaf, mute])
 async def test_follower_in_a_one_way_partition_does_not_depose_the_leader(tmp_path: pathlib.Path, how: object) -> None:
-    """It cannot depose the leader, neither while the cut lasts nor after."""
+    """The term stays the same during and after the partition."""
     async with networked(tmp_path, *THREE) as (t, network):
         leader = await t.leader()
         term = (await t.cluster.status(leader))["term"]
@@ -159,7 +161,7 @@ async def test_follower_in_a_one_way_partition_does_not_depose_the_leader(tmp_pa
         links = deaf(odd, THREE) if how is deaf else mute(odd, THREE)
         what = f"a follower {'hears nobody' if how is deaf else 'is heard by nobody'}"
         async with cut(t, network, what, links):
-            await t.cluster.until("it knows that it is alone", lambda found: found[odd]["state"] == "Isolated")
+            await t.cluster.until(f"{odd} is Isolated", lambda found: found[odd]["state"] == "Isolated")
             await t.acknowledged(200)
         assert (await t.cluster.status(leader))["term"] == term
 
@@ -174,7 +176,7 @@ async def test_cluster_keeps_serving_under_random_packet_loss(tmp_path: pathlib.
 
 @pytest.mark.long
 async def test_cluster_keeps_serving_under_random_connection_resets(tmp_path: pathlib.Path) -> None:
-    """Every one of them, again and again, at any point of a message."""
+    """Any peer connection can be reset repeatedly, at any point in a message."""
     async with networked(tmp_path, *THREE) as (t, network):
         links = between(THREE, THREE)
         async with cut(t, network, "one packet in fifty reset", links, verdict=RESET, which=some(2)):

@@ -1,4 +1,4 @@
-"""Processes that die, stop and are told to end, under load."""
+"""Kills, pauses and terminates members under load."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ FIVE = ("a", "b", "c", "d", "e")
 
 
 def killed(member: ChaosMember) -> bool:
-    """kill -9, and is that what it died of?"""
+    """Kills the member, and returns whether SIGKILL was the cause of its exit."""
     member.kill()
     assert member.process is not None
     return member.process.returncode == -signal.SIGKILL
 
 
 async def stopped(member: ChaosMember) -> str:
-    """Its state once the kernel has stopped it."""
+    """Pauses the member, and returns its process state once the kernel has stopped it."""
     pause(member)
     async with asyncio.timeout(5):
         while member.kernel_state() != "T":  # noqa: ASYNC110
@@ -53,7 +53,7 @@ async def test_killing_each_follower_in_turn_causes_no_election(tmp_path: pathli
                 await t.acknowledged()
                 t.member(dead).start()
                 await t.wait_until_healthy()
-        assert await t.leader() == leader, "a follower's death is no reason for an election"
+        assert await t.leader() == leader, f"the leader {leader} was deposed, although only followers were killed"
 
 
 async def test_cluster_recovers_after_all_members_are_killed_simultaneously(tmp_path: pathlib.Path) -> None:
@@ -76,7 +76,7 @@ async def test_cluster_of_five_stops_without_a_majority_and_recovers_after_resta
                 dead.append(await t.leader())
                 seen.saw(f"number {len(dead)} ended by signal 9", killed(t.member(dead[-1])))
                 if len(dead) < 3:
-                    await t.cluster.until("another leads", lambda found: leads(found, dead))
+                    await t.cluster.until("a new leader is elected", lambda found: leads(found, dead))
             left = t.others(*dead)
             await t.nothing_acknowledged()
             for name in dead:
@@ -90,13 +90,13 @@ def leads(found: dict[str, dict[str, object]], dead: list[str]) -> bool:
 
 
 async def test_leader_paused_beyond_the_election_timeout_serves_no_stale_reads(tmp_path: pathlib.Path) -> None:
-    """What was asked of it while it was paused is answered when it wakes: never from its past."""
+    """Reads that queue up during the pause must not be served from the former leader's outdated state."""
     async with trial(tmp_path, *THREE) as t:
         old = await t.leader()
         async with t.fault("SIGSTOP of the leader, then SIGCONT") as seen:
             seen.saw("state in /proc/PID/stat", await stopped(t.member(old)) == "T")
             await t.leader(other_than=old)
-            await t.acknowledged(100)  # the paused one knows nothing of these
+            await t.acknowledged(100)  # The paused member misses these writes.
             started, url = asyncio.Event(), t.member(old).client_url
             keys = [f"load/{n}" for n in range(32)]
             async with asyncio.TaskGroup() as group:
@@ -118,7 +118,9 @@ async def test_paused_follower_causes_no_election_when_it_resumes(tmp_path: path
             await t.acknowledged(300)
             resume(t.member(slow))
             await t.wait_until_healthy()
-        assert (await t.cluster.status(leader))["term"] == term, "one that wakes up disturbs nobody"
+        assert (await t.cluster.status(leader))["term"] == term, (
+            f"the term changed from {term}, although only the follower {slow} was paused"
+        )
 
 
 @pytest.mark.long

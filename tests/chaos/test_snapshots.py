@@ -1,4 +1,4 @@
-"""A member that was away until only a snapshot helps, and whose transfer is interrupted."""
+"""Isolates a member until it needs a snapshot, and then interrupts the snapshot's transfer."""
 
 from __future__ import annotations
 
@@ -15,8 +15,11 @@ MIB = 1 << 20
 
 
 async def fill(t: Trial, leader: str, mebibytes: int) -> None:
-    """More than a leader keeps in memory for followers that are a little behind (16 MiB), and what is on its way to one
-    (as much again, if the cut is over before the connection is given up)."""
+    """Writes data so that the isolated follower cannot catch up from the log.
+
+    The amount must exceed the 16 MiB that a leader keeps in memory for lagging followers, plus another 16 MiB that may
+    be in flight if the connection survives the partition.
+    """
     value = bytes(MIB // 2)
     for n in range(mebibytes * 2):
         response = await t.cluster.http.put(f"{t.member(leader).client_url}/v1/kv/fill/{n % 4}", content=value)
@@ -24,7 +27,7 @@ async def fill(t: Trial, leader: str, mebibytes: int) -> None:
 
 
 async def snapshot(t: Trial, leader: str) -> tuple[int, int]:
-    """Its index and size."""
+    """Takes a snapshot, and returns its index and its size in bytes."""
     response = await t.cluster.http.post(f"{t.member(leader).peer_url}/admin/snapshot")
     assert response.status_code == 200, response.text
     return response.json()["index"], response.json()["size_bytes"]
@@ -39,7 +42,7 @@ async def test_long_isolated_member_catches_up_despite_an_interrupted_snapshot(
             leader = await t.leader()
             away = t.others(leader)[0]
             links = between([away], t.others(away))
-            url = t.load.members.pop(away)  # a member that is not whole has no answers worth waiting for
+            url = t.load.members.pop(away)  # Requests to the isolated member would only delay the load.
             t.load.endpoints.remove(url)
             async with t.fault("a member cut off until its log no longer meets the leader's") as seen:
                 network.cut(links)
@@ -63,5 +66,5 @@ async def test_long_isolated_member_catches_up_despite_an_interrupted_snapshot(
                 await t.wait_until_healthy()
                 await t.cluster.until("caught up", lambda found: found[away]["applied_index"] >= index, 60)
             installed = [line["index"] for line in t.member(away).log_lines() if line["event"] == "snapshot_installed"]
-            assert installed, "it caught up without a snapshot"
+            assert installed, f"member {away} caught up without installing a snapshot"
             t.load.members[away] = url
