@@ -1,7 +1,7 @@
-"""Real members as processes on loopback, each with a directory, three ports and a log file.
+"""Runs real members as processes on loopback, each with a directory, three ports and a log file.
 
-Rules of this module: what a test starts here ends with it, by process id; ports are taken while nobody listens, and
-kept for a member's whole life, as its addresses are in the log.
+Every process is stopped by its process ID when the test ends. A member keeps its ports across restarts, because its
+addresses are stored in the Raft log.
 """
 
 from __future__ import annotations
@@ -37,15 +37,18 @@ _given: set[int] = set()
 
 
 def _ports() -> range:
-    """Below those of outgoing connections, one of which could otherwise take the port of a member that is not up. Each
-    process of a test run has its share, for the same reason; the last ones stay free for what follows a given port."""
+    """Returns this pytest worker's share of the ports, without the last few, which are left for consecutive ports.
+
+    The range is below the ephemeral ports, so neither an outgoing connection nor another worker can take the port of a
+    stopped member.
+    """
     worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
     share = 20_000 // int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
     return range(12_000 + worker * share, 12_000 + (worker + 1) * share - 30)
 
 
 def free_ports(count: int) -> list[int]:
-    """Each is given once only."""
+    """Returns free ports that this process has not returned before."""
     found: list[int] = []
     while len(found) < count:
         port = secrets.choice(_ports())
@@ -104,18 +107,18 @@ class MemberProcess:
                 self.process = subprocess.Popen([*python, *PROGRAM, *command], stdin=nothing, stdout=log, stderr=log)
 
     def signal(self, number: int) -> None:
-        assert self.process is not None, "not started"
+        assert self.process is not None, f"member {self.name} has not been started"
         os.kill(self.process.pid, number)
 
     def kill(self) -> None:
-        """kill -9, and the body is gone when this returns."""
+        """Sends SIGKILL, and waits until the process has exited."""
         if self.process is not None and self.process.poll() is None:
             self.process.kill()
             self.process.wait()
 
     def stop(self, seconds: float = 20) -> int:
-        """SIGTERM; the exit code."""
-        assert self.process is not None, "not started"
+        """Sends SIGTERM, and returns the exit code."""
+        assert self.process is not None, f"member {self.name} has not been started"
         self.process.terminate()
         return self.process.wait(seconds)
 
@@ -123,8 +126,8 @@ class MemberProcess:
         shutil.rmtree(self.directory)
 
     def most_resident_bytes(self) -> int:
-        """Of its memory since it was started, less what it maps of the store's file now."""
-        assert self.process is not None, "not started"
+        """Returns the peak resident memory, minus the currently resident pages of mapped files."""
+        assert self.process is not None, f"member {self.name} has not been started"
         status = pathlib.Path(f"/proc/{self.process.pid}/status").read_text()
         lines = dict(line.split(":", 1) for line in status.splitlines())
         most, mapped = (int(lines[name].split()[0]) * 1024 for name in ("VmHWM", "RssFile"))
@@ -137,7 +140,7 @@ class MemberProcess:
 
 
 class ProcessCluster:
-    """Members by name. Everything an operator would do is done through the admin contract."""
+    """Holds the members by name, and manages them through the admin API, as the operator does."""
 
     def __init__(
         self,
@@ -146,7 +149,7 @@ class ProcessCluster:
         python: Sequence[str] = (sys.executable,),
         ca_file: pathlib.Path | None = None,
     ) -> None:
-        """`ca_file`: members speak TLS, as `options` say."""
+        """`ca_file` is the CA to trust if `options` enable TLS."""
         self.root = root
         self.scheme = "http" if ca_file is None else "https"
         self.options = list(options)
@@ -171,7 +174,7 @@ class ProcessCluster:
         return member
 
     async def begin(self, *names: str) -> None:
-        """A new cluster of these members, the first one bootstrapped."""
+        """Starts these members, and forms a cluster by bootstrapping the first."""
         for name in names:
             self.add(name)
         await asyncio.gather(*(self.answering(name) for name in names))
@@ -196,7 +199,7 @@ class ProcessCluster:
         return status
 
     async def answering(self, name: str, seconds: float = 60) -> dict[str, Any]:
-        """Its status, as soon as it gives one and has read its log."""
+        """Waits until the member responds and has read its log, and returns its status."""
         status: dict[str, Any] = {}
         try:
             async with asyncio.timeout(seconds):
@@ -212,7 +215,7 @@ class ProcessCluster:
             raise AssertionError(f"{name} was not ready in {seconds} s; it said {status or 'nothing'}") from None
 
     async def statuses(self) -> dict[str, dict[str, Any]]:
-        """Of those that answer."""
+        """Returns the statuses of the members that respond."""
         found: dict[str, dict[str, Any]] = {}
         for name in list(self.members):
             with contextlib.suppress(httpx.HTTPError):
@@ -220,7 +223,7 @@ class ProcessCluster:
         return found
 
     async def leader(self, seconds: float = 20, *, other_than: str = "") -> str:
-        """The name of a leader whose no-op is committed: the one of the highest term."""
+        """Waits until a member reports that it is the leader, and returns its name. The highest term wins."""
         async with asyncio.timeout(seconds):
             while True:
                 leaders = {
@@ -255,7 +258,10 @@ class ProcessCluster:
             response = await self._step_towards(names)
             if response is None:
                 return
-            assert time.monotonic() < deadline, f"{names}: {response.status_code} {response.text}"
+            assert time.monotonic() < deadline, (
+                f"changing the voters to {names} timed out; the last response was {response.status_code} "
+                f"{response.text}"
+            )
             # 412: a change under way; 421/503: the leader moved; 425: not caught up; 504: unknown, so look again
             slow_newcomer = response.status_code == 409 and response.json()["code"] == "member_unreachable"
             assert slow_newcomer or response.status_code in (200, 412, 421, 425, 503, 504), response.text
@@ -285,7 +291,7 @@ class ProcessCluster:
         return await self.http.put(f"{self.members[leader].peer_url}/admin/configuration", json=body)
 
     def elected(self) -> set[tuple[int, str]]:
-        """(term, node id) of every election won: from the no-op entries of every log, and from the members' words."""
+        """Returns (term, node ID) for every elected leader, from the no-op entries and the log events."""
         found: set[tuple[int, str]] = set()
         for member in self.members.values():
             if (member.directory / "wal").is_dir():
@@ -297,7 +303,7 @@ class ProcessCluster:
         return found
 
     def complaints(self) -> list[str]:
-        """Tracebacks and fatal words in any member's log: a correct member has none, whatever is done to it."""
+        """Returns the tracebacks and fatal errors in the members' logs."""
         bad = ("Traceback", "InvariantViolated", '"level": "critical"', "member_disabled")
         return [
             f"{m.name}: {line[:400]}"
@@ -315,7 +321,7 @@ async def cluster(
     python: Sequence[str] = (sys.executable,),
     ca_file: pathlib.Path | None = None,
 ) -> AsyncIterator[ProcessCluster]:
-    """A running cluster, ended whatever happens."""
+    """Yields a running cluster, and always stops it afterward."""
     made = ProcessCluster(root, options, python, ca_file)
     try:
         await made.begin(*names)

@@ -1,7 +1,7 @@
-"""The released versions: commits whose data, members and objects every later version must get on with.
+"""Lists the released commits, whose data, members and Kubernetes objects every later version must support.
 
-Add each new release at the end of `RELEASED`. A test that depends on the behavior of one release must name that
-release instead of `NEWEST`.
+Add each new release at the end of `RELEASED`. A test that depends on the behavior of one release must name that release
+instead of `NEWEST`.
 """
 
 from __future__ import annotations
@@ -25,23 +25,25 @@ def since(commit: str) -> tuple[str, ...]:
 
 
 def extract(commit: str, directory: pathlib.Path, *paths: str) -> None:
-    """The files of that release below `directory`. Skips the test where this checkout has not its history."""
+    """Extracts `paths` of a release into `directory`. Skips the test if Git or the commit is unavailable."""
     try:
         done = subprocess.run(["git", "archive", commit, *paths], cwd=ROOT, capture_output=True)
     except FileNotFoundError:
-        pytest.skip("needs git, for the released sources")
+        pytest.skip("needs git to extract the released sources")
     if done.returncode:
-        pytest.skip(f"needs the commit {commit}, which this checkout has not")
+        pytest.skip(f"needs the commit {commit}, which is missing from this checkout; use a full Git clone")
     directory.mkdir(parents=True, exist_ok=True)
     subprocess.run(["tar", "-x", "-C", directory], input=done.stdout, check=True)
 
 
 def python(commit: str, directory: pathlib.Path) -> list[str]:
-    """The command that runs Python with the sources of that release, which it extracts to `directory`."""
+    """Extracts a release into `directory`, and returns the command that runs Python with its sources."""
     extract(commit, directory, "node", "operator")
     sources = os.pathsep.join([f"{directory}/node", f"{directory}/operator", os.environ.get("PYTHONPATH", "")])
     command = ["env", f"PYTHONPATH={sources}", sys.executable]
     where = [*command, "-c", "import oarlock, oarlock_operator; print(oarlock.__file__, oarlock_operator.__file__)"]
     done = subprocess.run(where, capture_output=True, text=True, check=True).stdout
-    assert done.count(str(directory)) == 2, f"these are not the released sources: {done}"
+    assert done.count(str(directory)) == 2, (
+        f"Python must import release {commit} from {directory}, but it imported {done}"
+    )
     return command

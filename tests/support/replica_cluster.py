@@ -1,16 +1,20 @@
-"""Members (the sans-IO ones of oarlock.runtime) back to back: virtual time, streams that break, a toy machine.
+"""Connects the sans-IO replicas of oarlock.runtime in virtual time, with breakable streams and a toy state machine.
 
-Rules of this module: time moves only in `run`, from one event to the next; all randomness is the seed's; a message is
-delivered in order on its stream or the stream breaks, as TCP does, but `loss` drops the core's own messages, which it
-must bear. After every event the oracle holds: one entry an index, on every member; no waiter is answered twice; nobody
-forwards what another member was asked for (rule 8).
+Time advances from one event to the next, only in `run` and `until`, and the seed determines all randomness. As with
+TCP, a stream delivers its messages in order or breaks. In addition, `loss` drops Raft messages, which the core must
+tolerate.
+
+The cluster continuously checks that all members commit the same entry at each index, that no request gets two
+responses, and that no member forwards a write that was forwarded to it. See rule 8 (write outcomes).
 
     cluster = ReplicaCluster("abc")
     leader = cluster.elect()
-    cluster.submit(leader, b"x")          # the payload is the waiter's name, so it must be used once
+    cluster.submit(leader, b"x")           # The payload identifies the request, so it must be unique.
     cluster.run(1.0)
-    assert cluster.results[b"x"].revision # a Result; or cluster.refusals[b"x"], a RequestError
-    cluster.heal(); cluster.judge()       # what was promised is what the machines hold
+    assert cluster.results[b"x"].revision  # A failed write has a RequestError in cluster.rejections instead.
+    cluster.heal()
+    cluster.settle()
+    cluster.check_outcomes()               # Compares the responses with the committed log.
 """
 
 from __future__ import annotations
@@ -47,8 +51,8 @@ from oarlock.runtime.replica.types import IterationWork, ReplicaLimits
 
 LATENCY = 0.001
 MAX_EVENTS = 1000  # in one instant
-MAX_HOPS = 20  # of one write, each the first: more is a member that asks the same again at once
-MAX_TURNS = 50  # in one instant: more is a member that spins
+MAX_HOPS = 20  # attempts to forward one write; more indicate retries without a delay
+MAX_TURNS = 50  # iterations in one instant; more indicate a busy loop
 
 
 @dataclass
@@ -71,7 +75,7 @@ class Frame:
 
 @dataclass
 class Toy:
-    """A machine that remembers what it was given, in order."""
+    """A state machine that records the applied payloads in order."""
 
     index: int = 0
     term: int = 0
@@ -81,7 +85,7 @@ class Toy:
     time_ms: int = 0
 
     def apply(self, entry: Entry) -> list[Result]:
-        assert entry.index == self.index + 1, "entries are applied in order, each once"
+        assert entry.index == self.index + 1, f"entry {entry.index} is applied after entry {self.index}"
         self.index, self.term, self.time_ms = entry.index, entry.term, entry.time_ms
         if entry.kind == EntryKind.CONFIGURATION:
             configuration = msgspec.msgpack.decode(entry.data, type=Configuration)
@@ -101,7 +105,7 @@ class Toy:
 
 
 class Site:
-    """A member, its disk and its machine. The switches are the test's."""
+    """A member with its disk and state machine. Tests inject faults with `disk_hangs` and `apply_waits`."""
 
     def __init__(self, id: NodeId, disk: Written) -> None:
         self.id = id
@@ -113,7 +117,7 @@ class Site:
         self.machine = Toy()
         self.frames: deque[Frame] = deque()
         self.to_apply: deque[Entry | SnapshotMeta] = deque()
-        self.markers = 0  # durable, and not yet swapped
+        self.markers = 0  # snapshot installations that are durable but not yet applied
 
     @property
     def core(self) -> Core:
@@ -140,11 +144,11 @@ class ReplicaCluster:
         self._sequence = 0
         self.cut: set[frozenset[NodeId]] = set()
         self.streams: set[tuple[NodeId, NodeId]] = set()
-        self.eat: Callable[[PeerMessage], bool] = lambda _: False  # True: it is lost, and nobody is told
+        self.eat: Callable[[PeerMessage], bool] = lambda _: False  # True drops the message silently.
         self.reject: Callable[[PeerMessage], bool] = lambda _: False  # True: the window is full
         self.sent: list[PeerMessage] = []
         self.hops: Counter[bytes] = Counter()
-        self.asked: dict[bytes, NodeId] = {}  # who was asked for a write
+        self.asked: dict[bytes, NodeId] = {}  # the member to which each write was submitted
         self.results: dict[bytes, Result] = {}
         self.rejections: dict[bytes, RequestError] = {}
         self.readable: dict[bytes, int] = {}
@@ -185,7 +189,7 @@ class ReplicaCluster:
         self._reconnect()
 
     def kill(self, name: str) -> None:
-        """Without a word; what it had not written is lost, and so is what its waiters would have heard."""
+        """Crashes a member. Its unwritten data is lost, and its pending requests get no response."""
         site = self.site(name)
         site.up = False
         self._reconnect()
@@ -194,7 +198,7 @@ class ReplicaCluster:
         self.start(name, self.site(name).disk)
 
     def stop(self, name: str) -> None:
-        """A clean stop, without a hand-over."""
+        """Stops a member cleanly, without a leadership transfer."""
         site = self.site(name)
         site.replica.stop()
         self._deliver(site, site.replica.outputs.take())
@@ -244,9 +248,13 @@ class ReplicaCluster:
         if isinstance(message, Forward):
             for command in message.commands:
                 asked = self.asked.get(command.payload, message.sender)
-                assert asked == message.sender, f"{command.payload!r} is forwarded again"
+                assert asked == message.sender, (
+                    f"{message.sender} forwards {command.payload!r}, which was submitted to {asked}"
+                )
                 self.hops[command.payload] += 1
-                assert self.hops[command.payload] <= MAX_HOPS, f"{command.payload!r} goes round and round"
+                assert self.hops[command.payload] <= MAX_HOPS, (
+                    f"{message.sender} has forwarded {command.payload!r} more than {MAX_HOPS} times"
+                )
         carried = isinstance(message, Forward | ForwardReply)
         if self.eat(message) or (not carried and self.rng.random() < self.loss):
             return True
@@ -273,7 +281,7 @@ class ReplicaCluster:
         self.now = max(self.now, self._end)
 
     def until(self, condition: Callable[[], bool], seconds: float = 30.0) -> bool:
-        """Whether it came true in time."""
+        """Runs until the condition holds, and returns False if `seconds` pass first."""
         self._end = self.now + seconds
         instant = 0
         while not condition():
@@ -281,22 +289,22 @@ class ReplicaCluster:
             if at > self._end:
                 return False
             instant = instant + 1 if at <= self.now else 0
-            assert instant < MAX_EVENTS, "time stands still: some member wants a tick, and again, and again"
+            assert instant < MAX_EVENTS, f"time does not advance: {MAX_EVENTS} events were due at {self.now}"
             self._advance(max(at, self.now))
         return True
 
     def elect(self, among: str = "") -> str:
-        """Runs until there is a leader whose no-op is committed; its name, as short as it came."""
+        """Runs until a leader has committed its no-op entry, and returns the leader's short name."""
         names = among or "".join(id[0] for id in self.sites)
 
         def leaders() -> list[str]:
             return [n for n in names if self.site(n).up and self[n].core.noop_committed]
 
-        assert self.until(lambda: bool(leaders())), "nobody was elected"
+        assert self.until(lambda: bool(leaders())), f"none of the members {names!r} was elected"
         return max(leaders(), key=lambda n: self[n].core.term)
 
     def follower(self, leader: str) -> str:
-        """One that knows that leader."""
+        """Runs until another member follows this leader, and returns that member's name."""
         names = [id[0] for id in self.sites if id != node_id(leader)]
         assert self.until(lambda: any(self[n].core.leader == node_id(leader) for n in names))
         return next(n for n in names if self[n].core.leader == node_id(leader))
@@ -337,7 +345,7 @@ class ReplicaCluster:
             turns = 0
             while site.up and site.replica.has_work():
                 turns += 1
-                assert turns <= MAX_TURNS, f"{site.id} spins"
+                assert turns <= MAX_TURNS, f"{site.id} still has work after {MAX_TURNS} iterations in one instant"
                 self._turn(site)
 
     def _turn(self, site: Site) -> None:
@@ -363,19 +371,23 @@ class ReplicaCluster:
         self._deliver(site, turn)
 
     def _check_batch(self, site: Site, entries: Sequence[Entry]) -> None:
-        """Rule 32: all that was queued is one entry, as far as one may hold it."""
+        """Checks rule 32 (entry batching): the queued commands form one entry, up to the batch limits."""
         own = [e for e in entries if e.kind == EntryKind.COMMANDS and e.term == site.core.term]
-        assert len(own) <= 1, f"{site.id} proposes {len(own)} entries in one turn"
+        assert len(own) <= 1, f"{site.id} proposes {len(own)} entries in one iteration"
         left = site.replica.writes.queue
         if own and left:
             commands, limits = decode_batch(own[0].data).commands, site.replica.limits
             size = sum(len(c.payload) for c in (*commands, left[0].command))
-            assert len(commands) == limits.batch_commands or size > limits.batch_bytes, f"{site.id} leaves some behind"
+            assert len(commands) == limits.batch_commands or size > limits.batch_bytes, (
+                f"{site.id} leaves {len(left)} commands queued, although its batch of {len(commands)} is not full"
+            )
 
     def _deliver(self, site: Site, turn: IterationWork) -> None:
         completed = [w for w, _ in turn.results] + [w for w, _ in turn.rejections] + turn.readable
         for waiter in completed:
-            assert waiter not in {**self.results, **self.rejections, **self.readable}, f"{waiter!r} is answered twice"
+            assert waiter not in {**self.results, **self.rejections, **self.readable}, (
+                f"{site.id} sends a second response to {waiter!r}"
+            )
         self.results.update(turn.results)
         self.rejections.update(turn.rejections)
         for waiter in turn.readable:
@@ -411,7 +423,7 @@ class ReplicaCluster:
                 continue
             site.to_apply.popleft()
             known = self.truth.setdefault(head.index, head)
-            assert known == head, f"two entries are committed at {head.index}"
+            assert known == head, f"{site.id} commits {head} at index {head.index}, where {known} is already committed"
             entries.append(head)
             results.append(site.machine.apply(head))
         if entries:
@@ -420,7 +432,7 @@ class ReplicaCluster:
             self._deliver(site, site.replica.outputs.take())
 
     def snapshot(self, name: str) -> SnapshotMeta:
-        """Takes one and cuts the log behind it. Only where all it covers is on the disk (rule 6)."""
+        """Takes a snapshot and compacts the log. The applied entries must be durable (rule 6, segment deletion)."""
         site = self.site(name)
         assert site.core.durable_index >= site.machine.index
         machine = site.machine
@@ -436,7 +448,7 @@ class ReplicaCluster:
     # -- the oracle -------------------------------------------------------------------------------------------------
 
     def payloads(self) -> list[bytes]:
-        """Of all that was committed, in order."""
+        """Returns the payloads of all committed commands, in order."""
         commands = [
             decode_batch(entry.data).commands
             for _, entry in sorted(self.truth.items())
@@ -445,7 +457,7 @@ class ReplicaCluster:
         return [command.payload for batch in commands for command in batch]
 
     def settle(self) -> None:
-        """After `heal`: a leader, and every member as far as it."""
+        """Runs until there is a leader and every member has applied its log. Call `heal` first."""
         leader = self.elect()
 
         def level() -> bool:
@@ -455,17 +467,25 @@ class ReplicaCluster:
         assert self.until(level, 60.0), "the members do not converge"
 
     def check_outcomes(self) -> None:
-        """Rule 8, once everything has settled: a result is in the log at its revision, once; what was refused as
-        `not_applied` is nowhere; what is unknown is there once or not at all."""
+        """Checks rule 8 (write outcomes) after `settle`.
+
+        An acknowledged write must be in the log exactly once, at its revision. A write with the outcome `not_applied`
+        must be absent, and a write with an unknown outcome may occur at most once.
+        """
         committed = self.payloads()
         for payload, result in self.results.items():
             times = committed.count(payload)
-            assert times == 1, f"{payload!r} was acknowledged and is there {times} times"
+            assert times == 1, f"{payload!r} was acknowledged, but is in the log {times} times"
             batch = decode_batch(self.truth[result.revision].data).commands
-            assert payload in [c.payload for c in batch], f"{payload!r} is not where it was said to be"
+            assert payload in [c.payload for c in batch], (
+                f"{payload!r} is not in the log at its acknowledged revision {result.revision}"
+            )
         for payload, refused in self.rejections.items():
             most = 0 if refused.outcome == "not_applied" else 1
-            assert committed.count(payload) <= most, f"{payload!r} was refused as {refused.outcome}, and is there"
+            assert committed.count(payload) <= most, (
+                f"{payload!r} failed with the outcome {refused.outcome}, but is in the log {committed.count(payload)} "
+                "times"
+            )
 
     def leads(self, name: str) -> bool:
         return self[name].core.role is Role.LEADER

@@ -1,12 +1,10 @@
-"""Every disk that a machine may find when it comes back: a stop after every file operation, and of what was not synced
-by then every subset that may have survived.
+"""Enumerates the states in which a crash at any file operation can leave a simulated disk.
 
-Rules of this module:
-* A subset is a path through the decisions that a power loss takes (tests/support/disk/fake_filesystem.py): sectors of
-  contents singly, names singly. All paths are walked, up to `most` a stop; of more than that, as many again are drawn
-  from a seed.
-* A stop of the process alone loses nothing at once, and all that was not synced with the next power loss (rule 4).
-* Two disks of the same names and bytes of which the same was promised are one, and come once.
+* A power loss keeps or drops each unsynced sector and directory change separately (fake_filesystem.py). Up to `most`
+  combinations are enumerated for each crash point. If there are more, another `most` are sampled from a seed.
+* A crash of only the process loses nothing, but a later power loss can still drop its unsynced data. See rule 4
+  (rewrite after recovery).
+* A power loss is skipped if it repeats the files and the durability guarantee of an earlier result.
 """
 
 from __future__ import annotations
@@ -22,22 +20,24 @@ from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, _Directory
 Fingerprint: TypeAlias = "tuple[tuple[str, Fingerprint | bytes], ...]"
 Promised = TypeVar("Promised")
 
-TEARS = (0.0, 0.4, 1.0)  # how much of a write that was under way is there at all
+TEARS = (0.0, 0.4, 1.0)  # the fractions of an interrupted write that reach the file
 
 
 @dataclass(frozen=True)
 class Left(Generic[Promised]):
-    """A disk after a stop, and what had been promised by then."""
+    """A disk after a crash. `promised` describes the data that had been reported as durable by then."""
 
     disk: SimulatedFiles
     promised: Promised
-    operation: int  # the stop came before this one
-    subset: int  # which of that stop; 0: the process alone ended, and what it wrote is readable, though not durable
+    operation: int  # the number of the operation that the crash interrupted
+    subset: int  # the number of the power-loss outcome, or 0 if only the process crashed
 
 
 class _Script:
-    """In the place of the disk's random numbers. Takes the decisions of `script`, then what `otherwise` says; notes
-    what was decided."""
+    """Replaces the disk's random generator to decide which changes survive.
+
+    It follows `script`, then calls `otherwise`, and records all decisions in `taken`.
+    """
 
     def __init__(self, script: list[bool], otherwise: Callable[[], bool]) -> None:
         self._script = script
@@ -52,7 +52,7 @@ class _Script:
 
 
 class _Tear:
-    """In the place of the disk's random numbers: of a write that is cut off, how much of it happened."""
+    """Replaces the disk's random generator to decide how much of an interrupted write happens."""
 
     def __init__(self, share: float) -> None:
         self._share = share
@@ -64,7 +64,7 @@ class _Tear:
 
 
 def fingerprint(disk: SimulatedFiles) -> Fingerprint:
-    """Names and contents of all there is."""
+    """Returns the names and contents of all files as a hashable value."""
 
     def of(node: _Node) -> Fingerprint | bytes:
         if isinstance(node, _Directory):
@@ -77,7 +77,7 @@ def fingerprint(disk: SimulatedFiles) -> Fingerprint:
 
 
 def survivors(disk: SimulatedFiles, most: int, seed: int) -> Iterator[SimulatedFiles]:
-    """`disk` after a power loss, in each way it may come out of one."""
+    """Yields a copy of `disk` for each outcome of a power loss, and samples the outcomes beyond `most`."""
 
     disk.operations.clear()
 
@@ -109,9 +109,10 @@ def every_crash(
     nothing: Promised,
     most: int = 1024,
 ) -> Iterator[Left[Promised]]:
-    """`run(disk, promise)` on a disk of `begin`, stopped before every operation that changes anything, and not at all.
+    """Crashes `run(disk, promise)` at each modifying operation and after its end, and yields the resulting states.
 
-    `promise` is called with what holds from then on, each time with more than before; `nothing` holds at first.
+    `begin` creates the disk for each run. Whenever more data has become durable, `run` calls `promise` with everything
+    that must now survive. `nothing` is the guarantee before the first such call.
     """
     found: dict[Fingerprint, Promised] = {}
     at, finished = 0, False

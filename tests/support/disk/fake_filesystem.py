@@ -1,14 +1,14 @@
-"""A disk that forgets: the FileSystem of oarlock.storage, in memory, with what real disks do to unsynced data.
+"""Implements the FileSystem of oarlock.storage in memory, and loses unsynced data as a real disk does.
 
-Rules of this module: all randomness is injected; what was synced (contents by `sync`, names by `sync_directory`)
-survives everything but `flip` and `lying`; what was not survives in any subset, contents by sectors of 512 bytes, names
-singly (a rename is one change: the old name and the new one are never there both, nor neither).
+`sync` makes a file's content durable, and `sync_directory` makes names durable, unless `lying` is set. Only `flip` and
+`cut` damage durable data. A power loss keeps any subset of the unsynced 512-byte sectors and directory changes. A
+rename is a single atomic change. All randomness comes from the generator that is passed in.
 
     disk = SimulatedFiles(random.Random(1))
-    disk.power_loss()            # unsynced data is lost in part, every handle and lock is gone
-    disk.kill()                  # the process alone: what it wrote stays readable, though it is not durable yet
-    disk.fail = hook             # hook(operation, path) before each operation; raise OSError(EIO), or Crash
-    disk.capacity_bytes = 4096   # ENOSPC beyond it
+    disk.power_loss()            # Loses some unsynced data, and all handles and locks.
+    disk.kill()                  # Kills only the process. Unsynced data stays readable, but is not durable.
+    disk.fail = hook             # Calls hook(operation, path) before each operation. It may raise OSError or Crash.
+    disk.capacity_bytes = 4096   # Writes beyond this capacity fail with ENOSPC.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ SECTOR = 512
 
 
 class Crash(BaseException):
-    """The machine stops here. Not an Exception: code under test must not be able to handle it."""
+    """Simulates a crash. It is not an Exception, so the code under test does not catch it."""
 
 
 @dataclass(eq=False)
@@ -36,13 +36,13 @@ class _File:
         default_factory=list
     )  # (offset, bytes), or (length, None): truncate
 
-    def __deepcopy__(self, memo: object) -> _File:  # what is slow otherwise; tests copy disks by the ten thousand
+    def __deepcopy__(self, memo: object) -> _File:  # The default is too slow for tens of thousands of copies.
         return _File(bytearray(self.live), bytearray(self.durable), list(self.changes))
 
 
 @dataclass(eq=False)
 class _Fate:
-    """Of one change, which may stand in two directories: undecided until a sync or a loss."""
+    """Whether a change survives, which a sync or a power loss decides. Both directories of a rename share it."""
 
     survives: bool | None = None
 
@@ -83,35 +83,35 @@ class SimulatedFiles:
         self.rng = rng or random.Random(0)
         self.fail: _Hook = healthy
         self.capacity_bytes: int | None = None
-        self.lying = False  # syncs do nothing: the negative control
+        self.lying = False  # If True, syncs do nothing. Tests use this to show that they detect data loss.
         self.operations: list[tuple[str, str]] = []  # (operation, name of the file), for tests of order
         self._root = _Directory()
         self._handles: dict[int, tuple[_File, Path]] = {}
         self._locks: dict[int, _File] = {}
         self._next_handle = 100
 
-    # --- what happens to disks
+    # --- faults
 
     def kill(self) -> None:
-        """The process ends without a word."""
+        """Simulates the death of the process, which releases its handles and locks."""
         self._handles.clear()
         self._locks.clear()
 
     def power_loss(self, survives: float | None = None) -> None:
-        """Every unsynced change is kept with probability `survives` (default: drawn; 0 loses all, 1 keeps all)."""
+        """Keeps each unsynced change with the probability `survives`, which is chosen randomly by default."""
         self.kill()
         chance = self.rng.choice((0.0, 0.5, 0.9, 1.0, self.rng.random())) if survives is None else survives
         self._lose(self._root, chance, set())
 
     def flip(self, path: Path, offset: int, bit: int) -> None:
-        """One bit on the medium turns over."""
+        """Flips one stored bit."""
         file = self._file(path)
         for data in (file.live, file.durable):
             if offset < len(data):
                 data[offset] ^= 1 << bit
 
     def cut(self, path: Path, length: int) -> None:
-        """The file ends early."""
+        """Truncates the file, including its durable content."""
         file = self._file(path)
         del file.live[length:], file.durable[length:]
 
@@ -264,7 +264,7 @@ class SimulatedFiles:
         if not self.lying:
             directory.durable = dict(directory.live)
             for change in directory.changes:
-                if change.added:  # syncing where a file was moved from says nothing about where it was moved to
+                if change.added:  # Syncing the source directory of a move does not make the new name durable.
                     change.fate.survives = True
             directory.changes.clear()
 
@@ -277,7 +277,7 @@ class SimulatedFiles:
     def free_bytes(self, path: Path) -> int:
         return 2**40 if self.capacity_bytes is None else max(0, self.capacity_bytes - self.used_bytes())
 
-    # --- inside
+    # --- internals
 
     def _begin(self, operation: str, path: Path) -> _Directory:
         self.operations.append((operation, path.name))
@@ -378,7 +378,7 @@ def _apply(target: bytearray, offset: int, data: bytes | None) -> None:
 
 
 def crash_at(count: int) -> _Hook:
-    """A hook that stops the machine at the operation number `count` (from 0) that changes anything."""
+    """Returns a hook that raises Crash at the modifying operation with the zero-based number `count`."""
     left = [count]
 
     def hook(operation: str, path: Path) -> None:

@@ -1,6 +1,6 @@
-"""An attacker's clients: more writes at once than a member should take, each of them numbered.
+"""Floods a member with more concurrent writes than it should admit.
 
-Rule of this module: what was acknowledged can be told from what was only sent, or a flood would prove nothing.
+The writes are numbered, so that a test can distinguish the acknowledged writes from those that were only sent.
 """
 
 from __future__ import annotations
@@ -12,12 +12,11 @@ from collections import Counter
 
 import httpx
 
-NUMBER_BYTES = 8  # the first ones of a value: which write of its writer it is
+NUMBER_BYTES = 8  # Each value starts with a sequence number of this length.
 
 
 class Writer:
-    """One connection's writes to a key of its own, one after the other, each with a number. Turned away, it comes
-    again."""
+    """Sends numbered writes to its own key, one at a time, and reconnects after a rejection."""
 
     def __init__(self, key: str, size: int) -> None:
         self.key = key
@@ -44,8 +43,8 @@ class Writer:
         head = await reader.readuntil(b"\r\n\r\n")
         code = int(head.split(b" ", 2)[1])
         self.codes[code] += 1
-        if code != 503:  # which closes the connection
+        if code != 503:  # A 503 response closes the connection.
             length = re.search(rb"content-length: (\d+)", head)
-            assert length is not None, head
+            assert length is not None, f"the response has no Content-Length header: {head!r}"
             await reader.readexactly(int(length[1]))
         return code

@@ -1,13 +1,13 @@
-"""A steady load of numbered writes and linearizable reads on real members, for history_checker.py.
+"""Sends a steady load of numbered writes and linearizable reads to real members, for history_checker.py.
 
-Rules of this module: a client keeps no belief, what it saw goes into the history; a client has one request in flight;
-nothing is retried, a write whose answer is lost is read back.
+Clients only record their results in the history, which is checked afterward. Each client has one request in flight, and
+never retries a write. If a response is lost, the client reads the key to learn the outcome.
 
     load = Load(endpoints)
     async with load.running():
-        async with load.disturb("kill the leader"):       # waits for a steady load first, measures the gap
+        async with load.disturb("kill the leader"):  # Waits for a steady load, and measures the pause in writes.
             ...
-    verdict = load.judge(await load.final_reads())
+    verdict = load.check_history(await load.final_reads())
     print(verdict.table())
     verdict.check()
 """
@@ -40,18 +40,18 @@ from tests.support.load.history_checker import (
 )
 from tests.support.load.http_client import LoadClient, Lost, NotSent, Response, Trust
 
-STEADY_RATE = 100.0  # acknowledgements a second before a disturbance, or its pause could not be measured
+STEADY_RATE = 100.0  # the acknowledgments per second that are needed to measure the pause that a fault causes
 STEADY_WINDOW_SECONDS = 3.0
 STEADY_CLIENTS = 4
 
 
 class NotSteady(AssertionError):
-    """The load was below what the run needs to count."""
+    """The load did not reach the required rate before a fault, or did not resume after it."""
 
 
 @dataclass
 class _Writer:
-    """One client. It owns its keys, one request in flight."""
+    """The state of one client, which is the only writer of its keys."""
 
     client: int
     keys: list[str]
@@ -65,10 +65,11 @@ def _number(value: bytes) -> int:
 
 
 class Load:
-    """`endpoints`: client URLs that writers use in turn, moving on when one fails; replace the list at will.
+    """Runs writers that together aim at `rate` writes per second, and one reader for each member.
 
-    `members`: name -> client URL; each gets a reader of its own, whose linearizable reads go through that member alone.
-    Replace its entries at will (a restarted pod has another address). The writers together aim at `rate` a second.
+    `endpoints` has the writers' client URLs, and a writer moves to the next URL after a failure. `members` maps each
+    member's name to the client URL for its reader. A test may change both during the run, for example when a restarted
+    Pod gets a new address.
     """
 
     def __init__(
@@ -86,8 +87,8 @@ class Load:
         prefix: str = "load/",
         trust: Trust | None = None,
     ) -> None:
-        assert clients >= STEADY_CLIENTS, "a load of fewer clients does not count"
-        assert keys >= clients, "a key has one writer"
+        assert clients >= STEADY_CLIENTS, f"a steady load needs at least {STEADY_CLIENTS} clients, but got {clients}"
+        assert keys >= clients, f"each of the {clients} clients needs its own key, but there are only {keys} keys"
         self.endpoints = list(endpoints)
         self.members = dict(members or {url: url for url in endpoints})
         self.history: list[Write | Read] = []
@@ -108,7 +109,7 @@ class Load:
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[Self]:
-        """Writers and readers run inside; a fault in one of them ends the block."""
+        """Runs the writers and readers during the block. An exception in any of them cancels the block."""
         async with asyncio.TaskGroup() as group:
             stop = asyncio.Event()
             for writer in self._writers:
@@ -120,7 +121,7 @@ class Load:
                 stop.set()
 
     def rate(self, window_seconds: float = STEADY_WINDOW_SECONDS) -> float:
-        """Acknowledgements a second over the last `window_seconds`."""
+        """Returns the acknowledgments per second over the last `window_seconds`."""
         since = time.monotonic() - window_seconds
         return (len(self.acknowledged) - bisect.bisect_left(self.acknowledged, since)) / window_seconds
 
@@ -133,26 +134,29 @@ class Load:
             if rate >= STEADY_RATE and clients >= STEADY_CLIENTS:
                 return rate
             if now > deadline:
-                raise NotSteady(f"{rate:.0f} acknowledgements/s of {clients} clients after {timeout_seconds} s")
+                raise NotSteady(
+                    f"the load is not steady after {timeout_seconds} s: {clients} clients get {rate:.0f} "
+                    f"acknowledgments/s, but at least {STEADY_CLIENTS} clients must together get {STEADY_RATE:.0f}/s"
+                )
             await asyncio.sleep(0.1)
 
     @contextlib.asynccontextmanager
     async def disturb(
         self, name: str, *, settle_seconds: float = 60.0, steady_seconds: float = 60.0
     ) -> AsyncIterator[None]:
-        """Do something to the cluster inside. Begins from a steady load, ends with the next acknowledgement."""
+        """Waits for a steady load, runs the block, waits for the next acknowledgment, and records the longest pause."""
         rate, begin = await self.steady(steady_seconds), time.monotonic()
         yield
         end, count = time.monotonic(), len(self.acknowledged)
         while len(self.acknowledged) == count:
             if time.monotonic() > end + settle_seconds:
-                raise NotSteady(f"{name}: no acknowledgement within {settle_seconds} s after it")
+                raise NotSteady(f"no write was acknowledged within {settle_seconds} s after {name!r}")
             await asyncio.sleep(0.02)
         gap = longest_gap(self.acknowledged, begin, end)
         self.disturbances.append(Disturbance(name, rate, gap, end - begin))
 
     async def final_reads(self, timeout_seconds: float = 30.0) -> dict[str, dict[str, Seen]]:
-        """Every key, linearizably, through every member; call it after `running` has ended."""
+        """Reads every key linearizably through every member. Call it after `running` has exited."""
         final: dict[str, dict[str, Seen]] = {}
         deadline = time.monotonic() + timeout_seconds
         async with LoadClient(self._timeout, self._trust) as http:
@@ -161,7 +165,10 @@ class Load:
                 for key in self._names:
                     while (seen := await self._read(http, member, self.members[member], key)) is None:
                         if time.monotonic() > deadline:
-                            raise AssertionError(f"{member} did not answer a final read of {key}")
+                            raise AssertionError(
+                                f"the final read of {key} through {member} did not succeed within {timeout_seconds} s; "
+                                f"failed reads of the whole run: {dict(self.read_failures)}"
+                            )
                         await asyncio.sleep(0.2)
                     final[member][key] = seen
         return final
@@ -173,7 +180,7 @@ class Load:
         return check_history(self.history, final, self.disturbances, elected, failures)
 
     def record(self) -> None:
-        """For the figures of a long run, if this is one (tools/ci/long.py)."""
+        """Appends this load's figures to the file that tools/ci/long.py names, if it started the test."""
         if path := os.environ.get("OARLOCK_LOADS"):
             pauses = [(d.gap_seconds, d.name) for d in self.disturbances]
             with open(path, "a") as file:
@@ -197,10 +204,10 @@ class Load:
                     outcome = await self._write(http, endpoint, writer, key)
                 if outcome not in (Outcome.ACKNOWLEDGED, Outcome.PRECONDITION) or endpoint not in self.endpoints:
                     endpoint = self.endpoints[next(turn) % len(self.endpoints)]
-                    due = max(due, time.monotonic() + 0.05)  # a refusal costs nothing: do not spin on it
+                    due = max(due, time.monotonic() + 0.05)  # Back off, because rejections return immediately.
 
     async def _resolve(self, http: LoadClient, endpoint: str, writer: _Writer, key: str) -> bool:
-        """Read what became of a write; False: nobody could say."""
+        """Reads the key to learn the outcome of an earlier write. Returns False if the read fails."""
         if (seen := await self._read(http, endpoint, endpoint, key, own=True)) is None:
             return False
         writer.known[key] = seen
@@ -235,7 +242,7 @@ class Load:
         return outcome
 
     async def _readers(self, stop: asyncio.Event) -> None:
-        """One reader a member; members that appear get one, members that go lose theirs."""
+        """Keeps one reader running for each member, while members are added and removed."""
         async with asyncio.TaskGroup() as group:
             running: dict[str, asyncio.Task[None]] = {}
             while not stop.is_set():
@@ -271,7 +278,7 @@ class Load:
 
 
 def code_of(response: Response) -> str:
-    """Status and problem code, for a person who asks why."""
+    """Returns the HTTP status and the error code, for diagnostics."""
     try:
         return f"{response.status_code} {response.json()['code']}"
     except (ValueError, KeyError, TypeError):
@@ -279,7 +286,7 @@ def code_of(response: Response) -> str:
 
 
 def classify_response(response: Response) -> tuple[Outcome, int, int]:
-    """What the answer to a write says: (outcome, version, revision). An answer without a valid word is unknown."""
+    """Returns the outcome, version and revision of a write. A malformed response means an unknown outcome."""
     try:
         body = response.json()
         if response.status_code in (200, 201):

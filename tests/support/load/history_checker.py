@@ -1,11 +1,15 @@
-"""The judge of a load: from what clients saw, was anything lost, doubled, promised away, or read too old?
+"""Checks a load's history for lost writes, duplicated writes, rejected writes that took effect, and stale reads.
 
-Rules of this module:
-* Pure functions of a history. Every kind of violation has a test in which it is found
-  (unit/tooling/test_history_checker.py).
-* A key has one writer. It numbers its values 1, 2, 3 ... and writes each with `If-Match` (the first with
-  `If-None-Match: *`), so that of two writes on the same state at most one can ever take effect.
-* `not_applied` is a promise; a lost answer is `unknown` until a read or a later write tells.
+The checks are pure functions, and tests/unit/tooling/test_history_checker.py triggers every kind of violation. They
+rely on these properties:
+
+* Each key has one writer, which numbers its values 1, 2, 3 and so on. Every write has `If-Match`, or `If-None-Match: *`
+  if the key is absent, so at most one of two writes that expect the same state can take effect.
+* The outcome `not_applied` guarantees that a write never takes effect. If a response is lost, the outcome is unknown
+  until a read or a later write reveals it.
+
+A violation of the kind `doubled` is a write that was applied twice, and `foreign` is a change that none of the writer's
+requests explains.
 """
 
 from __future__ import annotations
@@ -21,7 +25,7 @@ from typing import NamedTuple
 
 class Outcome(StrEnum):
     ACKNOWLEDGED = "acknowledged"
-    REFUSED = "refused"  # the answer said not_applied, or the request never left
+    REFUSED = "refused"  # The response reported not_applied, or the request was never sent.
     PRECONDITION = "precondition"  # 412: not applied, because the key is in another state
     UNKNOWN = "unknown"
 
@@ -45,13 +49,13 @@ class Write(NamedTuple):
     begin: float  # seconds of a monotonic clock
     end: float
     outcome: Outcome
-    version: int = 0  # of an acknowledged write
+    version: int = 0  # set only if the write was acknowledged
     revision: int = 0
-    why: str = ""  # of one that was not acknowledged: the answer's status and code, or the client's error
+    why: str = ""  # the response's status and code or the client's error, if the write was not acknowledged
 
 
 class Read(NamedTuple):
-    """A linearizable read that was answered; `own`: by the key's writer, to learn what became of a write."""
+    """A successful linearizable read. `own` is set if the key's writer sent it to learn the outcome of a write."""
 
     member: str
     key: str
@@ -69,14 +73,14 @@ class Violation(NamedTuple):
 
 class Disturbance(NamedTuple):
     name: str
-    rate_before: float  # acknowledgements a second
-    gap_seconds: float  # the longest without an acknowledgement
+    rate_before: float  # acknowledgments per second
+    gap_seconds: float  # the longest interval without an acknowledgment
     seconds: float
 
 
 @dataclass
 class _Key:
-    """What a key's only writer can know of it, one operation after the other."""
+    """Tracks the possible states of a key while its writer's operations are replayed in order."""
 
     key: str
     found: list[Violation]
@@ -96,7 +100,7 @@ class _Key:
                 self.acknowledged += 1
                 if op.version != op.base.version + 1:
                     kind = "doubled" if op.version > op.base.version + 1 else "lost"
-                    self.report(kind, f"write {op.number} answered version {op.version} on {op.base}")
+                    self.report(kind, f"write {op.number} returned version {op.version}, but it replaced {op.base}")
                 self.settle(Seen(op.number, op.version, op.revision))
             case Outcome.UNKNOWN:
                 self.unknown += 1
@@ -110,14 +114,14 @@ class _Key:
                     self.report("foreign", f"write {op.number} got 412 on {op.base}, and no write's outcome is unknown")
 
     def settle(self, seen: Seen) -> None:
-        """The state is `seen`: the pending writes named an older one, and can never apply now."""
+        """Records the state `seen`. Pending writes expected an older state, so they can no longer take effect."""
         self.known, self.pending, self.moved = seen, set(), False
 
     def read(self, seen: Seen, who: str) -> None:
-        """A linearizable read that began after every operation so far had ended."""
+        """Checks a linearizable read that started after all previous operations had ended."""
         if seen == self.known:
             if self.moved:
-                self.report("stale read", f"{who} sees {seen}, but a write on it had got 412")
+                self.report("stale read", f"{who} returned {seen} after a write that expected this state got 412")
             return
         next_version = self.known.version + 1
         if seen.number in self.pending and seen.version == next_version and seen.revision > self.known.revision:
@@ -129,25 +133,28 @@ class _Key:
             kind = "refused but applied"
         else:
             kind = "lost" if seen.number < self.known.number else "foreign"
-        self.report(kind, f"{who} sees {seen}, expected {self.known} or one of {sorted(self.pending)}")
-        self.settle(seen)  # it is told: go on from what is there, or one fault would be told a thousand times
+        self.report(kind, f"{who} returned {seen}, expected {self.known} or a pending write: {sorted(self.pending)}")
+        self.settle(seen)  # Continue from the observed state, so that each violation is reported only once.
 
     def end(self, states: Mapping[str, Seen]) -> None:
-        """`states`: what each member answers in the end, when nothing is in flight any more."""
+        """Checks the final reads. `states` has each member's result after all requests have ended."""
         first, *others = states
         for other in others:
             if states[other] != states[first]:
-                self.report("members differ", f"{first} sees {states[first]}, {other} sees {states[other]}")
+                self.report("members differ", f"{first} returned {states[first]}, {other} returned {states[other]}")
         if states[first].version > self.acknowledged + self.unknown:
-            detail = f"version {states[first].version}, {self.acknowledged} acknowledged, {self.unknown} unknown"
+            detail = (
+                f"{first} returned version {states[first].version}, but only {self.acknowledged} writes "
+                f"were acknowledged and {self.unknown} have an unknown outcome"
+            )
             self.report("doubled", detail)
         self.read(states[first], first)
 
 
 def check_keys(history: Sequence[Write | Read], final: Mapping[str, Mapping[str, Seen]]) -> list[Violation]:
-    """Lost, doubled, promised away or foreign: each key's writes in order, ended by what every member says of it.
+    """Replays the writes of each key, and compares the result with every member's final read.
 
-    `history` has each writer's operations in the order in which it did them; `final` maps members to keys to states.
+    `history` has each writer's operations in their original order. `final` maps members to keys to states.
     """
     keys: dict[str, _Key] = {}
     found: list[Violation] = []
@@ -180,7 +187,10 @@ def check_reads(history: Sequence[Write | Read]) -> list[Violation]:
             ends, highest = floors[op.key]
             before = bisect.bisect_left(ends, op.begin)
             if before and op.seen.number < highest[before - 1]:
-                detail = f"{op.member} answered {op.seen.number}, {highest[before - 1]} was known before the read began"
+                detail = (
+                    f"{op.member} returned write {op.seen.number}, "
+                    f"but write {highest[before - 1]} was acknowledged or read before this read started"
+                )
                 found.append(Violation("stale read", op.key, detail))
     return found
 
@@ -198,13 +208,13 @@ def check_revisions(history: Sequence[Write | Read]) -> list[Violation]:
     for op in acks:
         before = bisect.bisect_left(ends, op.begin)
         if before and op.revision <= highest[before - 1]:
-            detail = f"write {op.number} got {op.revision} after {highest[before - 1]} had been acknowledged"
+            detail = f"write {op.number} got revision {op.revision} after {highest[before - 1]} was acknowledged"
             found.append(Violation("revision went back", op.key, detail))
     return found
 
 
 def check_leaders(elected: Iterable[tuple[int, str]]) -> list[Violation]:
-    """One leader a term (paper, figure 3). `elected` are (term, node id): of no-op entries, and of logs."""
+    """Checks that each term has at most one leader (Raft paper, figure 3). `elected` has (term, node ID) pairs."""
     leaders: dict[int, set[str]] = defaultdict(set)
     for term, member in elected:
         leaders[term].add(member)
@@ -216,9 +226,10 @@ def check_leaders(elected: Iterable[tuple[int, str]]) -> list[Violation]:
 
 
 def longest_gap(acknowledged: Sequence[float], begin: float, end: float) -> float:
-    """Seconds of the longest stretch without an acknowledgement that overlaps [begin, end]; the times are sorted.
+    """Returns the longest interval without an acknowledgment that overlaps [begin, end], in seconds.
 
-    It reaches from the last acknowledgement before `begin` to the first after `end`; without one, to `begin` or `end`.
+    `acknowledged` must be sorted. The search extends from the last acknowledgment before `begin` to the first after
+    `end`. If either is missing, `begin` or `end` takes its place.
     """
     lo = max(bisect.bisect_left(acknowledged, begin) - 1, 0)
     hi = bisect.bisect_right(acknowledged, end) + 1
@@ -244,11 +255,11 @@ class Verdict:
         return "\n".join(lines)
 
     def check(self) -> None:
-        """Raises AssertionError with the first violations, or if there was nothing to judge."""
-        assert self.counts.get("acknowledged", 0) > 0, "no write was acknowledged: nothing was judged"
-        assert self.counts.get("reads", 0) > 0, "no read was answered: nothing was judged"
+        """Raises AssertionError if there are violations, or if the history lacks writes or reads to check."""
+        assert self.counts.get("acknowledged", 0) > 0, "no write was acknowledged, so the history proves nothing"
+        assert self.counts.get("reads", 0) > 0, "no read succeeded, so the history proves nothing"
         details = "\n".join(f"{v.kind}: {v.key} {v.detail}" for v in self.violations[:20])
-        assert not self.violations, f"{len(self.violations)} violations\n{details}"
+        assert not self.violations, f"the history check found {len(self.violations)} violations:\n{details}"
 
 
 def check_history(
@@ -258,7 +269,7 @@ def check_history(
     elected: Iterable[tuple[int, str]] = (),
     counts: Mapping[str, int] | None = None,
 ) -> Verdict:
-    assert final, "without final reads nothing can be judged lost"
+    assert final, "the history check needs final reads to detect lost writes"
     outcomes = Counter(op.outcome.value for op in history if isinstance(op, Write))
     reads = {"reads": sum(isinstance(op, Read) for op in history)}
     violations = (

@@ -1,6 +1,6 @@
-"""HTTP for a load that must leave the processor to the members: a tenth of httpx's cost a request.
+"""Provides an HTTP client that needs a tenth of httpx's CPU time, so that the load does not starve the members.
 
-One request at a time. A connection is kept for the next one to the same address.
+It sends one request at a time, and reuses the connection while the address stays the same.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ Trust = Callable[[], tuple[ssl.SSLContext, str]]
 
 
 class NotSent(Exception):
-    """No connection: nobody has heard the request."""
+    """The connection attempt failed, so no member received the request."""
 
 
 class Lost(Exception):
-    """The request was sent, and no whole answer came in time."""
+    """The request was sent, but no complete response arrived in time."""
 
 
 class Response(NamedTuple):

@@ -1,14 +1,16 @@
-"""Is a history linearizable? Asked of what clients saw alone, by the search of Wing and Gong as Lowe and Porcupine do
-it (Lowe, "Testing for linearizability", 2017). history_checker.py trusts revisions for the order; this trusts the times
-alone.
+"""Checks whether a history of client operations is linearizable.
 
-Rules of this module:
-* Pure functions of a history, the budget of seconds in `check_load` apart. A budget that is spent is UNKNOWN, which is
-  a failure of whoever asked, never a pass.
-* An operation takes effect at one moment of its closed interval [begin, end]; one without an end (`math.inf`: its
-  answer was lost) at any moment from `begin` on, or never. What certainly did not happen is not handed in.
-* Keys are judged one by one, which is sound because no operation of a load touches two. Up to eight clients a key and a
-  few answers lost: an invalid history with many lost answers costs more than any budget.
+It uses the search of Wing and Gong, as refined by Lowe ("Testing for linearizability", 2017) and Porcupine. Whereas
+history_checker.py relies on revisions for the order of operations, this search relies only on their times.
+
+* The functions are pure, except for the time limit in `check_load`. A search that exhausts its budget returns UNKNOWN,
+  which the caller must treat as a failure.
+* An operation takes effect at one instant in the closed interval [begin, end]. If its response was lost, `end` is
+  `math.inf`, and it takes effect at any time from `begin` on, or never. Callers omit operations that certainly did not
+  happen.
+* Keys are checked separately, which is valid because no operation of a load involves two keys.
+* The search handles up to eight clients per key and a few lost responses. An invalid history with many lost responses
+  exhausts any budget.
 """
 
 from __future__ import annotations
@@ -23,8 +25,8 @@ from typing import Generic, NamedTuple, TypeVar
 from tests.support.load.history_checker import Outcome, Read, Seen, Write
 
 MAX_STEPS = 5_000_000
-MAX_REMEMBERED = 1_000_000  # of (operations done, state): some 200 bytes each
-_ASK_EVERY = 4096  # steps between two looks at the budget of seconds
+MAX_REMEMBERED = 1_000_000  # cached pairs of (linearized operations, state), about 200 bytes each
+_ASK_EVERY = 4096  # steps between two checks of the time limit
 
 
 class Decision(StrEnum):
@@ -34,11 +36,11 @@ class Decision(StrEnum):
 
 
 class Verdict(Enum):
-    ILLEGAL = "the operation cannot have answered this in that state"
+    ILLEGAL = "the operation cannot have returned this result in that state"
 
 
 ILLEGAL = Verdict.ILLEGAL
-"""What `step` returns for it. Not None: that may be a state."""
+"""`step` returns this for an impossible operation. None cannot be used, because it may be a valid state."""
 
 What = TypeVar("What", bound=Hashable)
 State = TypeVar("State", bound=Hashable)
@@ -46,8 +48,8 @@ State = TypeVar("State", bound=Hashable)
 
 class Operation(NamedTuple, Generic[What]):
     begin: float
-    end: float  # math.inf: the answer was lost
-    what: What  # request and answer, for the model
+    end: float  # math.inf if the response was lost
+    what: What  # the request and its response, which are passed to `step`
 
 
 def _never() -> bool:
@@ -61,24 +63,25 @@ def linearizable(
     most_steps: int = MAX_STEPS,
     enough: Callable[[], bool] = _never,
 ) -> Decision:
-    """Whether some order of the operations, true to their times, is one that `step` allows from `initial` on.
+    """Decides whether the model `step`, starting at `initial`, allows an order that respects the operations' times.
 
-    `step` is pure; states are hashable and immutable. UNKNOWN after `most_steps` steps, or once `enough` says True.
+    `step` must be pure, and states must be hashable and immutable. The result is UNKNOWN after `max_steps` steps, or
+    once `should_stop` returns True.
     """
     line = _Line(operations)
     behind = _behind_equals(operations)
     state, done = initial, 0
     remembered: set[tuple[int, State]] = {(done, state)}
-    taken: list[tuple[int, State]] = []  # calls that were given their place, each with the state before it
+    taken: list[tuple[int, State]] = []  # the linearized calls, each with the state before it
     steps = 0
     at = line.next[0]
-    while at:  # 0 is the head: every operation has its place
+    while at:  # Reaching the list head, 0, means that every operation is linearized.
         number = line.operation[at]
         if line.is_call[at]:
             if steps >= most_steps or len(remembered) > MAX_REMEMBERED or (steps % _ASK_EVERY == 0 and enough()):
                 return Decision.UNKNOWN
             steps += 1
-            waits = behind[number] & ~done  # for an equal one
+            waits = behind[number] & ~done  # An equal operation must be linearized first.
             after = ILLEGAL if waits else step(state, operations[number].what)
             if after is not ILLEGAL and (now := (done | 1 << number, after)) not in remembered:
                 remembered.add(now)
@@ -89,9 +92,9 @@ def linearizable(
             else:
                 at = line.next[at]
             continue
-        # A return of an operation that has no place yet: it should have been taken before here.
+        # This is the return of an operation that is not linearized yet, so the search must backtrack.
         if operations[number].end == math.inf:
-            return Decision.YES  # only operations without an answer are left, and they may never have happened
+            return Decision.YES  # Only operations without a response remain, and they may never have happened.
         if not taken:
             return Decision.NO
         at, state = taken.pop()
@@ -102,11 +105,10 @@ def linearizable(
 
 
 def _behind_equals(operations: Sequence[Operation[What]]) -> list[int]:
-    """For each operation the bit of the equal one that has to be placed before it, or 0.
+    """Returns, for each operation, the bit of the equal operation that must be linearized before it, or 0.
 
-    Of lost ones that ask the same it never matters which happened: whoever wants a later one may have the earliest,
-    which may stand wherever a later one may. So they are placed in the order of their beginnings, and n of them leave
-    n + 1 choices instead of 2^n.
+    Equal requests with lost responses are interchangeable, because the earliest can take effect whenever a later one
+    can. Ordering them by start time reduces the choices for n such requests from 2^n to n + 1.
     """
     last: dict[Hashable, int] = {}
     bits = [0] * len(operations)
@@ -120,8 +122,10 @@ def _behind_equals(operations: Sequence[Operation[What]]) -> list[int]:
 
 
 class _Line:
-    """Calls and returns in the order of time, as a doubly linked list of positions from 1 on; 0 is the head and the
-    end. A call comes before a return of the same moment: intervals are closed."""
+    """Holds the calls and returns in time order, as a doubly linked list whose sentinel is position 0.
+
+    A call precedes a return with the same time, because intervals are closed.
+    """
 
     def __init__(self, operations: Sequence[Operation[What]]) -> None:
         events = sorted(
@@ -148,9 +152,12 @@ class _Line:
 
 
 class Known(NamedTuple):
-    """A key's state as far as answers tell it. The revision of a write whose answer was lost is any one above `above`
-    that is not in `never`, until a read or a write that names it says which: that makes the model deterministic, and
-    allows exactly what some choice of revisions would."""
+    """A key's state, as far as the responses determine it.
+
+    After a write whose response was lost, the revision can be any value that exceeds `above` and is not in `never`,
+    until a later operation reveals it. This keeps the model deterministic, while it accepts exactly the histories that
+    some choice of revisions explains.
+    """
 
     number: int = 0
     version: int = 0
@@ -167,7 +174,7 @@ class Known(NamedTuple):
 
 
 def load_step(state: Known, op: Write | Read) -> Known | Verdict:
-    """The register of the load's histories: versioned, written by compare-and-set of the revision."""
+    """Applies an operation to the model of a key, which is a versioned register with compare-and-set by revision."""
     if isinstance(op, Read):
         return Known(*op.seen) if state.is_at(op.seen) else ILLEGAL
     base = op.base
@@ -181,15 +188,17 @@ def load_step(state: Known, op: Write | Read) -> Known | Verdict:
         case Outcome.ACKNOWLEDGED:
             valid = state.is_at(base) and op.version == base.version + 1 and op.revision > base.revision
             return Known(op.number, op.version, op.revision) if valid else ILLEGAL
-        case Outcome.UNKNOWN:  # where its base does not hold it changes nothing, like one that never happened
+        case Outcome.UNKNOWN:  # If its precondition fails, the write is equivalent to one that never happened.
             return Known(op.number, base.version + 1, None, base.revision) if state.is_at(base) else ILLEGAL
-    raise ValueError(f"{op.outcome} does not belong into a history")
+    raise ValueError(
+        f"write {op.number} of {op.key} has the outcome {op.outcome}, so it must be omitted from the history"
+    )
 
 
 def check_load(writes: Sequence[Write], reads: Sequence[Read], seconds: float = 10) -> dict[str, Decision]:
-    """Each key's history, judged within `seconds` a key. A refused write did not happen, and must not be seen.
+    """Checks each key's history for at most `seconds`. Rejected writes are omitted, so no read may return them.
 
-    In a long run let keys take turns: a key's history should have some thousands of operations at most.
+    A key should have at most a few thousand operations, so a long run should rotate its keys.
     """
     histories: dict[str, list[Operation[Write | Read]]] = defaultdict(list)
     for write in writes:

@@ -151,7 +151,7 @@ def test_an_empty_run_does_not_pass() -> None:
     final = {"m": {K: ONE}}
     with pytest.raises(AssertionError, match="no write was acknowledged"):
         check_history([], final).check()
-    with pytest.raises(AssertionError, match="no read was answered"):
+    with pytest.raises(AssertionError, match="no read succeeded"):
         check_history([FIRST], final).check()
     check_history([FIRST, Read("m", K, 1.0, 2.0, ONE)], final).check()
     with pytest.raises(AssertionError, match="1 violations"):
