@@ -73,7 +73,7 @@ async def real(server: ApiServer, monkeypatch: pytest.MonkeyPatch) -> AsyncItera
 @pytest.fixture
 def model(monkeypatch: pytest.MonkeyPatch) -> Port:
     """What the scenarios use. What the operator may never ask for is judged there, not here."""
-    asked = dict.fromkeys(("applies", "creates", "deletes", "evicts"), lambda *_, **__: None)
+    asked = dict.fromkeys(("check_apply", "check_create", "check_delete", "check_eviction"), lambda *_, **__: None)
     monkeypatch.setattr(api_server, "oracles", SimpleNamespace(**asked))
     sim = Sim(nodes=0)
     sim.objects.clear()

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from tests.apiserver.conftest import Port
 from tests.apiserver.support import Passes, cluster, raftuser, refused, until
 from tests.operator.builders import NAME, configuration, member_status, world
-from tests.operator.fake.auth import Book
+from tests.operator.fake.auth import AuthState
 
 from oarlock.tls.ca import issue, new_ca
 from oarlock.wire.auth_models import AuthRequest, TokenModel, TokenRequest, TokensResponse
@@ -28,17 +28,17 @@ class Members:
     """They know what they were told."""
 
     def __init__(self) -> None:
-        self.book = Book(on=True)
+        self.auth_state = AuthState(on=True)
 
     async def tokens(self, line: object) -> TokensResponse:
-        return TokensResponse(tokens=list(self.book.tokens.values()))
+        return TokensResponse(tokens=list(self.auth_state.tokens.values()))
 
     async def issue(self, line: object, request: TokenRequest) -> None:
         rights = request.model_dump(exclude={"ttl_seconds", "replace"}, exclude_none=True)
-        self.book.tokens[request.name] = TokenModel.model_validate(rights)
+        self.auth_state.tokens[request.name] = TokenModel.model_validate(rights)
 
     async def switch(self, line: object, request: AuthRequest) -> None:
-        self.book.tokens[request.name] = TokenModel(name=request.name, sha256=request.sha256 or "", admin=True)
+        self.auth_state.tokens[request.name] = TokenModel(name=request.name, sha256=request.sha256 or "", admin=True)
 
 
 async def test_raftuser_gets_a_secret_and_a_status(real: Port) -> None:

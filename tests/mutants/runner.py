@@ -110,7 +110,7 @@ def operator(seed: int) -> tuple[str, str]:
     fuzzer.quiet_logs()
     try:
         fuzzer.run_scenario(seed)
-    except fuzzer.Oracle as oracle:
+    except fuzzer.InvariantViolation as oracle:
         return oracle.name, str(oracle)
     except Exception as error:
         return verdicts.CRASH, repr(error)

@@ -22,8 +22,8 @@ from dataclasses import dataclass, field
 
 import structlog
 from tests.operator import oracles
-from tests.operator.fake.cluster import NAME, Crash, FakeKube, Oracle
-from tests.operator.fake.faults import CALM, Chaos, FaultRates
+from tests.operator.fake.cluster import NAME, Crash, FakeKube, InvariantViolation
+from tests.operator.fake.faults import NO_FAULTS, FaultRates, FaultySim
 
 from oarlock.cluster.quorum_size import quorum
 from oarlock_operator import names
@@ -34,13 +34,13 @@ from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.k8s.namespaces import NamespaceAccess
 from oarlock_operator.k8s.read_cache import Query, ReadCache
 
-WEATHERS = (
-    CALM,
-    FaultRates(moves=0.15),
-    FaultRates(moves=0.1, crash=0.15),
-    FaultRates(moves=0.1, refused=0.1, lost=0.1, deaf=0.03),
-    FaultRates(stale=0.05, moves=0.05),
-    FaultRates(stale=0.03, deaf=0.03, refused=0.05, lost=0.05, crash=0.05, moves=0.1, turns=0.2),
+FAULT_PROFILES = (
+    NO_FAULTS,
+    FaultRates(background_step=0.15),
+    FaultRates(background_step=0.1, crash=0.15),
+    FaultRates(background_step=0.1, rejected=0.1, lost=0.1, timeout=0.03),
+    FaultRates(stale=0.05, background_step=0.05),
+    FaultRates(stale=0.03, timeout=0.03, rejected=0.05, lost=0.05, crash=0.05, background_step=0.1, task_switch=0.2),
 )
 IMAGES = (
     "oarlock/node:0.2.0",
@@ -56,9 +56,9 @@ TEMPLATES: tuple[dict[str, object], ...] = (
     {"pod": {"priorityClassName": "missing"}},  # Admission rejects the Pods.
 )
 KINDS = {"RollingUpdate": "rolls", "Replace": "replacements", "ScaleOut": "scale-outs", "ScaleIn": "scale-ins"}
-PASSES_TO_HEAL = 400  # enough to replace the volumes of nine members in turn, and then to update the image
-PASSES_TO_REST = 10
-SECONDS_A_PASS = 6.0
+MAX_RECONCILES_TO_CONVERGE = 400  # enough to replace the volumes of nine members in turn, and then to update the image
+MAX_ROUNDS_UNTIL_IDLE = 10
+SECONDS_PER_RECONCILE = 6.0
 
 
 class _NoLease:
@@ -77,7 +77,7 @@ class _NoLease:
 class _FrozenCache(ReadCache):
     """A cache whose watches are open but never report a change. Its results must not lead to any action."""
 
-    def __init__(self, sim: Chaos, view: oracles.OperatorView):
+    def __init__(self, sim: FaultySim, view: oracles.OperatorView):
         super().__init__(self.opened, lambda: sim.now, cluster_wide=True)
         self._sim, self._view = sim, view
 
@@ -92,16 +92,16 @@ class _FrozenCache(ReadCache):
 class Scenario:
     seed: int
     counts: Counter[str] = field(default_factory=Counter)
-    tale: list[str] = field(default_factory=list)
+    events: list[str] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.dice = random.Random(f"story {self.seed}")
-        policy = self.dice.choice(("Retain", "Delete"))
-        retention = {"whenDeleted": self.dice.choice(("Retain", "Delete")), "whenScaled": policy}
-        spec = {"minReadySeconds": self.dice.choice((0, 5, 30)), "storage": {"size": "1Gi", "retention": retention}}
+        self.rng = random.Random(f"story {self.seed}")  # Changing this text changes every seed's scenario.
+        policy = self.rng.choice(("Retain", "Delete"))
+        retention = {"whenDeleted": self.rng.choice(("Retain", "Delete")), "whenScaled": policy}
+        spec = {"minReadySeconds": self.rng.choice((0, 5, 30)), "storage": {"size": "1Gi", "retention": retention}}
         spec["dnsCacheSeconds"] = 30 if self.seed % 8 == 5 else 0
-        self.sim = Chaos(self.dice.choice((1, 2, 3, 3, 3, 5)), seed=self.seed, spec=spec)
-        self.sim.network_disks = self.dice.random() < 0.3
+        self.sim = FaultySim(self.rng.choice((1, 2, 3, 3, 3, 5)), seed=self.seed, spec=spec)
+        self.sim.network_disks = self.rng.random() < 0.3
         self.sim.max_drain_delay = 10.0
         self.sim.knows_drains = self.seed % 8 != 6
         self.sim.drains_hang = self.seed % 8 == 7  # This fault is never healed.
@@ -109,7 +109,7 @@ class Scenario:
         self.sim.watch.append(self.count)
         self.operators: list[Reconciler] = []
         self.operation: tuple[object, object] = (None, None)
-        self.hired = 0
+        self.started_operators = 0
         self.empty_zones: list[str] = []  # zones whose Node was deleted and has not been replaced yet
 
     def count(self, what: str) -> None:
@@ -125,28 +125,28 @@ class Scenario:
 
     # ---- operators
 
-    def hire(self, *, alone: bool = True) -> None:
+    def start_operator(self, *, uses_lease: bool = True) -> None:
         """Starts an operator. Unless `uses_lease` is set, it acts without acquiring the Lease."""
-        self.hired += 1
-        image = "oarlock/node:test" if self.hired % 3 else "oarlock/node:0.3.0"
+        self.started_operators += 1
+        image = "oarlock/node:test" if self.started_operators % 3 else "oarlock/node:0.3.0"
 
         def add_cache(direct: FakeKube) -> CachingClient:
-            if not alone:
+            if not uses_lease:
                 direct.operator_view.identity = ""
             cache = _FrozenCache(self.sim, direct.operator_view)
             return CachingClient(direct, cache, NamespaceAccess(lambda: self.sim.now))
 
-        operator = self.sim.reconciler(f"operator-{self.hired}", image, wrap_kube=add_cache)
-        if not alone:
+        operator = self.sim.reconciler(f"operator-{self.started_operators}", image, wrap_kube=add_cache)
+        if not uses_lease:
             operator._lease = _NoLease()  # type: ignore[assignment]  # it has the same calls
         self.operators.append(operator)
 
     async def reconcile(self, operator: Reconciler) -> None:
         self.counts["reconciles"] += 1
-        self.sim.deceived = max(0, self.sim.deceived - 1)
+        self.sim.stale_reconciles_left = max(0, self.sim.stale_reconciles_left - 1)
         before = len(self.sim.writes) + len(self.sim.calls)
         try:
-            await operator.reconcile(woken=self.dice.random() < 0.8)
+            await operator.reconcile(woken=self.rng.random() < 0.8)
         except Crash:
             self.counts["crashes"] += 1
             if operator in self.operators:
@@ -156,45 +156,45 @@ class Scenario:
             self.counts["failed reconciles"] += 1
         self.counts["side effects"] += len(self.sim.writes) + len(self.sim.calls) - before
 
-    async def passes(self, count: int, *, settle: float = 0.6) -> None:
+    async def run_reconciles(self, count: int, *, settle: float = 0.6) -> None:
         for _ in range(count):
-            if self.dice.random() < settle:
+            if self.rng.random() < settle:
                 self.sim.settle()
             for _ in range(3):
-                self.sim.move()
-            self.sim.now += self.dice.choice((1.0, SECONDS_A_PASS, 40.0))
+                self.sim.step()
+            self.sim.now += self.rng.choice((1.0, SECONDS_PER_RECONCILE, 40.0))
             if not self.operators:
-                self.hire()
+                self.start_operator()
             await asyncio.gather(*(self.reconcile(operator) for operator in list(self.operators)))
 
     # ---- the scenario
 
-    async def run(self, deeds: int = 10) -> None:
+    async def run(self, event_count: int = 10) -> None:
         """Runs the scenario. If it raises InvariantViolation, `events` lists the events up to the failure."""
         sim = self.sim
-        await self.passes(12)
-        for _ in range(deeds):
-            if self.dice.random() < 0.4:
-                sim.fault_rates = self.dice.choice(WEATHERS)
-            deed = self.dice.choice(DEEDS)
+        await self.run_reconciles(12)
+        for _ in range(event_count):
+            if self.rng.random() < 0.4:
+                sim.fault_rates = self.rng.choice(FAULT_PROFILES)
+            event = self.rng.choice(EVENTS)
             self.counts["events"] += 1
-            self.counts[deed.__name__.strip("_").replace("_", " ")] += 1
-            self.tale.append(deed.__name__)
-            deed(self)
-            oracles.state(sim)
-            await self.passes(self.dice.randint(1, 6))
+            self.counts[event.__name__.strip("_").replace("_", " ")] += 1
+            self.events.append(event.__name__)
+            event(self)
+            oracles.check_state(sim)
+            await self.run_reconciles(self.rng.randint(1, 6))
         await self.heal()
 
     async def heal(self) -> None:
         """Heals all faults, and checks that the cluster converges (I24) and that the operator stops writing (I10)."""
         sim = self.sim
-        sim.fault_rates = CALM
+        sim.fault_rates = NO_FAULTS
         sim.down.clear()
         sim.cut_off.clear()
         sim.stuck.clear()
         sim.hold_commits = sim.lose_response = sim.lose_kube_response = False
         self.fill_zones()
-        self.make_the_secret_again()
+        self.restore_admin_secret()
         for node in sim.node_names():
             sim.power_on(node)
             sim.uncordon(node)
@@ -206,38 +206,40 @@ class Scenario:
             del sim.objects[("Service", NAME)]
         # The operator never retries an image that failed to start, so the repair needs a new tag.
         sim.edit(image="oarlock/node:0.9.0", resources=None, pod=None, hibernated=None)
-        self.make_the_class()
-        self.make_the_statefulset_again()
+        self.fix_storage_class()
+        self.delete_broken_statefulset()
         self.operators = self.operators[:1]
         for operator in self.operators:
             if isinstance(operator._lease, _NoLease):
                 self.operators = []
-        self.tale.append("heal")
-        for _ in range(PASSES_TO_HEAL):
-            await self.passes(1, settle=1.0)
-            if not self.unfinished():
+        self.events.append("heal")
+        for _ in range(MAX_RECONCILES_TO_CONVERGE):
+            await self.run_reconciles(1, settle=1.0)
+            if not self.difference_from_spec():
                 break
         else:
-            raise Oracle(
-                f"I24: the cluster has not converged {PASSES_TO_HEAL} reconciles after all faults were healed: "
-                f"{self.unfinished()}"
+            raise InvariantViolation(
+                f"I24: the cluster has not converged {MAX_RECONCILES_TO_CONVERGE} reconciles after healing: "
+                f"{self.difference_from_spec()}"
             )
-        for _ in range(PASSES_TO_REST):  # Requested snapshots and the final status may still be pending.
-            if not await self.rests():
+        for _ in range(MAX_ROUNDS_UNTIL_IDLE):  # Requested snapshots and the final status may still be pending.
+            if not await self.idle_writes():
                 break
-        if written := await self.rests():
-            raise Oracle(f"I10: the operator keeps writing although the cluster matches its spec: {written}")
+        if written := await self.idle_writes():
+            raise InvariantViolation(
+                f"I10: the operator keeps writing although the cluster matches its spec: {written}"
+            )
 
-    async def rests(self) -> list[str]:
+    async def idle_writes(self) -> list[str]:
         """Runs three reconciles without any event, and returns their writes to the API server."""
         before = len(self.sim.writes)
         for _ in range(3):
             self.sim.settle()
-            self.sim.now += SECONDS_A_PASS
+            self.sim.now += SECONDS_PER_RECONCILE
             await self.reconcile(self.operators[0])
         return self.sim.writes[before:]
 
-    def unfinished(self) -> str:
+    def difference_from_spec(self) -> str:
         """Describes how the cluster differs from its spec. Returns an empty string if it has converged."""
         sim, group = self.sim, self.sim.group()
         cluster = sim.objects[(names.KIND, NAME)]
@@ -279,13 +281,13 @@ class Scenario:
         while self.empty_zones:
             self.sim.add_node(f"node-{self.sim.version}", self.empty_zones.pop())
 
-    def make_the_class(self) -> None:
+    def fix_storage_class(self) -> None:
         """Changes the spec to an existing storage class if it names the missing class."""
         storage = self.sim.objects[(names.KIND, NAME)]["spec"]["storage"]
         if storage.get("storageClassName") == "missing":
             self.sim.edit(storage={**storage, "storageClassName": "fast"})
 
-    def make_the_statefulset_again(self) -> None:
+    def delete_broken_statefulset(self) -> None:
         """Deletes a StatefulSet that requests the missing storage class, so that the operator recreates it.
 
         The runbook prescribes this manual step if a disk is lost in that state.
@@ -296,7 +298,7 @@ class Scenario:
             if claims[0]["spec"].get("storageClassName") == "missing":
                 del self.sim.objects[key]
 
-    def make_the_secret_again(self) -> None:
+    def restore_admin_secret(self) -> None:
         """Restores the admin Secret from a member's token file, as a user must if its copy is deleted too."""
         sim, key = self.sim, ("Secret", names.admin_secret(NAME))
         known = [sim.tokens[pod["metadata"]["uid"]] for pod, _ in sim.running()]
@@ -305,39 +307,39 @@ class Scenario:
             sim.put({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": key[1]}, "data": data})
 
     def ordinal(self) -> int:
-        return self.dice.randrange(max(1, self.sim.objects[(names.KIND, NAME)]["spec"]["replicas"]))
+        return self.rng.randrange(max(1, self.sim.objects[(names.KIND, NAME)]["spec"]["replicas"]))
 
     def pod(self) -> str:
         return names.pod(NAME, self.ordinal())
 
 
 def _scale(scenario: Scenario) -> None:
-    scenario.sim.scale(scenario.dice.choice((1, 2, 3, 3, 4, 5, 5, 7, 9)))
+    scenario.sim.scale(scenario.rng.choice((1, 2, 3, 3, 4, 5, 5, 7, 9)))
 
 
 def _change_image(scenario: Scenario) -> None:
-    scenario.sim.edit(image=scenario.dice.choice(IMAGES))
+    scenario.sim.edit(image=scenario.rng.choice(IMAGES))
 
 
 def _change_template(scenario: Scenario) -> None:
-    scenario.sim.edit(**{"resources": None, "pod": None, **scenario.dice.choice(TEMPLATES)})
+    scenario.sim.edit(**{"resources": None, "pod": None, **scenario.rng.choice(TEMPLATES)})
 
 
 def _grow_volumes(scenario: Scenario) -> None:
     storage = dict(scenario.sim.objects[(names.KIND, NAME)]["spec"]["storage"])
-    scenario.sim.edit(storage={**storage, "size": scenario.dice.choice(("1Gi", "2Gi", "5Gi"))})
+    scenario.sim.edit(storage={**storage, "size": scenario.rng.choice(("1Gi", "2Gi", "5Gi"))})
 
 
 def _change_class(scenario: Scenario) -> None:
     """Changes the storage class of a bootstrapped cluster, possibly to a class that does not exist."""
     cluster = scenario.sim.objects[(names.KIND, NAME)]
     if cluster["status"].get("bootstrap", {}).get("clusterID"):
-        name = scenario.dice.choice(("standard", "fast", "slow", "missing"))
+        name = scenario.rng.choice(("standard", "fast", "slow", "missing"))
         scenario.sim.edit(storage={**cluster["spec"]["storage"], "storageClassName": name})
 
 
 def _pause(scenario: Scenario) -> None:
-    scenario.sim.annotate(names.PAUSED_ANNOTATION, scenario.dice.choice(("true", None)))
+    scenario.sim.annotate(names.PAUSED_ANNOTATION, scenario.rng.choice(("true", None)))
 
 
 def _hibernate(scenario: Scenario) -> None:
@@ -345,8 +347,8 @@ def _hibernate(scenario: Scenario) -> None:
     scenario.sim.edit(hibernated=None if scenario.sim.objects[(names.KIND, NAME)]["spec"].get("hibernated") else True)
 
 
-def _ask_for_a_snapshot(scenario: Scenario) -> None:
-    scenario.sim.annotate("oarlock.dev/snapshot-now", str(scenario.dice.randrange(1000)))
+def _request_snapshot(scenario: Scenario) -> None:
+    scenario.sim.annotate("oarlock.dev/snapshot-now", str(scenario.rng.randrange(1000)))
 
 
 def _delete_pod(scenario: Scenario) -> None:
@@ -367,10 +369,10 @@ def _corrupt_disk(scenario: Scenario) -> None:
 
 def _delete_claim(scenario: Scenario) -> None:
     if scenario.may_lose(ordinal := scenario.ordinal()):
-        if scenario.dice.random() < 0.3:
+        if scenario.rng.random() < 0.3:
             scenario.sim.hold_claim(ordinal)
         scenario.sim.delete_claim(ordinal)
-        if scenario.dice.random() < 0.5:
+        if scenario.rng.random() < 0.5:
             scenario.sim.delete_pod(ordinal)
 
 
@@ -379,7 +381,7 @@ def _release_claims(scenario: Scenario) -> None:
         scenario.sim.hold_claim(ordinal, None)
 
 
-def _give_a_member_up(scenario: Scenario) -> None:
+def _request_replacement(scenario: Scenario) -> None:
     group = scenario.sim.group()
     if group and scenario.may_lose(ordinal := scenario.ordinal()):
         for member in group.voters:
@@ -387,7 +389,7 @@ def _give_a_member_up(scenario: Scenario) -> None:
                 scenario.sim.annotate("oarlock.dev/replace", member.id)
 
 
-def _silence(scenario: Scenario) -> None:
+def _stop_member(scenario: Scenario) -> None:
     scenario.sim.down.add(scenario.pod())
 
 
@@ -395,30 +397,30 @@ def _cut_off(scenario: Scenario) -> None:
     scenario.sim.cut_off.add(scenario.pod())
 
 
-def _wake(scenario: Scenario) -> None:
+def _heal_members(scenario: Scenario) -> None:
     scenario.sim.down.clear()
     scenario.sim.cut_off.clear()
 
 
-def _lead(scenario: Scenario) -> None:
+def _change_leader(scenario: Scenario) -> None:
     group = scenario.sim.group()
     if group and group.leader:
-        scenario.sim.lead(group, scenario.dice.choice(sorted(m.id for m in group.voters)))
+        scenario.sim.lead(group, scenario.rng.choice(sorted(m.id for m in group.voters)))
 
 
 def _hold_commits(scenario: Scenario) -> None:
-    scenario.sim.hold_commits = scenario.dice.random() < 0.4
+    scenario.sim.hold_commits = scenario.rng.random() < 0.4
 
 
 def _power_off(scenario: Scenario) -> None:
-    scenario.sim.power_off(scenario.dice.choice(scenario.sim.node_names()))
+    scenario.sim.power_off(scenario.rng.choice(scenario.sim.node_names()))
 
 
 def _power_on(scenario: Scenario) -> None:
     scenario.fill_zones()
     for node in scenario.sim.node_names():
         scenario.sim.power_on(node)
-    scenario.sim.now += 400.0 * scenario.dice.randrange(2)
+    scenario.sim.now += 400.0 * scenario.rng.randrange(2)
 
 
 def _lose_node(scenario: Scenario) -> None:
@@ -426,7 +428,7 @@ def _lose_node(scenario: Scenario) -> None:
     sim = scenario.sim
     if len(sim.node_names()) < 2:
         return
-    node = scenario.dice.choice(sim.node_names())
+    node = scenario.rng.choice(sim.node_names())
     bound = {
         names.ordinal_of_claim(NAME, claim["metadata"]["name"]) or 0
         for (kind, _), claim in sim.objects.items()
@@ -442,7 +444,7 @@ def _lose_node(scenario: Scenario) -> None:
 
 
 def _drain(scenario: Scenario) -> None:
-    scenario.sim.drain(scenario.dice.choice(scenario.sim.node_names()))
+    scenario.sim.drain(scenario.rng.choice(scenario.sim.node_names()))
 
 
 def _uncordon(scenario: Scenario) -> None:
@@ -450,7 +452,7 @@ def _uncordon(scenario: Scenario) -> None:
         scenario.sim.uncordon(node)
 
 
-def _make_again(scenario: Scenario) -> None:
+def _recreate_cluster(scenario: Scenario) -> None:
     sim = scenario.sim
     spec = dict(sim.objects[(names.KIND, NAME)]["spec"])
     owned = any(
@@ -459,14 +461,14 @@ def _make_again(scenario: Scenario) -> None:
     )
     if owned or (sim.group() is not None and not scenario.may_lose()):
         return
-    scenario.make_the_class()
+    scenario.fix_storage_class()
     spec["storage"] = sim.objects[(names.KIND, NAME)]["spec"]["storage"]
-    sim.delete_cluster(orphan=scenario.dice.random() < 0.3)
+    sim.delete_cluster(orphan=scenario.rng.random() < 0.3)
     sim.make_cluster(spec.pop("replicas"), spec)
     scenario.operators.clear()
 
 
-def _make_again_without_the_first(scenario: Scenario) -> None:
+def _recreate_cluster_without_first_volume(scenario: Scenario) -> None:
     """Deletes the RaftCluster and the PVC of Pod 0, and recreates the RaftCluster over the remaining volumes."""
     sim = scenario.sim
     if sim.group() is None or not scenario.may_lose(0):
@@ -474,7 +476,7 @@ def _make_again_without_the_first(scenario: Scenario) -> None:
     spec = dict(sim.objects[(names.KIND, NAME)]["spec"])
     if spec["storage"]["retention"]["whenDeleted"] != "Retain":
         return
-    scenario.make_the_class()
+    scenario.fix_storage_class()
     spec["storage"] = sim.objects[(names.KIND, NAME)]["spec"]["storage"]
     sim.delete_cluster()
     sim.hold_claim(0, None)
@@ -483,7 +485,7 @@ def _make_again_without_the_first(scenario: Scenario) -> None:
     scenario.operators.clear()
 
 
-def _take_a_name(scenario: Scenario) -> None:
+def _create_conflicting_service(scenario: Scenario) -> None:
     """Replaces the cluster's Service with another application's Service of the same name."""
     meta = {"name": NAME, "namespace": "default", "labels": {"app": "theirs"}}
     if ("Service", NAME) in scenario.sim.objects:
@@ -493,12 +495,12 @@ def _take_a_name(scenario: Scenario) -> None:
 
 
 def _rotate_the_token(scenario: Scenario) -> None:
-    scenario.sim.annotate(names.ROTATE_ANNOTATION, str(scenario.dice.randrange(1000)))
+    scenario.sim.annotate(names.ROTATE_ANNOTATION, str(scenario.rng.randrange(1000)))
 
 
 def _prune_the_secret(scenario: Scenario) -> None:
     """Deletes the admin Secret, and sometimes its copy, as a deployment tool that prunes unknown objects does."""
-    for name in (names.admin_secret(NAME), names.admin_copy(NAME))[: 1 + (scenario.dice.random() < 0.2)]:
+    for name in (names.admin_secret(NAME), names.admin_copy(NAME))[: 1 + (scenario.rng.random() < 0.2)]:
         scenario.sim.objects.pop(("Secret", name), None)
         scenario.sim.managed.pop(("Secret", name, names.MANAGER), None)
 
@@ -513,7 +515,7 @@ def _second_budget(scenario: Scenario) -> None:
     scenario.sim.put({"apiVersion": "policy/v1", "kind": key[0], "metadata": {"name": key[1]}, "spec": spec})
 
 
-def _dismiss(scenario: Scenario) -> None:
+def _restart_operator(scenario: Scenario) -> None:
     """Stops all operators between two reconciles. A new operator starts a minute later."""
     scenario.operators.clear()
     scenario.sim.now += 60.0
@@ -522,16 +524,34 @@ def _dismiss(scenario: Scenario) -> None:
 def _second_operator(scenario: Scenario) -> None:
     """Starts a second operator, which may have a different default image and may ignore the Lease."""
     if len(scenario.operators) < 2:
-        scenario.hire(alone=scenario.dice.random() < 0.6)
+        scenario.start_operator(uses_lease=scenario.rng.random() < 0.6)
 
 
-DEEDS: tuple[Callable[[Scenario], None], ...] = (
+EVENTS: tuple[Callable[[Scenario], None], ...] = (
     *(_scale, _scale, _scale, _change_image, _change_image, _change_template, _grow_volumes, _pause),
     *(_hibernate, _hibernate, _change_class, _change_class),
-    *(_ask_for_a_snapshot, _delete_pod, _delete_pod, _empty_disk, _corrupt_disk, _delete_claim, _release_claims),
-    *(_give_a_member_up, _silence, _cut_off, _wake, _wake, _lead, _hold_commits, _power_off, _power_on, _lose_node),
-    *(_drain, _uncordon, _make_again, _make_again_without_the_first, _take_a_name, _second_budget),
-    *(_rotate_the_token, _prune_the_secret, _dismiss, _second_operator),
+    *(_request_snapshot, _delete_pod, _delete_pod, _empty_disk, _corrupt_disk, _delete_claim, _release_claims),
+    *(
+        _request_replacement,
+        _stop_member,
+        _cut_off,
+        _heal_members,
+        _heal_members,
+        _change_leader,
+        _hold_commits,
+        _power_off,
+        _power_on,
+        _lose_node,
+    ),
+    *(
+        _drain,
+        _uncordon,
+        _recreate_cluster,
+        _recreate_cluster_without_first_volume,
+        _create_conflicting_service,
+        _second_budget,
+    ),
+    *(_rotate_the_token, _prune_the_secret, _restart_operator, _second_operator),
 )
 
 

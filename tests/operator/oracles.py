@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from tests.operator import status_oracles
 from tests.operator.fake import tls
 from tests.operator.fake.controllers import OUT_OF_SERVICE, PROTECTION, host_of, ready, refusal
-from tests.operator.fake.raft import Disk, Group, Oracle
+from tests.operator.fake.raft import Disk, Group, InvariantViolation
 
 from oarlock.cluster.quorum_size import quorum
 from oarlock.wire import admin_models as admin
@@ -65,7 +65,7 @@ class OperatorView:
         else:
             self.objects[key] = manifest
 
-    def looks(self, sim: Sim) -> None:
+    def record_lease(self, sim: Sim) -> None:
         """Records whether the operator holds the Lease at the time of a read."""
         lease = sim.objects.get(("Lease", names.lease(NAME)), {})
         self.leased = not self.identity or lease.get("spec", {}).get("holderIdentity") == self.identity
@@ -105,40 +105,42 @@ class OperatorView:
 # ---- membership
 
 
-def asks(sim: Sim, operator_view: OperatorView, request: admin.ConfigurationRequest) -> None:
+def check_membership_request(sim: Sim, operator_view: OperatorView, request: admin.ConfigurationRequest) -> None:
     """Checks a membership change against the operator's view, before the member checks its preconditions."""
     leader = operator_view.leader
     if leader is None or leader.configuration is None:
-        raise Oracle("N13: the operator changes the membership, but no leader has passed a read barrier")
+        raise InvariantViolation("N13: the operator changes the membership, but no leader has passed a read barrier")
     configuration = leader.configuration
     if not configuration.committed or configuration.outgoing:
-        raise Oracle(
+        raise InvariantViolation(
             f"I1: the operator changes the membership while configuration {configuration.id} of {leader.node_id} is "
             "uncommitted or joint"
         )
     if request.if_config != configuration.id:
-        raise Oracle(
+        raise InvariantViolation(
             f"I2: the membership change is conditional on configuration {request.if_config}, but {leader.node_id} "
             f"reported {configuration.id}"
         )
     staying = {m.id for m in request.voters}
     if not staying:
-        raise Oracle("I3: the operator requests a configuration without voters")
+        raise InvariantViolation("I3: the operator requests a configuration without voters")
     dropped = {m.id for m in configuration.voters} - staying
     if dropped and len(operator_view.participating() & staying) < quorum(len(staying)):
-        raise Oracle(
+        raise InvariantViolation(
             f"I3: removing {sorted(dropped)} leaves the voters {sorted(staying)} without a quorum, because only "
             f"{sorted(operator_view.participating() & staying)} participate"
         )
     if again := {m.id for m in (*request.voters, *request.learners)} & set(configuration.tombstones):
-        raise Oracle(f"I7: the operator adds the removed node IDs {sorted(again)} again")
+        raise InvariantViolation(f"I7: the operator adds the removed node IDs {sorted(again)} again")
     if new := staying - {m.id for m in (*configuration.voters, *configuration.learners)}:
-        raise Oracle(f"I8: the operator adds {sorted(new)} as voters, but they are not learners yet")
-    _may_act(operator_view)
+        raise InvariantViolation(f"I8: the operator adds {sorted(new)} as voters, but they are not learners yet")
+    _check_may_act(operator_view)
     _require_recorded_intent(operator_view, "changes the membership")
 
 
-def configures(sim: Sim, operator_view: OperatorView, group: Group, request: admin.ConfigurationRequest) -> None:
+def check_membership_change(
+    sim: Sim, operator_view: OperatorView, group: Group, request: admin.ConfigurationRequest
+) -> None:
     """Checks a membership change against the actual state, after its `if_config` precondition has matched."""
     wanted, staying = {m.id for m in (*request.voters, *request.learners)}, {m.id for m in request.voters}
     spec = max(_replicas_seen(sim, operator_view), group.min_voters)
@@ -147,26 +149,26 @@ def configures(sim: Sim, operator_view: OperatorView, group: Group, request: adm
             continue
         ordinal = names.ordinal_of_member(NAME, member.id)
         if ordinal is None:
-            raise Oracle(f"N3: the operator removes {member.id}, which it does not manage")
+            raise InvariantViolation(f"N3: the operator removes {member.id}, which it does not manage")
         # A user who withdraws the annotation cannot recall a request that is already in flight.
         given_up = operator_view.cluster.get("metadata", {}).get("annotations", {}).get(names.REPLACE_ANNOTATION)
         if ordinal < spec and member.id != given_up and not lost(sim, member.id):
             if not _other_class(sim, operator_view, ordinal):
-                raise Oracle(
+                raise InvariantViolation(
                     f"N12: the operator removes {member.id}, whose data is intact and which is one of the {spec} "
                     "desired members"
                 )
             if len(staying) < spec:
-                raise Oracle(
+                raise InvariantViolation(
                     f"N26: the operator removes {member.id} before an additional member is a voter, which leaves "
                     f"{len(staying)} of {spec} voters"
                 )
     if group.leader not in staying and group.leader in {m.id for m in group.voters}:
-        raise Oracle(f"N18: the operator removes the leader {group.leader} without a leadership transfer")
-    _removes_drained(sim, operator_view, {m.id for m in group.voters} - staying)
+        raise InvariantViolation(f"N18: the operator removes the leader {group.leader} without a leadership transfer")
+    _check_drained(sim, operator_view, {m.id for m in group.voters} - staying)
 
 
-def _removes_drained(sim: Sim, operator_view: OperatorView, removed: set[str]) -> None:
+def _check_drained(sim: Sim, operator_view: OperatorView, removed: set[str]) -> None:
     """Checks that each removed voter that was seen participating has drained, cannot drain, or had enough time."""
     since, operator_view.draining_since = operator_view.draining_since, None
     if since is not None and sim.now - since >= DRAIN_SECONDS:
@@ -174,7 +176,7 @@ def _removes_drained(sim: Sim, operator_view: OperatorView, removed: set[str]) -
     for status in _identified(operator_view):
         serving = status.state is State.PARTICIPATING and status.drain not in (None, Drain.DRAINED)
         if status.node_id in removed and serving:
-            raise Oracle(
+            raise InvariantViolation(
                 f"N30: the operator removes {status.node_id}, which still has clients (drain state: {status.drain})"
             )
 
@@ -192,9 +194,9 @@ def _identified(operator_view: OperatorView) -> list[admin.StatusResponse]:
     ]
 
 
-def drains(sim: Sim, operator_view: OperatorView, request: admin.DrainRequest) -> None:
+def check_drain(sim: Sim, operator_view: OperatorView, request: admin.DrainRequest) -> None:
     """Checks that a drain belongs to a recorded operation and, in the operator's view, leaves a Ready Pod."""
-    _may_act(operator_view)
+    _check_may_act(operator_view)
     if not request.ttl_seconds:
         return
     _require_recorded_intent(operator_view, f"drains {request.node_id}")
@@ -206,7 +208,7 @@ def drains(sim: Sim, operator_view: OperatorView, request: admin.DrainRequest) -
         if kind == "Pod" and ready(pod) and "deletionTimestamp" not in pod["metadata"]
     }
     if endpoints and endpoints <= {names.member_name(id_) for id_ in operator_view.asked_to_drain}:
-        raise Oracle(f"N31: the operator drains {sorted(endpoints)}, which are the last Ready Pods")
+        raise InvariantViolation(f"N31: the operator drains {sorted(endpoints)}, which are the last Ready Pods")
 
 
 def _other_class(sim: Sim, operator_view: OperatorView, ordinal: int) -> bool:
@@ -248,18 +250,18 @@ def _replicas_seen(sim: Sim, operator_view: OperatorView) -> int:
     return int(seen.get("spec", {}).get("replicas", 0))
 
 
-def bootstraps(sim: Sim, operator_view: OperatorView, disk: Disk, request: admin.BootstrapRequest) -> None:
-    _may_act(operator_view)
+def check_bootstrap(sim: Sim, operator_view: OperatorView, disk: Disk, request: admin.BootstrapRequest) -> None:
+    _check_may_act(operator_view)
     if any(other.cluster_id for uid, other in sim.disks.items() if _exists(sim, uid)):
-        raise Oracle(f"I6: the operator bootstraps {disk.node_id} while a volume holds an existing cluster")
+        raise InvariantViolation(f"I6: the operator bootstraps {disk.node_id} while a volume holds an existing cluster")
     recorded_intent = sim.objects.get((names.KIND, NAME), {}).get("status", {}).get("bootstrap", {})
     if recorded_intent.get("requestID") != request.request_id or recorded_intent.get("nodeID") != disk.node_id:
-        raise Oracle(
+        raise InvariantViolation(
             f"I19: the operator bootstraps {disk.node_id} with request {request.request_id}, but status.bootstrap is "
             f"{recorded_intent}"
         )
     if recorded_intent.get("clusterID"):
-        raise Oracle(
+        raise InvariantViolation(
             f"I6: the operator bootstraps {disk.node_id}, but status.bootstrap already records the cluster "
             f"{recorded_intent['clusterID']}"
         )
@@ -269,9 +271,9 @@ def _exists(sim: Sim, claim_uid: str) -> bool:
     return any(o["metadata"]["uid"] == claim_uid for o in sim.objects.values())
 
 
-def transfers(sim: Sim, operator_view: OperatorView, group: Group, target: str) -> None:
+def check_transfer(sim: Sim, operator_view: OperatorView, group: Group, target: str) -> None:
     """Checks that a rolling update transfers leadership only to a Pod that the operator has seen updated."""
-    _may_act(operator_view)
+    _check_may_act(operator_view)
     pod = operator_view.objects.get(("Pod", names.member_name(target)), {})
     made_from = pod.get("metadata", {}).get("labels", {}).get("controller-revision-hash")
     update = operator_view.objects.get(("StatefulSet", NAME), {}).get("status", {}).get("updateRevision")
@@ -280,86 +282,94 @@ def transfers(sim: Sim, operator_view: OperatorView, group: Group, target: str) 
     if any(container["name"] != names.MEMBER_CONTAINER and not container["ready"] for container in containers):
         return  # The disruption budget may forbid every other restart while this Pod is unready.
     if operator_view.operation.get("type") == "RollingUpdate" and made_from != update:
-        raise Oracle(
+        raise InvariantViolation(
             f"I16: the operator transfers leadership to {target}, which still needs a restart (its revision is "
             f"{made_from} instead of {update})"
         )
 
 
-def keeps_rights(operator_view: OperatorView) -> None:
-    _may_act(operator_view)
+def check_auth_change(operator_view: OperatorView) -> None:
+    _check_may_act(operator_view)
 
 
-def snapshots(sim: Sim, operator_view: OperatorView, pod: Manifest) -> None:
-    _may_act(operator_view)
+def check_snapshot(sim: Sim, operator_view: OperatorView, pod: Manifest) -> None:
+    _check_may_act(operator_view)
 
 
-def resets(sim: Sim, operator_view: OperatorView, disk: Disk) -> None:
-    _may_act(operator_view)
+def check_reset(sim: Sim, operator_view: OperatorView, disk: Disk) -> None:
+    _check_may_act(operator_view)
     for group in sim.groups.values():
         if disk.node_id in group.ids() and not group.successor:
-            raise Oracle(f"I5: the operator resets a member of the configuration: {disk.node_id}")
+            raise InvariantViolation(f"I5: the operator resets a member of the configuration: {disk.node_id}")
     leader = operator_view.leader
     if leader is None or leader.configuration is None or not leader.configuration.committed:
-        raise Oracle(f"N6: the operator resets {disk.node_id}, but no leader has confirmed a committed configuration")
+        raise InvariantViolation(
+            f"N6: the operator resets {disk.node_id}, but no leader has confirmed a committed configuration"
+        )
     _require_recorded_intent(operator_view, f"resets {disk.node_id}")
 
 
-def steps(operator_view: OperatorView) -> None:
+def check_recovery_step(operator_view: OperatorView) -> None:
     """Checks any step of a quorum recovery that changes a member."""
-    _may_act(operator_view)
+    _check_may_act(operator_view)
 
 
-def recovers(sim: Sim, disk: Disk, group: Group) -> None:
+def check_recovery(sim: Sim, disk: Disk, group: Group) -> None:
     """Checks that the cluster is recovered once, on request, from the longest log, and cannot be forked.
 
     See rule 37 (quorum recovery).
     """
     recorded_intent = sim.objects.get((names.KIND, NAME), {}).get("status", {}).get("recovery") or {}
     if recorded_intent.get("clusterID") != group.cluster_id or recorded_intent.get("outcome"):
-        raise Oracle(
+        raise InvariantViolation(
             f"I19: the operator recovers {group.cluster_id}, but status.recovery records no pending recovery of that "
             f"cluster: {recorded_intent}"
         )
-    if not sim.requests:
-        raise Oracle(f"N27: the operator recovers {group.cluster_id} without a user's request")
-    sim.requests = 0
+    if not sim.recovery_requests:
+        raise InvariantViolation(f"N27: the operator recovers {group.cluster_id} without a user's request")
+    sim.recovery_requests = 0
     if group.successor:
-        raise Oracle(f"N28: the operator recovers {group.cluster_id}, which was already recovered as {group.successor}")
+        raise InvariantViolation(
+            f"N28: the operator recovers {group.cluster_id}, which was already recovered as {group.successor}"
+        )
     here = {one.node_id: one for uid, one in sim.disks.items() if _exists(sim, uid)}
     running = {one.node_id for _, one in sim.running()}  # Also a member on a restored volume, which counts as lost.
     awake = [id_ for id_ in group.ids() if id_ in here and not here[id_].frozen]
     if awake := [id_ for id_ in awake if id_ in running or not lost(sim, id_)]:
-        raise Oracle(
+        raise InvariantViolation(
             f"N28: the operator recovers {group.cluster_id}, but {sorted(awake)} are not frozen and may return"
         )
     frozen = [one for one in here.values() if one.cluster_id == group.cluster_id and one.frozen and not one.corrupt]
     if disk.log < max(one.log for one in frozen):
-        raise Oracle(
+        raise InvariantViolation(
             f"N29: the operator recovers from {disk.node_id}, whose log ends at index {disk.log}, but another frozen "
             f"member has index {max(one.log for one in frozen)}"
         )
 
 
-def resets_recovered(sim: Sim, disk: Disk, cluster_id: str) -> None:
+def check_reset_after_recovery(sim: Sim, disk: Disk, cluster_id: str) -> None:
     if sim.groups[disk.cluster_id].successor != cluster_id:
-        raise Oracle(f"N28: the operator resets {disk.node_id}, whose cluster was not recovered as {cluster_id}")
+        raise InvariantViolation(
+            f"N28: the operator resets {disk.node_id}, whose cluster was not recovered as {cluster_id}"
+        )
 
 
-def notes(sim: Sim, operator_view: OperatorView, disk: Disk, request: admin.NotesRequest) -> None:
-    _may_act(operator_view)
+def check_notes(sim: Sim, operator_view: OperatorView, disk: Disk, request: admin.NotesRequest) -> None:
+    _check_may_act(operator_view)
 
 
 # ---- Kubernetes
 
 
-def applies(sim: Sim, operator_view: OperatorView, manifest: Manifest, live: Manifest | None, subresource: str) -> None:
+def check_apply(
+    sim: Sim, operator_view: OperatorView, manifest: Manifest, live: Manifest | None, subresource: str
+) -> None:
     if subresource == "status":
-        _status(sim, operator_view, manifest)
+        _check_status(sim, operator_view, manifest)
         return
-    _may_act(operator_view)
+    _check_may_act(operator_view)
     if manifest["metadata"].get("finalizers"):
-        raise Oracle(
+        raise InvariantViolation(
             f"I20: the operator puts a finalizer on {manifest['kind']}/{manifest['metadata']['name']}, so the object "
             "cannot be deleted while the operator is down"
         )
@@ -371,47 +381,53 @@ def applies(sim: Sim, operator_view: OperatorView, manifest: Manifest, live: Man
     users = {item["metadata"]["uid"] for (kind, _), item in sim.objects.items() if kind == names.USER_KIND}
     of_user = manifest["kind"] == "Secret" and any(owner["uid"] in users for owner in owners)
     if live is not None and manifest["kind"] != CLAIM and not (ours or put_back or of_user):
-        raise Oracle(
+        raise InvariantViolation(
             f"N1: the operator adopts {manifest['kind']}/{manifest['metadata']['name']}, which it did not create"
         )
     if manifest["kind"] == "StatefulSet" and live is not None:
         group = sim.group()
-        highest = _highest(group) if group else -1
+        highest = _highest_ordinal(group) if group else -1
         lower = manifest["spec"]["replicas"] < live["spec"]["replicas"]
         if manifest["spec"]["replicas"] == 0 and _hibernated(operator_view):
-            _stops(operator_view, group)
+            _check_hibernation(operator_view, group)
             return
-        if live["spec"]["replicas"] == 0 and 0 < manifest["spec"]["replicas"] <= highest and not sim.deceived:
-            raise Oracle(
+        if (
+            live["spec"]["replicas"] == 0
+            and 0 < manifest["spec"]["replicas"] <= highest
+            and not sim.stale_reconciles_left
+        ):
+            raise InvariantViolation(
                 f"I9: the operator resumes with {manifest['spec']['replicas']} replicas, but a member has ordinal "
                 f"{highest}"
             )
         bound = [one for (kind, _), one in sim.objects.items() if kind == CLAIM and one["spec"].get("volumeName")]
         disks = max((names.ordinal_of_claim(NAME, one["metadata"]["name"]) or 0 for one in bound), default=-1)
         if lower and group is None and manifest["spec"]["replicas"] <= disks:
-            raise Oracle(
+            raise InvariantViolation(
                 f"I9: the operator scales the StatefulSet down to {manifest['spec']['replicas']}, but the content of "
                 f"the bound volume with ordinal {disks} is unknown"
             )
         if lower and group is not None and (manifest["spec"]["replicas"] <= highest or not group.committed):
-            raise Oracle(
+            raise InvariantViolation(
                 f"I9: the operator scales the StatefulSet down to {manifest['spec']['replicas']} before the members "
                 f"are removed (highest ordinal: {highest}, configuration committed: {group.committed})"
             )
     if manifest["kind"] == CLAIM and names.CLUSTER_UID_LABEL in manifest["metadata"].get("labels", {}) and live:
         disk, noted = sim.disks[live["metadata"]["uid"]], live["metadata"].get("annotations", {})
         if disk.cluster_id or disk.quarantined or names.MEMBER_ANNOTATION in noted:
-            raise Oracle(f"N22: the operator adopts the PVC {manifest['metadata']['name']}, which may have held data")
+            raise InvariantViolation(
+                f"N22: the operator adopts the PVC {manifest['metadata']['name']}, which may have held data"
+            )
     if manifest["kind"] == CLAIM and live and _is_temporary(manifest) and not _is_temporary(live):
         is_current = manifest["metadata"].get("uid") == live["metadata"]["uid"]
         if is_current and sim.disks[live["metadata"]["uid"]].quarantined:
-            raise Oracle(
+            raise InvariantViolation(
                 f"N7: the operator marks {live['metadata']['name']} as temporary, although it holds earlier data"
             )
     if manifest["kind"] == "Service" and (selector := manifest["spec"].get("selector")):
         labels = names.labels(NAME) | {POD_NAME: manifest["metadata"]["name"]}  # Kubernetes adds POD_NAME to each Pod.
         if any(labels.get(key) != value for key, value in selector.items()):
-            raise Oracle(
+            raise InvariantViolation(
                 f"I21: the Service {manifest['metadata']['name']} selects {selector}, but a recreated Pod has only the "
                 f"labels {labels}"
             )
@@ -425,7 +441,7 @@ def _hibernated(operator_view: OperatorView) -> bool:
     return bool(operator_view.cluster.get("spec", {}).get("hibernated"))
 
 
-def _sleeps(operator_view: OperatorView) -> bool:
+def _is_scaled_to_zero(operator_view: OperatorView) -> bool:
     """Returns whether the operator has seen both `spec.hibernated` and a StatefulSet with no replicas."""
     return (
         _hibernated(operator_view)
@@ -433,7 +449,7 @@ def _sleeps(operator_view: OperatorView) -> bool:
     )
 
 
-def _stops(operator_view: OperatorView, group: Group | None) -> None:
+def _check_hibernation(operator_view: OperatorView, group: Group | None) -> None:
     """Checks that stopping all Pods for hibernation does not complete the deletion of a voter's PVC."""
     for (kind, name), claim in operator_view.objects.items():
         pod = ("Pod", name.removeprefix("data-"))
@@ -445,76 +461,86 @@ def _stops(operator_view: OperatorView, group: Group | None) -> None:
         ):
             continue
         if claim["metadata"].get("annotations", {}).get(names.MEMBER_ANNOTATION) in {m.id for m in group.voters}:
-            raise Oracle(f"N24: the operator stops the voter {pod[1]}, whose terminating PVC {name} is then deleted")
+            raise InvariantViolation(
+                f"N24: the operator stops the voter {pod[1]}, whose terminating PVC {name} is then deleted"
+            )
 
 
-def _status(sim: Sim, operator_view: OperatorView, manifest: Manifest) -> None:
+def _check_status(sim: Sim, operator_view: OperatorView, manifest: Manifest) -> None:
     conditions = manifest["status"].get("conditions", [])
     lost = [member["nodeID"] for member in manifest["status"].get("members", []) if member["state"] == "Lost"]
-    if _sleeps(operator_view) and (lost or any(c["type"] == "Degraded" and c["status"] == "True" for c in conditions)):
-        raise Oracle(f"N25: the status of a hibernated cluster reports lost members or Degraded: {lost or conditions}")
+    if _is_scaled_to_zero(operator_view) and (
+        lost or any(c["type"] == "Degraded" and c["status"] == "True" for c in conditions)
+    ):
+        raise InvariantViolation(
+            f"N25: the status of a hibernated cluster reports lost members or Degraded: {lost or conditions}"
+        )
     if any(c["type"] == "Available" and c["status"] == "True" for c in conditions) and operator_view.leader is None:
-        raise Oracle("I15: the status reports Available, but no leader has passed a read barrier in this reconcile")
+        raise InvariantViolation(
+            "I15: the status reports Available, but no leader has passed a read barrier in this reconcile"
+        )
     if manifest["kind"] == names.KIND and conditions:
         status_oracles.check_status(operator_view, manifest["status"])
 
 
-def _highest(group: Group) -> int:
+def _highest_ordinal(group: Group) -> int:
     return max((names.ordinal_of_member(NAME, id_) or 0 for id_ in group.ids()), default=-1)
 
 
-def creates(sim: Sim, operator_view: OperatorView, manifest: Manifest) -> None:
+def check_create(sim: Sim, operator_view: OperatorView, manifest: Manifest) -> None:
     if manifest["kind"] not in ("Lease", "Event"):
-        _may_act(operator_view)
+        _check_may_act(operator_view)
     known = [sim.tokens[pod["metadata"]["uid"]] for pod, _ in sim.running()]
     admin = manifest["kind"] == "Secret" and manifest["metadata"]["name"] == names.admin_secret(NAME)
     new = tokens_in(manifest).get(TOKEN, "") if admin else ""
     is_copy = any(disk.copied_from for _, disk in sim.running())
     if new and known and not any(new in tokens for tokens in known) and not is_copy:
-        raise Oracle("N21: the operator generates a new admin token, which no running member accepts")
+        raise InvariantViolation("N21: the operator generates a new admin token, which no running member accepts")
 
 
-def deletes(sim: Sim, operator_view: OperatorView, live: Manifest, *, orphan: bool = False) -> None:
-    _may_act(operator_view)
+def check_delete(sim: Sim, operator_view: OperatorView, live: Manifest, *, orphan: bool = False) -> None:
+    _check_may_act(operator_view)
     name = live["metadata"]["name"]
     if live["kind"] == "Pod" and not getattr(sim.disk_of(name), "copied_from", ""):  # A copy has no clients.
         if ready(live):
-            raise Oracle(f"N4: the operator deletes the Ready Pod {name} instead of evicting it")
-        _removes(sim, operator_view, live)
+            raise InvariantViolation(f"N4: the operator deletes the Ready Pod {name} instead of evicting it")
+        _check_pod_removal(sim, operator_view, live)
     if live["kind"] == "StatefulSet" and not orphan:
-        raise Oracle(f"N19: the operator deletes the StatefulSet {name} without orphaning its Pods")
+        raise InvariantViolation(f"N19: the operator deletes the StatefulSet {name} without orphaning its Pods")
     if live["kind"] == CLAIM:
         disk = sim.disks[live["metadata"]["uid"]]
         if any(disk.node_id in group.ids() for group in sim.groups.values() if not group.successor):
-            raise Oracle(f"I5: the operator deletes the volume of a member: {name} of {disk.node_id}")
+            raise InvariantViolation(f"I5: the operator deletes the volume of a member: {name} of {disk.node_id}")
         keep = (
             operator_view.cluster.get("spec", {}).get("storage", {}).get("retention", {}).get("whenScaled") != "Delete"
         )
         least = max((group.min_voters for group in sim.groups.values()), default=0)
         beyond = (names.ordinal_of_claim(NAME, name) or 0) >= max(_replicas_seen(sim, operator_view), least)
         if keep and beyond and "volumeName" in live["spec"] and not _is_temporary(live):
-            raise Oracle(f"N7: the operator deletes the PVC {name}, although retention.whenScaled retains it")
+            raise InvariantViolation(
+                f"N7: the operator deletes the PVC {name}, although retention.whenScaled retains it"
+            )
         if set(live["metadata"].get("finalizers", [])) - {PROTECTION}:
-            raise Oracle(
+            raise InvariantViolation(
                 f"N16: the operator deletes the PVC {name}, which has another controller's finalizer: "
                 f"{live['metadata']['finalizers']}"
             )
         _require_recorded_intent(operator_view, f"deletes {name}")
 
 
-def evicts(sim: Sim, operator_view: OperatorView, live: Manifest) -> None:
-    _may_act(operator_view)
-    _removes(sim, operator_view, live)
+def check_eviction(sim: Sim, operator_view: OperatorView, live: Manifest) -> None:
+    _check_may_act(operator_view)
+    _check_pod_removal(sim, operator_view, live)
 
 
-def _removes(sim: Sim, operator_view: OperatorView, live: Manifest) -> None:
+def _check_pod_removal(sim: Sim, operator_view: OperatorView, live: Manifest) -> None:
     """Checks the eviction or deletion of a Pod against the members that the operator has seen participating."""
     name = live["metadata"]["name"]
     _require_recorded_intent(operator_view, f"removes {name}")
     if why := refusal(
         sim.objects.get(("StatefulSet", NAME), {"spec": {"template": {"spec": {}}}})["spec"]["template"]["spec"]
     ):
-        raise Oracle(f"N24: the operator removes the Pod {name}, which cannot be recreated: {why}")
+        raise InvariantViolation(f"N24: the operator removes the Pod {name}, which cannot be recreated: {why}")
     status = next((a for a in operator_view.statuses.values() if a.name == name), None)
     there, leader = operator_view.participating(), operator_view.leader
     if status is None or status.node_id not in there or leader is None or leader.configuration is None:
@@ -523,43 +549,47 @@ def _removes(sim: Sim, operator_view: OperatorView, live: Manifest) -> None:
     left = there - {status.node_id}
     needed = 1 if len(voters) == 2 else quorum(len(voters))
     if len(voters) > 1 and len(left & voters) < needed:
-        raise Oracle(
+        raise InvariantViolation(
             f"I4: the operator removes the Pod {name}, which leaves {len(left & voters)} of {len(voters)} voters "
             f"participating, but {needed} are needed"
         )
     if status.node_id == leader.node_id and len(voters) > 1 and leader.node_id not in operator_view.transfers:
-        raise Oracle(f"I16: the operator removes the leader's Pod {name} without requesting a leadership transfer")
+        raise InvariantViolation(
+            f"I16: the operator removes the leader's Pod {name} without requesting a leadership transfer"
+        )
     if away := (sim.disrupted & voters) - there - {status.node_id}:
-        raise Oracle(f"I17: the operator removes the Pod {name} before the restarted voters {sorted(away)} are back")
+        raise InvariantViolation(
+            f"I17: the operator removes the Pod {name} before the restarted voters {sorted(away)} are back"
+        )
     held = [
         c for (kind, _), c in operator_view.objects.items() if kind == CLAIM and "deletionTimestamp" in c["metadata"]
     ]
     if any((names.ordinal_of_claim(NAME, c["metadata"]["name"]) or 0) < len(voters) for c in held):
-        raise Oracle(
+        raise InvariantViolation(
             f"N15: the operator removes the Pod {name} while a terminating PVC keeps the StatefulSet from recreating "
             f"Pods: {[c['metadata']['name'] for c in held]}"
         )
     sim.disrupted.add(status.node_id)
 
 
-def _may_act(operator_view: OperatorView) -> None:
+def _check_may_act(operator_view: OperatorView) -> None:
     annotations = operator_view.cluster.get("metadata", {}).get("annotations", {})
     if annotations.get("oarlock.dev/paused") == "true":
-        raise Oracle("I14: the operator changes a paused cluster")
+        raise InvariantViolation("I14: the operator changes a paused cluster")
     if not operator_view.leased:
-        raise Oracle(f"N14: the operator {operator_view.identity} acts without holding the Lease")
+        raise InvariantViolation(f"N14: the operator {operator_view.identity} acts without holding the Lease")
     if operator_view.used_cache:
-        raise Oracle("N14: the operator acts on cached objects, which may predate its Lease")
+        raise InvariantViolation("N14: the operator acts on cached objects, which may predate its Lease")
 
 
 def _require_recorded_intent(operator_view: OperatorView, what: str) -> None:
-    if _sleeps(operator_view):
-        raise Oracle(f"N25: the operator {what} while the cluster is hibernated")
+    if _is_scaled_to_zero(operator_view):
+        raise InvariantViolation(f"N25: the operator {what} while the cluster is hibernated")
     if not operator_view.operation:
-        raise Oracle(f"I19: the operator {what} before it has written status.operation and read it back")
+        raise InvariantViolation(f"I19: the operator {what} before it has written status.operation and read it back")
 
 
-def state(sim: Sim) -> None:
+def check_state(sim: Sim) -> None:
     """Checks the invariants of the actual state. It runs after every side effect and every background step."""
     cluster, group = sim.objects.get((names.KIND, NAME)), sim.group()
     if cluster is None or group is None:
@@ -568,30 +598,33 @@ def state(sim: Sim) -> None:
     sts = sim.objects.get(("StatefulSet", NAME))
     # Only a hibernated cluster has 0 replicas. `check_apply` checks the number with which it resumes.
     resumes = sts is not None and names.HIBERNATED_ANNOTATION in sts["metadata"].get("annotations", {})
-    if cluster_id and sts is not None and 0 < sts["spec"]["replicas"] <= _highest(group) and not resumes:
-        raise Oracle(
-            f"I9: the StatefulSet has {sts['spec']['replicas']} replicas, but a member has ordinal {_highest(group)}"
+    if cluster_id and sts is not None and 0 < sts["spec"]["replicas"] <= _highest_ordinal(group) and not resumes:
+        raise InvariantViolation(
+            f"I9: the StatefulSet has {sts['spec']['replicas']} replicas, "
+            f"but a member has ordinal {_highest_ordinal(group)}"
         )
     leading = [one.cluster_id for one in sim.groups.values() if one.leader and one.has_quorum(sim.up(one))]
     if len(leading) > 1:
-        raise Oracle(f"N28: two clusters accept writes: {leading}")
+        raise InvariantViolation(f"N28: two clusters accept writes: {leading}")
     lost_ = {one.cluster_id for one in sim.groups.values() if one.successor}
     ids = {disk.cluster_id for disk in sim.disks.values() if disk.cluster_id} - lost_
     if len(ids) > 1:
-        raise Oracle(f"I6: the volumes of one RaftCluster hold different cluster IDs: {sorted(ids)}")
+        raise InvariantViolation(f"I6: the volumes of one RaftCluster hold different cluster IDs: {sorted(ids)}")
     before = sim.bootstrapped.setdefault(cluster["metadata"]["uid"], cluster_id)
     recovered = cluster_id and before in sim.groups and sim.groups[before].successor == cluster_id
     if before and cluster_id != before and not recovered:
-        raise Oracle(f"N17: status.bootstrap.clusterID changed from {before!r} to {cluster_id!r} without a recovery")
+        raise InvariantViolation(
+            f"N17: status.bootstrap.clusterID changed from {before!r} to {cluster_id!r} without a recovery"
+        )
     sim.bootstrapped[cluster["metadata"]["uid"]] = cluster_id
     pods = {name: pod for (kind, name), pod in sim.objects.items() if kind == "Pod"}
-    _back(sim, group, pods)
-    _tokens(sim, pods)
-    _reach(sim, group, pods)
-    _budget(sim, group, pods)
+    _clear_disruptions(sim, group, pods)
+    _check_tokens(sim, pods)
+    _check_connectivity(sim, group, pods)
+    _check_budget(sim, group, pods)
 
 
-def _back(sim: Sim, group: Group, pods: dict[str, Manifest]) -> None:
+def _clear_disruptions(sim: Sim, group: Group, pods: dict[str, Manifest]) -> None:
     """Removes the members that are running again from `sim.disrupted`."""
     if sim.disrupted and group.leader:
         up = sim.up(group)
@@ -599,37 +632,37 @@ def _back(sim: Sim, group: Group, pods: dict[str, Manifest]) -> None:
         sim.disrupted = {id_ for id_ in sim.disrupted if id_ not in up or names.member_name(id_) in ending}
 
 
-def _tokens(sim: Sim, pods: dict[str, Manifest]) -> None:
+def _check_tokens(sim: Sim, pods: dict[str, Manifest]) -> None:
     """Checks that all members accept each other's admin token, including during a rotation."""
     known = [sim.tokens[pod["metadata"]["uid"]] for pod in pods.values() if pod["metadata"]["uid"] in sim.tokens]
-    if any(one[0] not in other for one in known for other in known) and not sim.deceived:
-        raise Oracle(
+    if any(one[0] not in other for one in known for other in known) and not sim.stale_reconciles_left:
+        raise InvariantViolation(
             "N20: a member sends an admin token that another member rejects (each member sends the first of its "
             f"tokens: {known})"
         )
 
 
-def _reach(sim: Sim, group: Group, pods: dict[str, Manifest]) -> None:
+def _check_connectivity(sim: Sim, group: Group, pods: dict[str, Manifest]) -> None:
     """Checks that all members can connect to each other while TLS is switched or certificates are replaced."""
     there = {names.member_name(m.id): m for m in (*group.voters, *group.learners)}
     up = {name: pods[name] for name in there if name in pods and pods[name]["metadata"]["uid"] in sim.tokens}
-    if sim.deceived or not sim.certificates:
+    if sim.stale_reconciles_left or not sim.certificates:
         return
     for name, pod in up.items():
         for other, asked in up.items():
-            if name != other and (why := tls.reaches(sim, pod, asked, there[other].peer_url)):
-                raise Oracle(f"N23: {name} does not reach {other} at {there[other].peer_url}: {why}")
+            if name != other and (why := tls.connection_error(sim, pod, asked, there[other].peer_url)):
+                raise InvariantViolation(f"N23: {name} does not reach {other} at {there[other].peer_url}: {why}")
 
 
-def _budget(sim: Sim, group: Group, pods: dict[str, Manifest]) -> None:
+def _check_budget(sim: Sim, group: Group, pods: dict[str, Manifest]) -> None:
     budget = sim.objects.get(("PodDisruptionBudget", NAME))
-    if budget is None or len(group.voters) < 3 or sim.deceived:
+    if budget is None or len(group.voters) < 3 or sim.stale_reconciles_left:
         return  # A stale read may lower the budget temporarily, and the next reconcile corrects it.
     there = {name for name, pod in pods.items() if ready(pod) and "deletionTimestamp" not in pod["metadata"]}
     allowed = max(0, len(there) - int(budget["spec"]["minAvailable"]))
     needed = max(quorum(len(half)) for half in group.halves())
     if len(there) >= needed > len(there) - allowed:
-        raise Oracle(
+        raise InvariantViolation(
             f"I18: the PodDisruptionBudget allows evicting {allowed} of {len(there)} Ready Pods, but a quorum needs "
             f"{needed}"
         )

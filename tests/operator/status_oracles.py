@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from tests.operator.fake.controllers import ready, revision
-from tests.operator.fake.raft import Oracle
+from tests.operator.fake.raft import InvariantViolation
 
 from oarlock.tls import certificate_infos
 from oarlock_operator import names
@@ -28,9 +28,13 @@ def check_status(view: OperatorView, status: Manifest) -> None:
     if "Stalled" in active:
         is_first = view.cluster.get("status", {}).get("observedGeneration") != status["observedGeneration"]
         if "Reconciling" in active or (is_first and not _may_fail_immediately(view, active["Stalled"]["reason"])):
-            raise Oracle(f"N41: the operator reports a failure before it has tried the spec: {active['Stalled']}")
+            raise InvariantViolation(
+                f"N41: the operator reports a failure before it has tried the spec: {active['Stalled']}"
+            )
     elif "Reconciling" not in active and (differences := list(_list_differences(view))):
-        raise Oracle(f"N40: the operator reports that the spec is in effect, but these parts are not: {differences}")
+        raise InvariantViolation(
+            f"N40: the operator reports that the spec is in effect, but these parts are not: {differences}"
+        )
 
 
 def _may_fail_immediately(view: OperatorView, reason: str) -> bool:

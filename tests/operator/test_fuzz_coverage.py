@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 from tests.mutants.catalog import mutants_of
 from tests.operator import fuzzer
-from tests.operator.fake.cluster import Oracle
+from tests.operator.fake.cluster import InvariantViolation
 
 WORKERS = 2
 STEPS = 100_000
@@ -54,7 +54,7 @@ def _run_seeds(seeds: range) -> tuple[Counter[str], list[str]]:
             break
         try:
             fuzzer.run_scenario(seed, counts)
-        except Oracle as oracle:
+        except InvariantViolation as oracle:
             wrong.append(f"scenario {seed}: {oracle}")
     return counts, wrong
 
@@ -83,7 +83,7 @@ def test_a_hundred_thousand_steps_keep_every_invariant(capsys: pytest.CaptureFix
 
 def test_same_seed_gives_the_same_run() -> None:
     first, again = fuzzer.run_scenario(FIRST_SEED), fuzzer.run_scenario(FIRST_SEED)
-    assert (first.tale, first.counts, first.sim.writes) == (again.tale, again.counts, again.sim.writes)
+    assert (first.events, first.counts, first.sim.writes) == (again.events, again.counts, again.sim.writes)
 
 
 def test_every_invariant_has_an_oracle_and_a_mutant_where_possible() -> None:

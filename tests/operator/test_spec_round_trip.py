@@ -102,8 +102,8 @@ class RunningCluster(AuthSim):
         claim = self.objects["PersistentVolumeClaim", "data-demo-0"]
         seen["volume"] = claim["spec"], claim["metadata"].get("ownerReferences", [])
         seen["voters"] = [member.pod for member in status(self).members]
-        tokens = {name: token.model_dump(exclude={"sha256"}) for name, token in self.book.tokens.items()}
-        seen["access"] = self.book.on, tokens
+        tokens = {name: token.model_dump(exclude={"sha256"}) for name, token in self.auth_state.tokens.items()}
+        seen["access"] = self.auth_state.on, tokens
         if any(names.TLS_ANNOTATION in pod["metadata"]["annotations"] for pod in self.seen_all("Pod")):
             seen["hosts"] = certificate_infos(self.secret("demo-certificate")["tls.crt"].encode())[0].names
         return seen
@@ -179,7 +179,7 @@ async def test_user_field(path: str) -> None:
 
 async def reconcile_backups(sim: BackupSim) -> None:
     """Reconciles until nothing changes. Only the Jobs that look for a stored backup run."""
-    reconciler = sim.passes()
+    reconciler = sim.reconciler()
     for _ in range(20):
         before = json.dumps(list(sim.objects.values()))
         await reconciler.reconcile(woken=True)

@@ -79,7 +79,15 @@ async def refusals_of_the_model(monkeypatch: pytest.MonkeyPatch) -> dict[str, tu
     await model.run(30)
     model.empty_disk(1)
     model.settle()
-    asked = ("asks", "bootstraps", "configures", "transfers", "resets", "drains")  # Other tests run the oracles.
+    # Other tests run the oracles.
+    asked = (
+        "check_membership_request",
+        "check_bootstrap",
+        "check_membership_change",
+        "check_transfer",
+        "check_reset",
+        "check_drain",
+    )
     unjudged = SimpleNamespace(**dict.fromkeys(asked, lambda *_, **__: None))
     with monkeypatch.context() as here:
         members = FakeMembers(model)

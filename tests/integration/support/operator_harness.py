@@ -186,7 +186,9 @@ class Town(Sim):
 @contextlib.asynccontextmanager
 async def town(root: pathlib.Path, monkeypatch: pytest.MonkeyPatch, replicas: int) -> AsyncIterator[Town]:
     """Peers are called by their addresses, as there is no DNS; what the operator may never ask is judged elsewhere."""
-    asked: dict[str, Any] = dict.fromkeys(("applies", "creates", "deletes", "evicts"), lambda *_, **__: None)
+    asked: dict[str, Any] = dict.fromkeys(
+        ("check_apply", "check_create", "check_delete", "check_eviction"), lambda *_, **__: None
+    )
     monkeypatch.setattr(api_server, "oracles", SimpleNamespace(**asked, OperatorView=api_server.oracles.OperatorView))
     monkeypatch.setattr(drain, "DELAY_SECONDS", 0.1)  # There is no kube-proxy to wait for.
     async with httpx.AsyncClient(trust_env=False) as http:

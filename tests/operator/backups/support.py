@@ -24,7 +24,7 @@ def schedule(cron: str = "0 * * * *", **fields: Any) -> ScheduleSpec:
 
 async def live(sim: BackupSim, minutes: int, *, step: int = 1, until: Callable[[], bool] = lambda: False) -> None:
     """Advances the time, runs the Jobs and reconciles. Restarts the operator after a crash."""
-    passes = sim.passes()
+    passes = sim.reconciler()
     for _ in range(0, minutes, step):
         sim.now += timedelta(minutes=step)
         sim.work()
@@ -32,7 +32,7 @@ async def live(sim: BackupSim, minutes: int, *, step: int = 1, until: Callable[[
             try:
                 await passes.reconcile(woken=True)
             except Crash:
-                passes = sim.passes()
+                passes = sim.reconciler()
         if until():
             return
 

@@ -151,7 +151,7 @@ async def test_job_pod_inherits_member_pod_settings_but_not_the_member_selector(
     pod = {"labels": {"team": "a"}, "tolerations": [{"key": "db"}], "imagePullSecrets": [{"name": "registry"}]}
     sim.objects[names.KIND, "demo"]["spec"]["pod"] = pod
     sim.put(names.BACKUP_KIND, "one", BACKUP)
-    await sim.passes().reconcile(woken=True)
+    await sim.reconciler().reconcile(woken=True)
     (job,) = sim.of("Job")
     template = job["spec"]["template"]
     assert template["metadata"]["labels"]["team"] == "a"
@@ -174,7 +174,7 @@ async def test_replacement_job_pod_waits_until_the_first_has_terminated() -> Non
     pod = sim.put("Pod", "one-take-x", {"nodeName": "node-7"}, "v1", ownerReferences=[owner])
     pod["status"] = {"phase": "Running"}
     pod["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
-    await sim.passes().reconcile(woken=True)
+    await sim.reconciler().reconcile(woken=True)
     condition = sim.condition("one")
     assert condition["reason"] == "PodWaiting"
     assert "kubectl delete node node-7." in condition["message"]
@@ -193,7 +193,7 @@ async def test_backup_does_not_block_the_deletion_of_its_namespace() -> None:
 
 
 async def test_failing_job_marks_the_backup_as_failed_and_stores_no_manifest() -> None:
-    sim = BackupSim(seed=1, trouble=1.0)
+    sim = BackupSim(seed=1, fault_rate=1.0)
     sim.add_cluster()
     sim.put(names.BACKUP_KIND, "one", BACKUP)
     await live(sim, 200, until=lambda: sim.condition("one").get("status") == "False")
@@ -222,7 +222,7 @@ async def test_schedule_creates_no_backups_while_its_cluster_is_paused() -> None
 
 async def test_a_backup_is_overdue_from_its_time_until_one_succeeds() -> None:
     """What OarlockBackupTooOld counts from; the remedy is room where backups are stored."""
-    sim = BackupSim(seed=1, trouble=1.0)
+    sim = BackupSim(seed=1, fault_rate=1.0)
     sim.add_cluster()
     sim.put(names.SCHEDULE_KIND, "hourly", {**BACKUP, "schedule": "0 * * * *"})
     first = sim.now + timedelta(hours=1)
@@ -234,7 +234,7 @@ async def test_a_backup_is_overdue_from_its_time_until_one_succeeds() -> None:
     await live(sim, 200)
     assert sim.of(names.BACKUP_KIND), "none was tried"
     assert due() == first.timestamp(), "one that failed counts for none"
-    sim.trouble = 0.0
+    sim.fault_rate = 0.0
     await live(sim, 90)
     assert (due() or 0) > sim.now.timestamp()
 
@@ -249,10 +249,10 @@ async def test_new_cluster_is_restored_from_a_backup_once_its_seed_is_chosen() -
     assert not sim.of("Job"), "nobody knows yet who begins"
     bootstrap_status = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
     cluster["status"] = {"bootstrap": bootstrap_status}
-    await sim.passes().reconcile(woken=True)
+    await sim.reconciler().reconcile(woken=True)
     (first,) = sim.of("Job")
     cluster["spec"]["bootstrap"]["restore"]["keyPrefix"] = ""
-    await sim.passes().reconcile(woken=True)
+    await sim.reconciler().reconcile(woken=True)
     assert "deletionTimestamp" in sim.of("Job")[0]["metadata"]
     await live(sim, 20, until=lambda: cluster["status"].get("restore", {}).get("reason") == "Restored")
     assert sim.restore_requests == ["r"]
@@ -279,7 +279,7 @@ async def test_restore_result_is_reported_if_the_cluster_starts_before_the_job_e
     bootstrap_status["clusterID"] = "c+1"
     if lost:
         sim.remove(("Job", "demo-restore"))
-    await sim.passes().reconcile(woken=True)
+    await sim.reconciler().reconcile(woken=True)
     assert (cluster["status"]["restore"]["reason"], cluster["status"]["restore"]["keys"]) == expected
 
 
@@ -303,7 +303,7 @@ async def test_retention_keeps_a_backup_until_the_restore_from_it_has_finished()
 @pytest.mark.parametrize("seed", range(16))
 async def test_schedule_invariants_hold_under_random_faults(seed: int) -> None:
     """Failing Jobs, lost answers, an operator that dies anywhere: `BackupSim` objects to what may never be."""
-    rng, sim = random.Random(seed), BackupSim(seed, trouble=0.2)
+    rng, sim = random.Random(seed), BackupSim(seed, fault_rate=0.2)
     sim.add_cluster()
     spec = {
         **BACKUP,
@@ -318,7 +318,7 @@ async def test_schedule_invariants_hold_under_random_faults(seed: int) -> None:
         if rng.random() < 0.2:
             sim.now += timedelta(minutes=rng.randrange(200))  # nobody was there
         await live(sim, rng.randrange(20, 90), step=rng.choice([2, 5]))
-    sim.trouble, sim.crash_in = 0.0, None
+    sim.fault_rate, sim.crash_in = 0.0, None
     await live(sim, 120, step=4)
     labels = {"namespace": "default", "cluster": "demo", "schedule": "often"}
     last = sim.metrics.registry.get_sample_value("oarlock_operator_backup_last_success_timestamp_seconds", labels)

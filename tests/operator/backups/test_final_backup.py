@@ -38,7 +38,7 @@ async def test_cluster_is_deleted_once_its_final_backup_exists(policy: str) -> N
     await live(sim, 3)
     assert not last(sim)
     sim.remove(CLUSTER)
-    await sim.passes().reconcile(woken=True)
+    await sim.reconciler().reconcile(woken=True)
     assert last(sim)[0]["spec"]["serviceAccountName"] == "writer"
     assert not sim.objects[CLAIM]["metadata"].get("ownerReferences"), "it could go before its backup"
     await live(sim, 30)
@@ -55,20 +55,20 @@ async def test_deadline_of_the_final_backup_grows_with_the_volume(size: str, sec
     sim.objects[CLUSTER]["spec"].setdefault("storage", {})["size"] = size
     await live(sim, 3)
     sim.remove(CLUSTER)
-    await sim.passes().reconcile(woken=True)
+    await sim.reconciler().reconcile(woken=True)
     assert last(sim)[0]["spec"]["activeDeadlineSeconds"] == seconds
 
 
 @pytest.mark.long
 async def test_failing_final_backup_is_retried_until_it_is_turned_off() -> None:
-    sim = BackupSim(seed=1, trouble=1.0)
+    sim = BackupSim(seed=1, fault_rate=1.0)
     settled(sim)
     sim.objects[CLUSTER]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
     sim.remove(CLUSTER)
     await live(sim, 3 * 1440, step=5)
     assert CLUSTER in sim.objects
     assert 5 < len(last(sim)) < 20, "they pile up"
-    sim.trouble = 0.0
+    sim.fault_rate = 0.0
     await live(sim, 60, until=lambda: final_backup_status(sim)["reason"] == "Failed")
     assert "set spec.finalBackup to None" in final_backup_status(sim)["message"]
     sim.objects[CLUSTER]["spec"]["finalBackup"] = "None"
@@ -84,7 +84,7 @@ async def test_a_cluster_without_pods_keeps_its_claims() -> None:
     settled(sim)
     await live(sim, 3)
     sim.remove(CLUSTER)
-    await sim.passes().reconcile(woken=True)
+    await sim.reconciler().reconcile(woken=True)
     assert last(sim)
     for key in (("StatefulSet", "demo"), ("Pod", "demo-0")):
         sim.remove(key)
@@ -181,7 +181,7 @@ def test_cluster_with_a_final_backup_wakes_the_loop_once_per_relevant_change() -
 @pytest.mark.parametrize("seed", range(12))
 async def test_pvcs_are_never_deleted_before_the_final_backup_under_random_faults(seed: int) -> None:
     """Whatever fails meanwhile, and however often the operator dies: the claims go only after a backup is whole."""
-    rng, sim = random.Random(seed), BackupSim(seed, trouble=0.3)
+    rng, sim = random.Random(seed), BackupSim(seed, fault_rate=0.3)
     settled(sim)
     await live(sim, 10)
     sim.objects[CLUSTER]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
@@ -193,7 +193,7 @@ async def test_pvcs_are_never_deleted_before_the_final_backup_under_random_fault
                 sim.objects.pop(key, None)
         await live(sim, 5)
         assert has_complete_backup(sim) or CLAIM in sim.objects, "the data is gone"
-    sim.trouble, sim.crash_in = 0.0, None
+    sim.fault_rate, sim.crash_in = 0.0, None
     await live(sim, 60)
     assert CLUSTER not in sim.objects
     assert has_complete_backup(sim) or CLAIM in sim.objects

@@ -53,7 +53,7 @@ BOOTSTRAP_RECORD = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "r
 
 async def passes(sim: BackupSim, count: int = 3) -> None:
     """Runs the operator while no Job makes progress."""
-    loop = sim.passes()
+    loop = sim.reconciler()
     for _ in range(count):
         sim.now += timedelta(seconds=3)
         await loop.reconcile(woken=True)
@@ -314,7 +314,7 @@ async def test_no_write_repeats_without_backoff(write: str, fault: str) -> None:
 
     sim = Faulty()
     sim.put(names.BACKUP_KIND, "one", DELETE)
-    loop, end, count = sim.passes(), sim.now + timedelta(minutes=10), 0
+    loop, end, count = sim.reconciler(), sim.now + timedelta(minutes=10), 0
     while sim.now < end:
         sim.now += timedelta(seconds=await loop.reconcile(woken=True) or 0)
         count += 1

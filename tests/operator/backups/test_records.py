@@ -125,7 +125,7 @@ async def test_invalid_annotations_do_not_stop_the_loop(text: str) -> None:
 async def test_an_upgrade_annotates_existing_backups_and_they_stay_deletable() -> None:
     sim = await with_backup()
     as_an_earlier_release(sim)
-    await sim.passes().reconcile(woken=True)
+    await sim.reconciler().reconcile(woken=True)
     again = restored(sim)
     await finish(again)
     assert again.condition("one", "Owned") == {}
@@ -234,7 +234,7 @@ async def test_few_lookups_run_at_a_time_and_they_do_not_delay_the_schedule() ->
         meta = {"annotations": {names.SCHEDULED_ANNOTATION: f"2026-03-{day}T00:00:00Z"}}
         sim.put(names.BACKUP_KIND, f"hourly-{day}", BACKUP, labels={names.SCHEDULE_LABEL: "hourly"}, **meta)
     sim.now += timedelta(hours=1)
-    await sim.passes().reconcile(woken=True)
+    await sim.reconciler().reconcile(woken=True)
     assert CONCURRENT_JOBS == 3
     assert [one["metadata"]["name"] for one in sim.of("Job")] == [f"hourly-{day}-find" for day in (17, 18, 19)]
     assert len(sim.of(names.BACKUP_KIND)) == 11
@@ -248,7 +248,7 @@ async def test_restored_jobs_are_replaced(complete: bool) -> None:
         made = sim.put("Job", job["metadata"]["name"], job["spec"], "batch/v1", labels=job["metadata"]["labels"])
         made["status"] = job["status"] if complete else {}
     sim.put("Job", "migration", {}, "batch/v1")
-    await sim.passes().reconcile(woken=True)
+    await sim.reconciler().reconcile(woken=True)
     ending = {one["metadata"]["name"] for one in sim.of("Job") if "deletionTimestamp" in one["metadata"]}
     assert ending == {"one-find", "one-take"}
     sim.remove(("Job", "migration"))

@@ -68,12 +68,12 @@ async def test_an_existing_schedule_keeps_its_days_until_it_is_edited(existing: 
     sim.now = datetime(2026, 5, 4, 12, tzinfo=UTC)
     sim.add_cluster()
     made = sim.put(names.SCHEDULE_KIND, "odd", {**BACKUP, "schedule": "0 3 */2 * 1"})
-    await sim.passes().reconcile(woken=True)
+    await sim.reconciler().reconcile(woken=True)
     if existing:
         del made["status"]["effectiveSchedule"]
     for _ in range(2):
-        await sim.passes().reconcile(woken=True)
+        await sim.reconciler().reconcile(woken=True)
         assert made["status"]["nextScheduleTime"] == f"2026-05-{day:02}T03:00:00Z"
     made["spec"]["schedule"] = "0 4 */2 * 1"
-    await sim.passes().reconcile(woken=True)
+    await sim.reconciler().reconcile(woken=True)
     assert made["status"]["nextScheduleTime"] == "2026-05-05T04:00:00Z"

@@ -105,7 +105,7 @@ class AuthSim(Sim):
 
     def lets_in(self, name: str) -> TokenModel | None:
         """Returns the record of the token in this Secret, or None if the members reject the token."""
-        return self.book.knows(self.secret(name)["token"])
+        return self.auth_state.authenticate(self.secret(name)["token"])
 
     async def grows(self, reconciler: Reconciler) -> None:
         """Checks that the operator still manages the cluster, by scaling it to five voters."""

@@ -9,7 +9,7 @@ import pytest
 from tests.operator import oracles
 from tests.operator.fake import admin_api
 from tests.operator.fake.api_server import token_of
-from tests.operator.fake.cluster import NAME, Oracle, Sim
+from tests.operator.fake.cluster import NAME, InvariantViolation, Sim
 
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, Status
@@ -91,10 +91,10 @@ async def test_oracle_detects_members_that_reject_each_others_token() -> None:
     """The oracle of the test above fires."""
     sim = Sim(3)
     await sim.run()
-    oracles.state(sim)
+    oracles.check_state(sim)
     sim.tokens[next(iter(sim.tokens))] = ("another",)
-    with pytest.raises(Oracle, match="N20"):
-        oracles.state(sim)
+    with pytest.raises(InvariantViolation, match="N20"):
+        oracles.check_state(sim)
 
 
 async def test_a_member_that_cannot_accept_two_tokens_is_named(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,7 @@ import pytest
 from tests.operator import oracles
 from tests.operator.fake import controllers, raft
 from tests.operator.fake.api_server import token_of
-from tests.operator.fake.cluster import NAME, Oracle, Sim
+from tests.operator.fake.cluster import NAME, InvariantViolation, Sim
 from tests.operator.fuzzer import quiet_logs
 
 from oarlock_operator import names
@@ -71,7 +71,7 @@ async def test_foreign_secret_with_the_name_of_the_copy_is_left_unchanged() -> N
     sim.put({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": COPY[1]}, "data": dict(theirs)})
     try:
         await sim.run(10)
-    except Oracle as oracle:
+    except InvariantViolation as oracle:
         raise AssertionError(str(oracle)) from None
     assert sim.objects[COPY]["data"] == theirs
     assert condition_text(sim, "Available").startswith("True"), condition_text(sim, "Available")
@@ -125,7 +125,7 @@ async def test_foreign_secret_keeps_its_data_and_gets_no_owner(monkeypatch: pyte
     sim.managed.pop((*COPY, names.MANAGER), None)
     theirs = {"token": base64.b64encode(b"theirs").decode()}
     sim.put({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": COPY[1]}, "data": dict(theirs)})
-    monkeypatch.setattr(oracles, "applies", lambda *_: None)
+    monkeypatch.setattr(oracles, "check_apply", lambda *_: None)
     await sim.run(10)
     found = sim.objects[COPY]
     assert (found["data"], found["metadata"].get("ownerReferences")) == (theirs, None)
@@ -144,7 +144,7 @@ def read_once(monkeypatch: pytest.MonkeyPatch) -> None:
         return moved
 
     monkeypatch.setattr(controllers, "kubelet", kubelet)
-    monkeypatch.setattr(oracles, "_tokens", lambda *_: None)
+    monkeypatch.setattr(oracles, "_check_tokens", lambda *_: None)
 
 
 @pytest.mark.parametrize("restarted", [False, True])

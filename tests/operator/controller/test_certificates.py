@@ -15,7 +15,7 @@ import pytest
 from tests.operator import oracles
 from tests.operator.controller.support import DAY, HOSTS, authority, condition_text, give, pods, shown
 from tests.operator.fake import tls as simtls
-from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, FakeKube, Oracle, Sim
+from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, FakeKube, InvariantViolation, Sim
 from tests.operator.fuzzer import quiet_logs
 
 from oarlock.tls import certificate_infos
@@ -282,7 +282,7 @@ async def test_members_with_stored_https_urls_recover_without_spec_tls(
     lost: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Their disks hold https URLs: pods that speak plain HTTP do not reach each other, and need a certificate."""
-    monkeypatch.setattr(oracles, "_reach", lambda *_: None)  # at first they do not
+    monkeypatch.setattr(oracles, "_check_connectivity", lambda *_: None)  # at first they do not
     sim = Sim(3, spec={"tls": {}})
     reconciler = await sim.run(30)
     if lost == "RaftCluster":
@@ -427,5 +427,7 @@ async def test_oracle_detects_a_tls_only_member_with_an_http_url() -> None:
     group = sim.group()
     assert group is not None
     group.voters = [one.model_copy(update={"peer_url": one.peer_url.replace("https", "http")}) for one in group.voters]
-    with pytest.raises(Oracle, match=r"N23: demo-0 does not reach demo-1 at http://.*: the server requires TLS"):
+    with pytest.raises(
+        InvariantViolation, match=r"N23: demo-0 does not reach demo-1 at http://.*: the server requires TLS"
+    ):
         await sim.run(10, reconciler)

@@ -60,7 +60,7 @@ async def test_a_copy_is_isolated_until_it_is_detached(
         for pod, _disk in sim.running():
             uid = pod["metadata"]["uid"]
             assert token_of(prod) not in sim.tokens[uid]
-            assert not tls.believes(ca(prod), sim.certificates[uid].certificate)
+            assert not tls.trusts(ca(prod), sim.certificates[uid].certificate)
             assert ca(prod) not in sim.certificates[uid].authorities
 
     sim.watch.append(no_member_has_the_originals_credentials)
@@ -233,8 +233,8 @@ async def test_an_upgraded_operator_records_the_origin_and_replaces_nothing() ->
 
 
 async def test_a_copied_volume_in_a_healthy_cluster_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tests.operator.oracles.state", lambda _: None)  # It permits only one cluster id.
-    monkeypatch.setattr("tests.operator.oracles.resets_recovered", lambda *_: None)
+    monkeypatch.setattr("tests.operator.oracles.check_state", lambda _: None)  # It permits only one cluster id.
+    monkeypatch.setattr("tests.operator.oracles.check_reset_after_recovery", lambda *_: None)
     prod = await original(monkeypatch)
     sim = Sim(3, seed=1)
     operator = await sim.run()

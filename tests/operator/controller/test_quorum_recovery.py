@@ -1,7 +1,7 @@
 """A lost quorum is recovered on request, whatever comes back meanwhile, and whenever the operator dies.
 
-The oracles of `simrecovery` and `oracles.state` watch: nobody asked, nobody frozen who may come back, two clusters that
-accept writes, another one with more data.
+`oracles.check_recovery` and `oracles.check_state` detect a recovery without a request, an unfrozen member that may
+return, two clusters that accept writes, and a survivor that lacks the longest log.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from tests.operator import oracles
 from tests.operator.controller.recovery_support import ask, bootstrap_record, frozen, recovery_status, running, voters
-from tests.operator.fake.cluster import NAME, Crash, Oracle, Sim
+from tests.operator.fake.cluster import NAME, Crash, InvariantViolation, Sim
 from tests.operator.planner.support import condition_of
 
 from oarlock_operator import names
@@ -246,13 +246,13 @@ async def test_oracles_detect_two_clusters_and_a_premature_recovery() -> None:
     disk = sim.disk_of(names.pod(NAME, 0))
     assert disk is not None
     sim.objects[(names.KIND, NAME)]["status"]["recovery"] = {"clusterID": group.cluster_id}
-    with pytest.raises(Oracle, match="N27"):
-        oracles.recovers(sim, disk, group)
-    sim.requests = 1
-    with pytest.raises(Oracle, match="N28"):
-        oracles.recovers(sim, disk, group)
+    with pytest.raises(InvariantViolation, match="N27"):
+        oracles.check_recovery(sim, disk, group)
+    sim.recovery_requests = 1
+    with pytest.raises(InvariantViolation, match="N28"):
+        oracles.check_recovery(sim, disk, group)
     for _, one in sim.running():
         one.frozen = "somebody"
-    disk.log, sim.requests = -1, 1
-    with pytest.raises(Oracle, match="N29"):
-        oracles.recovers(sim, disk, group)
+    disk.log, sim.recovery_requests = -1, 1
+    with pytest.raises(InvariantViolation, match="N29"):
+        oracles.check_recovery(sim, disk, group)

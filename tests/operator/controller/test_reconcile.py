@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from tests.operator.fake import admin_api
-from tests.operator.fake.cluster import NAME, Crash, FakeKube, Oracle, Sim
+from tests.operator.fake.cluster import NAME, Crash, FakeKube, InvariantViolation, Sim
 
 from oarlock.wire.admin_models import BootstrapRequest, ConfigurationRequest, ResetRequest, StatusResponse
 from oarlock_operator import names
@@ -460,11 +460,11 @@ async def test_oracles_detect_injected_violations() -> None:
     sts = await kube.get("apps/v1", "StatefulSet", "default", NAME)
     assert sts is not None
     sts["spec"]["replicas"] = 1
-    with pytest.raises(Oracle, match="before the members are removed"):
+    with pytest.raises(InvariantViolation, match="before the members are removed"):
         await kube.apply({**sts, "metadata": {"name": NAME, "namespace": "default"}})
     claim = await kube.get("v1", "PersistentVolumeClaim", "default", "data-demo-1")
     assert claim is not None
-    with pytest.raises(Oracle, match="volume of a member"):
+    with pytest.raises(InvariantViolation, match="volume of a member"):
         await kube.delete(claim, unchanged=True)
     group = sim.group()
     assert group is not None
@@ -474,13 +474,13 @@ async def test_oracles_detect_injected_violations() -> None:
     leader = [m for m in group.voters if m.id == group.leader]
     others = [m for m in group.voters if m.id != group.leader]
     for voters_, why in ((leader + others[:1], "data is intact"), (others, "leader|data is intact")):
-        with pytest.raises(Oracle, match=why):
+        with pytest.raises(InvariantViolation, match=why):
             await members.configure(
                 Endpoint(ip, token), ConfigurationRequest(voters=voters_, if_config=group.model().id)
             )
-    with pytest.raises(Oracle, match="resets a member"):
+    with pytest.raises(InvariantViolation, match="resets a member"):
         await members.reset(Endpoint(ip, token), ResetRequest(request_id="r", node_id=group.leader))
     sim.empty_disk(1)
     sim.settle()
-    with pytest.raises(Oracle, match="a volume holds an existing cluster"):
+    with pytest.raises(InvariantViolation, match="a volume holds an existing cluster"):
         await members.bootstrap(Endpoint("10.0.0.1", token), BootstrapRequest(request_id="r", cluster_id="c"))

@@ -103,7 +103,7 @@ async def test_restored_users_keep_their_tokens_if_their_secrets_were_restored(
     assert sim.ready("web")[:2] == ("True", "TokenIssued")
     for name, token in tokens.items():
         assert sim.lets_in(name)
-        assert (sim.secret(name)["token"] == token) == bool(sim.book.knows(token)) == with_secrets
+        assert (sim.secret(name)["token"] == token) == bool(sim.auth_state.authenticate(token)) == with_secrets
         assert sim.objects["Secret", name]["metadata"]["ownerReferences"]
 
 
@@ -115,7 +115,7 @@ async def test_a_secret_that_is_restored_before_its_user_keeps_its_token() -> No
     assert not sim.lets_in("web")
     sim.put(user)
     await sim.run(4, operator)
-    assert sim.book.knows(token)
+    assert sim.auth_state.authenticate(token)
 
 
 async def test_secrets_from_another_namespace_get_new_tokens() -> None:
@@ -130,7 +130,7 @@ async def test_secrets_from_another_namespace_get_new_tokens() -> None:
     assert sim.ready("web")[:2] == ("True", "TokenIssued")
     for name, token in tokens.items():
         assert sim.lets_in(name)
-        assert not sim.book.knows(token)
+        assert not sim.auth_state.authenticate(token)
         assert sim.secret(name)["endpoint"] == names.endpoint(NAME, NAMESPACE)
 
 

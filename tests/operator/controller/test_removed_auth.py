@@ -28,21 +28,21 @@ async def test_deleted_users_are_revoked_and_the_others_keep_their_tokens(enable
     web, jobs = (sim.secret(name)["token"] for name in ("web", "jobs"))
     del sim.objects[names.USER_KIND, "web"]
     await sim.run(1, operator)
-    assert not sim.book.knows(web)
+    assert not sim.auth_state.authenticate(web)
     await sim.run(3, operator)
     await UnservedUsersReconciler(FakeKube(sim), "", sim.wall, 0.0).reconcile(woken=True)
-    assert sim.book.knows(jobs)
+    assert sim.auth_state.authenticate(jobs)
     assert sim.ready("jobs")[:2] == ("True", "TokenKept")
 
     sim.annotate(names.PAUSED_ANNOTATION, "true")
     del sim.objects[names.USER_KIND, "jobs"]
     await sim.run(3, operator)
-    assert sim.book.knows(jobs)
+    assert sim.auth_state.authenticate(jobs)
     await operator.close()
     sim.annotate(names.PAUSED_ANNOTATION, None)
     await sim.run(3)
-    assert not sim.book.knows(jobs)
-    assert sim.book.on == enabled
+    assert not sim.auth_state.authenticate(jobs)
+    assert sim.auth_state.on == enabled
 
 
 @pytest.mark.parametrize("request_name", ["evict", "apply"])
@@ -64,11 +64,11 @@ async def test_rejected_request_does_not_postpone_a_revocation(request_name, mon
     sim.edit(image="a:2", auth=None)
     await sim.run(10, operator)
     assert rejected
-    assert sim.book.knows(web)
+    assert sim.auth_state.authenticate(web)
     del sim.objects[names.USER_KIND, "web"]
     await sim.run(2, operator)
-    assert not sim.book.knows(web)
-    assert sim.book.knows(jobs)
+    assert not sim.auth_state.authenticate(web)
+    assert sim.auth_state.authenticate(jobs)
 
 
 @pytest.mark.parametrize("collected", [True, False])
@@ -79,16 +79,16 @@ async def test_recreated_user_does_not_keep_the_token_of_its_predecessor(collect
     if collected:
         del sim.objects["Secret", "web"]
     await sim.run(3, operator)
-    assert not sim.book.knows(token)
+    assert not sim.auth_state.authenticate(token)
     assert sim.ready("web")[:2] == ("False", "AuthNotConfigured")
 
 
 async def test_changed_permissions_are_reported_instead_of_applied() -> None:
     sim, operator = await rolled_back()
-    tokens = dict(sim.book.tokens)
+    tokens = dict(sim.auth_state.tokens)
     sim.edit_user("jobs", write=[""])
     await sim.run(3, operator)
-    assert sim.book.tokens == tokens
+    assert sim.auth_state.tokens == tokens
     assert sim.ready("jobs")[:2] == ("False", "AuthNotConfigured")
 
 
@@ -105,14 +105,14 @@ async def test_status_and_one_event_report_that_authentication_is_still_enabled(
     for auth in ({"enabled": False}, None):
         sim.edit(auth=auth)
         await sim.run(4, operator)
-        assert not sim.book.on
+        assert not sim.auth_state.on
         assert "authLeftEnabled" not in sim.objects[names.KIND, NAME]["status"]
 
 
 async def test_authentication_that_was_enabled_by_hand_is_not_reported() -> None:
     sim = AuthSim(1)
     sim.edit(auth=None)
-    sim.book.on = True
+    sim.auth_state.on = True
     await sim.run(14)
     assert condition_text(sim, "Degraded").startswith("False AllHealthy")
     assert ("list", names.USER_KIND, "") not in sim.asked

@@ -109,13 +109,13 @@ async def test_each_cluster_of_one_name_gets_its_own_final_backup() -> None:
 
 
 async def test_a_final_backup_succeeds_after_several_failures() -> None:
-    sim = BackupSim(seed=1, trouble=1.0)
+    sim = BackupSim(seed=1, fault_rate=1.0)
     settled(sim)
     await live(sim, 3)
     sim.remove(CLUSTER)
     await live(sim, 200, until=lambda: len(last(sim)) == 3)
     assert (len(last(sim)), has_complete_backup(sim), CLUSTER in sim.objects) == (3, False, True)
-    sim.trouble = 0.0
+    sim.fault_rate = 0.0
     await live(sim, 200, step=2, until=lambda: CLUSTER not in sim.objects)
     assert (has_complete_backup(sim), CLUSTER in sim.objects) == (True, False)
 

@@ -41,7 +41,7 @@ def works(sim: AuthSim, presented: bytes) -> bool:
     """Returns True if every member would verify the certificate and find its token."""
     expiries = [chain_expiry(presented, (tls.token_ca(sim, pod) or "").encode()) for pod, _ in sim.running()]
     assert expiries
-    return all(until and until > sim.wall() for until in expiries) and common_name(presented) in sim.book.tokens
+    return all(until and until > sim.wall() for until in expiries) and common_name(presented) in sim.auth_state.tokens
 
 
 async def test_new_cluster_writes_a_complete_secret_once_and_restarts_no_pod() -> None:
@@ -56,7 +56,7 @@ async def test_new_cluster_writes_a_complete_secret_once_and_restarts_no_pod() -
     before = certificate(sim)
     sim.edit_user("web", read=["b/"])
     await sim.run(4, operator)
-    assert sim.book.tokens[common_name(before)].read == ["b/"]
+    assert sim.auth_state.tokens[common_name(before)].read == ["b/"]
     sim.writes.clear()
     sim.calls.clear()
     await sim.run(3, operator)
@@ -88,9 +88,9 @@ async def test_revoked_certificate_is_never_revived(cause: str) -> None:
         sim.edit_user("web", clientCertificate=cause != "field")
         sim.edit(tls=TLS if cause == "field" else {})
         await sim.run(30, operator)
-        assert common_name(old) not in sim.book.tokens
+        assert common_name(old) not in sim.auth_state.tokens
         assert not sim.secret("web").keys() & {"tls.crt", "tls.key"}
-        assert sim.book.knows(token)
+        assert sim.auth_state.authenticate(token)
         sim.edit_user("web", clientCertificate=True)
         sim.edit(tls=TLS)
     elif cause == "restored user":
@@ -106,8 +106,8 @@ async def test_revoked_certificate_is_never_revived(cause: str) -> None:
 
 async def test_certificate_survives_unreadable_objects_and_a_restore_of_the_data() -> None:
     sim, operator, old = await issued()
-    sim.book.tokens.clear()
-    sim.book.on = False
+    sim.auth_state.tokens.clear()
+    sim.auth_state.on = False
     await sim.run(5, operator)
     assert works(sim, old)
     sim.refuses["get", *SECRET] = 500

@@ -30,7 +30,7 @@ async def test_admin_secret_is_created_before_authentication_is_enabled() -> Non
     found = sim.lets_in(ADMIN[1])
     assert found is not None
     assert found.admin
-    assert sim.book.on
+    assert sim.auth_state.on
     assert sim.progressing().reason == "Idle"
     sim.writes.clear()
     sim.calls.clear()
@@ -56,7 +56,7 @@ async def test_token_issuance_completes_after_an_operator_crash(after: int) -> N
     assert sim.lets_in(ADMIN[1])
     assert sim.lets_in("web")
     assert {name: sim.secret(name) for name in drawn} == drawn, "a Secret is written once"
-    assert len(sim.book.tokens) == 2
+    assert len(sim.auth_state.tokens) == 2
 
 
 async def test_deleted_secret_is_recreated_with_a_new_token() -> None:
@@ -70,7 +70,7 @@ async def test_deleted_secret_is_recreated_with_a_new_token() -> None:
     await sim.run(10, reconciler)
     for name, token in before.items():
         assert sim.lets_in(name)
-        assert sim.book.knows(token) is None, "the old one may be in the wrong hands"
+        assert sim.auth_state.authenticate(token) is None, "the old one may be in the wrong hands"
 
 
 async def test_overwritten_secret_is_repaired() -> None:
@@ -119,7 +119,7 @@ async def test_editing_permissions_keeps_the_secret_and_its_token() -> None:
     sim.edit_user("web", read=["b/", "a/"], lock=[], write=["c/"])
     await sim.run(5, reconciler)
     assert sim.calls[changes:] == ["issue raftuser.team.web"], "a token is replaced in one step: nobody is locked out"
-    found = sim.book.knows(token)
+    found = sim.auth_state.authenticate(token)
     assert found is not None
     assert (found.read, found.write, found.lock, found.admin) == (["b/", "a/"], ["c/"], [], False)
     assert sim.ready("web")[:2] == ("True", "TokenIssued")
@@ -130,21 +130,21 @@ async def test_token_is_revoked_when_its_user_is_deleted_or_no_longer_accepted()
     sim.add_user("web", "team", read=["a/"])
     sim.add_user("jobs", lock=["a/"])
     reconciler = await sim.run()
-    assert {"raftuser.team.web", "raftuser.default.jobs"} < sim.book.tokens.keys()
+    assert {"raftuser.team.web", "raftuser.default.jobs"} < sim.auth_state.tokens.keys()
     del sim.objects[(names.USER_KIND, "jobs")]
     await sim.run(3, reconciler)
-    assert "raftuser.default.jobs" not in sim.book.tokens
+    assert "raftuser.default.jobs" not in sim.auth_state.tokens
     token = sim.secret("web")["token"]
     sim.edit(auth={"userNamespaces": []})
     await sim.run(5, reconciler)
-    assert sim.book.tokens.keys() == {names.ADMIN_TOKEN}
+    assert sim.auth_state.tokens.keys() == {names.ADMIN_TOKEN}
     status, reason, why = sim.ready("web")
     assert (status, reason) == ("False", "NotAccepted")
     assert "namespace team" in why
     assert "spec.auth.userNamespaces" in why
     sim.edit(auth={"userNamespaces": ["team"]})
     await sim.run(5, reconciler)
-    assert sim.book.knows(token)
+    assert sim.auth_state.authenticate(token)
 
 
 async def test_users_of_other_namespaces_and_clusters_get_no_token() -> None:
@@ -152,7 +152,7 @@ async def test_users_of_other_namespaces_and_clusters_get_no_token() -> None:
     sim.add_user("stranger", "team", write=[""])
     sim.add_user("neighbour", cluster="another", write=[""])
     await sim.run()
-    assert sim.book.tokens.keys() == {names.ADMIN_TOKEN}
+    assert sim.auth_state.tokens.keys() == {names.ADMIN_TOKEN}
     assert not {("Secret", "stranger"), ("Secret", "neighbour")} & sim.objects.keys()
     assert sim.ready("stranger")[:2] == ("False", "NotAccepted")
     assert "status" not in sim.objects[(names.USER_KIND, "neighbour")], "another operator may carry that one's cluster"
@@ -164,7 +164,7 @@ async def test_token_is_revoked_when_its_user_moves_to_another_cluster() -> None
     reconciler = await sim.run()
     sim.edit_user("web", cluster={"name": "another"})
     await sim.run(3, reconciler)
-    assert sim.book.tokens.keys() == {names.ADMIN_TOKEN}
+    assert sim.auth_state.tokens.keys() == {names.ADMIN_TOKEN}
 
 
 @pytest.mark.parametrize(("status", "why"), [(404, "are not served"), (403, "cannot be listed")])
@@ -206,7 +206,7 @@ async def test_foreign_secret_is_never_modified(name: str) -> None:
         assert sim.ready("web")[:2] == ("False", "SecretTaken")
         assert sim.progressing().reason == "Idle"
     else:
-        assert not sim.book.on
+        assert not sim.auth_state.on
         assert sim.progressing().reason == "SecretTaken"
         assert sim.ready("web")[0] == "True", "one has nothing to do with the other"
     del sim.objects[("Secret", name)]
@@ -237,20 +237,20 @@ async def test_tokens_can_be_issued_before_authentication_is_enabled() -> None:
     sim = AuthSim(enabled=False)
     sim.add_user("web", read=["a/"])
     reconciler = await sim.run()
-    assert not sim.book.on
+    assert not sim.auth_state.on
     assert sim.lets_in("web")
     assert "does not require tokens yet" in sim.ready("web")[2]
     sim.edit(auth={"enabled": True})
     await sim.run(5, reconciler)
-    assert sim.book.on
+    assert sim.auth_state.on
     sim.edit(auth={"enabled": False})
     await sim.run(5, reconciler)
-    assert not sim.book.on
+    assert not sim.auth_state.on
     assert sim.lets_in("web")
     sim.edit(auth=None)
-    sim.book.on = True
+    sim.auth_state.on = True
     await sim.run(5, reconciler)
-    assert sim.book.on, "somebody else has turned them on, and the operator leaves them alone"
+    assert sim.auth_state.on, "somebody else has turned them on, and the operator leaves them alone"
 
 
 async def test_authentication_waits_for_older_members_and_reports_them() -> None:
@@ -264,7 +264,7 @@ async def test_authentication_waits_for_older_members_and_reports_them() -> None
     assert not [one for one in sim.calls if one.startswith(("switch", "issue"))]
     sim.cluster_version = 2
     await sim.run(6, reconciler)
-    assert sim.book.on
+    assert sim.auth_state.on
     assert sim.lets_in("web")
 
 
@@ -300,7 +300,7 @@ async def test_a_revocation_does_not_wait_for_a_pod_that_cannot_start() -> None:
     assert sim.progressing().reason != "Idle"
     del sim.objects[(names.USER_KIND, "web")]
     await sim.run(5, reconciler)
-    assert sim.book.tokens.keys() == {names.ADMIN_TOKEN}
+    assert sim.auth_state.tokens.keys() == {names.ADMIN_TOKEN}
 
 
 async def test_tokens_of_a_paused_cluster_are_neither_issued_nor_revoked() -> None:
@@ -311,7 +311,7 @@ async def test_tokens_of_a_paused_cluster_are_neither_issued_nor_revoked() -> No
     del sim.objects[(names.USER_KIND, "web")]
     sim.add_user("jobs", read=["a/"])
     await sim.run(5, reconciler)
-    assert "raftuser.default.web" in sim.book.tokens
+    assert "raftuser.default.web" in sim.auth_state.tokens
     assert ("Secret", "jobs") not in sim.objects
 
 

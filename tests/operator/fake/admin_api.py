@@ -39,7 +39,7 @@ class FakeMembers(AccessCalls):
     async def status(self, endpoint: Endpoint) -> admin_models.StatusResponse:
         self.operator_view.statuses.pop(endpoint.ip, None)
         self.operator_view.barrier = None
-        self.operator_view.looks(self.sim)
+        self.operator_view.record_lease(self.sim)
         await self.sim.before("status", "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
         response = self.sim.deliver_status(pod, status(self.sim, pod, disk))
@@ -64,7 +64,7 @@ class FakeMembers(AccessCalls):
             if disk.cluster_id.startswith(f"{request.cluster_id}+"):
                 return admin_models.BootstrapResponse(cluster_id=disk.cluster_id, node_id=disk.node_id)
             raise MemberError("is not Idle", "not_idle", 409)
-        oracles.bootstraps(self.sim, self.operator_view, disk, request)
+        oracles.check_bootstrap(self.sim, self.operator_view, disk, request)
         disk.cluster_id = f"{request.cluster_id}+{self.sim.rng.getrandbits(64):016x}"
         disk.log = 1
         name = pod["metadata"]["name"]
@@ -88,11 +88,11 @@ class FakeMembers(AccessCalls):
         self, endpoint: Endpoint, request: admin_models.ConfigurationRequest
     ) -> admin_models.ConfigurationResponse:
         await self.sim.before("configure", "Member", endpoint.ip)
-        oracles.asks(self.sim, self.operator_view, request)
+        oracles.check_membership_request(self.sim, self.operator_view, request)
         group, leader = self._leader(endpoint)
         if not group.committed or group.outgoing or request.if_config != group.model().id:
             raise MemberError("another configuration", "precondition_failed", 412)
-        oracles.configures(self.sim, self.operator_view, group, request)
+        oracles.check_membership_change(self.sim, self.operator_view, group, request)
         up = self.sim.up(group)
         voters, learners = request.voters, request.learners
         if any(m.id in group.tombstones for m in (*voters, *learners)):
@@ -123,7 +123,7 @@ class FakeMembers(AccessCalls):
         await self.sim.before("transfer", "Member", endpoint.ip)
         group, disk = self._leader(endpoint)
         self.operator_view.transfers.add(disk.node_id)
-        oracles.transfers(self.sim, self.operator_view, group, request.target)
+        oracles.check_transfer(self.sim, self.operator_view, group, request.target)
         if request.target not in self.sim.up(group) or request.target not in {m.id for m in group.voters}:
             raise MemberError("cannot lead", "bad_target", 409)
         self.sim.lead(group, request.target)
@@ -133,7 +133,7 @@ class FakeMembers(AccessCalls):
         return admin_models.TransferResponse(leader=group.leader, term=group.term)
 
     async def drain(self, endpoint: Endpoint, request: admin_models.DrainRequest) -> admin_models.DrainResponse:
-        oracles.drains(self.sim, self.operator_view, request)
+        oracles.check_drain(self.sim, self.operator_view, request)
         await self.sim.before("drain", "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
         if not self.sim.knows_drains:
@@ -154,7 +154,7 @@ class FakeMembers(AccessCalls):
         group = self.sim.groups.get(disk.cluster_id)
         if group is None or self.sim.snapshots_fail:
             raise MemberError("cannot take a snapshot", "snapshot_failed", 507)
-        oracles.snapshots(self.sim, self.operator_view, pod)
+        oracles.check_snapshot(self.sim, self.operator_view, pod)
         disk.snapshot = admin_models.SnapshotModel(index=disk.log, term=group.term, size_bytes=1, digest="d")
         self._done(f"snapshot {pod['metadata']['name']}")
         return admin_models.SnapshotResponse(index=disk.log, term=group.term, size_bytes=1, digest="d")
@@ -164,7 +164,7 @@ class FakeMembers(AccessCalls):
         pod, disk = self._at(endpoint)
         if disk.node_id != request.node_id:
             raise MemberError("another identity", "wrong_node", 409)
-        oracles.resets(self.sim, self.operator_view, disk)
+        oracles.check_reset(self.sim, self.operator_view, disk)
         group = self.sim.groups.get(disk.cluster_id)
         if group is not None and disk.node_id in group.ids() and not disk.corrupt:
             raise MemberError("is a member still", "still_a_member", 409)
@@ -184,7 +184,7 @@ class FakeMembers(AccessCalls):
                 return await self.barrier(endpoint)
         await self.sim.before(call.path, "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
-        oracles.steps(self.operator_view)
+        oracles.check_recovery_step(self.operator_view)
         response: BaseModel | None = None
         match call.body:
             case admin_models.FreezeRequest():
@@ -201,7 +201,7 @@ class FakeMembers(AccessCalls):
     async def notes(self, endpoint: Endpoint, request: admin_models.NotesRequest) -> None:
         await self.sim.before("notes", "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
-        oracles.notes(self.sim, self.operator_view, disk, request)
+        oracles.check_notes(self.sim, self.operator_view, disk, request)
         disk.volume_uid = request.volume_uid
         self._done(f"note {pod['metadata']['name']}")
 
@@ -215,7 +215,7 @@ class FakeMembers(AccessCalls):
             if pod["status"].get("podIP") == endpoint.ip:
                 if endpoint.token not in self.sim.tokens[pod["metadata"]["uid"]]:
                     raise MemberError("wrong token", "unauthorized", 401)
-                tls.answers(self.sim, pod, endpoint)
+                tls.check_handshake(self.sim, pod, endpoint)
                 return pod, disk
         raise MemberError("connection refused")
 
@@ -278,7 +278,7 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
         incarnation=disk.node_id.rpartition("-")[2],
         version=sim.version_of(pod),
         cluster_version=sim.cluster_version,
-        access_rights=sim.book.on,
+        access_rights=sim.auth_state.on,
         role=role,
         term=group.term if group else 0,
         leader=(group.leader or None) if group and not apart else None,

@@ -66,7 +66,7 @@ class FakeKube:
         self.operator_view = operator_view or oracles.OperatorView()
 
     async def get(self, api: str, kind: str, namespace: str, name: str) -> Manifest | None:
-        self.operator_view.looks(self.sim)
+        self.operator_view.record_lease(self.sim)
         await self.sim.before("get", kind, name)
         found = copied(self.sim.seen((kind, name)))
         found = found if found is not None and within(namespace, found) else None
@@ -107,7 +107,7 @@ class FakeKube:
             raise KubeError(409, "conflict with another manager")
         if dry_run:
             return copied(manifest)
-        oracles.applies(sim, self.operator_view, manifest, live, subresource)
+        oracles.check_apply(sim, self.operator_view, manifest, live, subresource)
         before = sim.managed.get((*key, manager), {})
         wanted = {k: v for k, v in manifest.items() if k not in (("metadata", "spec") if subresource else ("status",))}
         merged = merge(copied(live) or {}, wanted)
@@ -141,7 +141,7 @@ class FakeKube:
             return copied(manifest)
         if key in self.sim.objects:
             raise KubeError(409, "exists")
-        oracles.creates(self.sim, self.operator_view, manifest)
+        oracles.check_create(self.sim, self.operator_view, manifest)
         made = copied(manifest)
         made["metadata"].setdefault("generation", 1)
         self.sim.put(made)
@@ -162,7 +162,7 @@ class FakeKube:
         if live is not None:  # Otherwise, the update recreates a deleted Lease.
             wanted["metadata"]["uid"] = live["metadata"]["uid"]
         if key[0] != "Lease":
-            oracles.creates(self.sim, self.operator_view, wanted)
+            oracles.check_create(self.sim, self.operator_view, wanted)
         made = self.sim.put(wanted)
         if key[0] != "Lease":
             self.sim.effect(f"replace {'/'.join(key)}", write=True)
@@ -192,7 +192,7 @@ class FakeKube:
         same = live["metadata"]["uid"] == meta["uid"]
         if not same or (unchanged and live["metadata"]["resourceVersion"] != meta["resourceVersion"]):
             raise KubeError(409, "precondition")
-        oracles.deletes(self.sim, self.operator_view, live, orphan=orphan)
+        oracles.check_delete(self.sim, self.operator_view, live, orphan=orphan)
         self.sim.delete(key, orphan=orphan)
         self.sim.effect(f"delete {'/'.join(key)}", write=True)
         self.sim.maybe_crash()
@@ -208,7 +208,7 @@ class FakeKube:
             return
         if live["metadata"]["uid"] != meta["uid"]:
             raise KubeError(409, "precondition: uid differs")
-        oracles.evicts(self.sim, self.operator_view, live)
+        oracles.check_eviction(self.sim, self.operator_view, live)
         self.sim.evict(meta["name"])
         self.sim.effect(f"evict {'/'.join(key)}", write=True)
         self.sim.maybe_crash()

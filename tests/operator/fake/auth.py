@@ -19,13 +19,13 @@ RIGHTS = ("read", "write", "lock", "call", "admin")
 
 
 @dataclass
-class Book:
+class AuthState:
     """The replicated authentication state: whether authentication is enabled, and the tokens by name."""
 
     on: bool = False
     tokens: dict[str, TokenModel] = field(default_factory=dict)
 
-    def knows(self, token: str) -> TokenModel | None:
+    def authenticate(self, token: str) -> TokenModel | None:
         """Returns the record of a valid token, or None if a member would reject the token."""
         found = self.tokens.get(token.rpartition(".")[0])
         return found if found is not None and found.sha256 == hash_token(token) else None
@@ -37,7 +37,7 @@ class AccessCalls:
     async def tokens(self: FakeMembers, endpoint: Endpoint) -> TokensResponse:
         await self.sim.before("tokens", "Member", endpoint.ip)
         self._leader(endpoint)
-        return TokensResponse(tokens=list(self.sim.book.tokens.values()))
+        return TokensResponse(tokens=list(self.sim.auth_state.tokens.values()))
 
     async def issue(self: FakeMembers, endpoint: Endpoint, request: TokenRequest) -> TokenResponse:
         await self._begin("issue", endpoint)
@@ -47,21 +47,21 @@ class AccessCalls:
 
     async def revoke(self: FakeMembers, endpoint: Endpoint, name: str) -> None:
         await self._begin("revoke", endpoint)
-        self.sim.book.tokens.pop(name, None)
+        self.sim.auth_state.tokens.pop(name, None)
         self._done(f"revoke {name}")
 
     async def switch(self: FakeMembers, endpoint: Endpoint, request: AuthRequest) -> AuthResponse:
         await self._begin("switch", endpoint)
         if request.enabled:
             self._keep(TokenRequest(name=request.name, sha256=request.sha256, admin=True, replace=True))
-        self.sim.book.on = request.enabled
+        self.sim.auth_state.on = request.enabled
         self._done(f"switch {'on' if request.enabled else 'off'}")
         return AuthResponse(enabled=request.enabled, token=None)
 
     async def _begin(self: FakeMembers, call: str, endpoint: Endpoint) -> None:
         await self.sim.before(call, "Member", endpoint.ip)
         group, _ = self._leader(endpoint)
-        oracles.keeps_rights(self.operator_view)
+        oracles.check_auth_change(self.operator_view)
         if self.sim.cluster_version < 2 or group.min_voters:
             raise MemberError("every member must run version 0.2 first", "version_not_in_force", 503)
 
@@ -70,7 +70,7 @@ class AccessCalls:
             f"the request for the token {request.name} has no hash or certificate, so a lost response would lose the "
             "generated secret"
         )
-        known, tokens = self.sim.book.tokens.get(request.name), self.sim.book.tokens
+        known, tokens = self.sim.auth_state.tokens.get(request.name), self.sim.auth_state.tokens
         rights = {key: getattr(request, key) for key in RIGHTS}
         made = TokenModel(
             name=request.name, sha256=request.sha256 or "", certificate=bool(request.certificate), **rights

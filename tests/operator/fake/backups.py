@@ -33,7 +33,7 @@ def copied(manifest: Any) -> Any:
     return json.loads(json.dumps(manifest)) if manifest is not None else None
 
 
-class Wrong(AssertionError):
+class BackupViolation(AssertionError):
     """The operator violated an invariant of backups."""
 
 
@@ -44,8 +44,8 @@ class Crash(BaseException):
 class BackupSim:
     """Replaces the Kubernetes client and runs the Jobs. `fault_rate` controls how often Jobs and requests fail."""
 
-    def __init__(self, seed: int = 0, *, trouble: float = 0.0, namespace: str = NAMESPACE):
-        self.rng, self.trouble = random.Random(seed), trouble
+    def __init__(self, seed: int = 0, *, fault_rate: float = 0.0, namespace: str = NAMESPACE):
+        self.rng, self.fault_rate = random.Random(seed), fault_rate
         self.now = datetime(2026, 3, 28, 12, tzinfo=UTC)
         self.objects: dict[Key, Manifest] = {}
         self.stored: dict[str, set[str]] = {}  # names of files, by directory
@@ -63,7 +63,7 @@ class BackupSim:
         self.crash_in: int | None = None
         self.counter = 0
 
-    def passes(self) -> BackupReconciler:
+    def reconciler(self) -> BackupReconciler:
         """Returns the reconciler of a newly started operator."""
 
         async def ask(ip: str) -> JobProgress | None:
@@ -163,19 +163,21 @@ class BackupSim:
             and not one["metadata"]["name"].endswith("-find")
         }
         if len(both) > 1:
-            raise Wrong(f"the operator takes and deletes the same backup concurrently, with the Jobs {sorted(both)}")
+            raise BackupViolation(
+                f"the operator takes and deletes the same backup concurrently, with the Jobs {sorted(both)}"
+            )
         if order.action == "delete":
-            if self.rng.random() < self.trouble:
+            if self.rng.random() < self.fault_rate:
                 return self._end(job, None, failed=True)
             files.clear()
             self.removed.add(owner)
             return self._end(job, JobOutcome(location=order.directory), failed=False)
         if owner in self.removed:
-            raise Wrong(f"the operator takes the backup {order.backup} again after its data was deleted")
+            raise BackupViolation(f"the operator takes the backup {order.backup} again after its data was deleted")
         if "manifest" not in files:
             files.clear()
             files.add("data")
-            if self.rng.random() < self.trouble:
+            if self.rng.random() < self.fault_rate:
                 outcome = JobOutcome(reason="StorageFailed", message="it is full") if self.rng.random() < 0.5 else None
                 return self._end(job, outcome, failed=True)
             files.add("manifest")
@@ -197,7 +199,7 @@ class BackupSim:
             kubernetes=order.kubernetes,
         )
         taken = self.manifests.setdefault(order.directory, taken)
-        lost = self.rng.random() < self.trouble
+        lost = self.rng.random() < self.fault_rate
         return self._end(job, None if lost else JobOutcome(location=order.directory, taken=taken), failed=False)
 
     def _find(self, order: JobOrder) -> JobOutcome:
@@ -253,7 +255,7 @@ class BackupSim:
             raise KubeError(409, "exists")
         if kind == names.BACKUP_KIND and names.SCHEDULE_LABEL in meta["labels"]:
             if meta["name"] in self.created:
-                raise Wrong(f"the operator creates the scheduled backup {meta['name']} a second time")
+                raise BackupViolation(f"the operator creates the scheduled backup {meta['name']} a second time")
             self.created.add(meta["name"])
         extra = {key: value for key, value in meta.items() if key not in ("name", "namespace")}
         made = self.put(kind, meta["name"], {}, manifest["apiVersion"], **copied(extra))
@@ -308,7 +310,7 @@ class BackupSim:
         if live["metadata"]["uid"] != manifest["metadata"]["uid"]:
             raise KubeError(409, "uid differs")
         if key[0] == names.BACKUP_KIND:
-            self._may_go(live)
+            self._check_deletion(live)
         if wait:
             live["metadata"]["finalizers"] = ["foregroundDeletion"]
         self.remove(key)
@@ -320,7 +322,7 @@ class BackupSim:
     async def served(self, plural: str = names.PLURAL) -> bool:
         return True
 
-    def _may_go(self, live: Manifest) -> None:
+    def _check_deletion(self, live: Manifest) -> None:
         """Checks that the operator deletes neither a verified final backup nor a schedule's newest verified backup."""
 
         def verified(one: Manifest) -> bool:
@@ -334,7 +336,7 @@ class BackupSim:
         schedule = live["metadata"]["labels"].get(names.SCHEDULE_LABEL)
         if schedule is None:
             if verified(live):
-                raise Wrong(f"the operator deletes the final backup of a cluster: {live['metadata']['name']}")
+                raise BackupViolation(f"the operator deletes the final backup of a cluster: {live['metadata']['name']}")
             return
         same = [
             one
@@ -342,10 +344,10 @@ class BackupSim:
             if one["metadata"].get("labels", {}).get(names.SCHEDULE_LABEL) == schedule and verified(one)
         ]
         if verified(live) and at(live) == max(map(at, same)):
-            raise Wrong(f"the operator deletes the newest verified backup {live['metadata']['name']}")
+            raise BackupViolation(f"the operator deletes the newest verified backup {live['metadata']['name']}")
 
     def _before(self) -> None:
-        if self.rng.random() < self.trouble / 3:
+        if self.rng.random() < self.fault_rate / 3:
             raise KubeError(0, "no response")
 
     def _after(self, response: Manifest) -> Manifest:
@@ -354,6 +356,6 @@ class BackupSim:
             if self.crash_in <= 0:
                 self.crash_in = None
                 raise Crash
-        if self.rng.random() < self.trouble / 3:
+        if self.rng.random() < self.fault_rate / 3:
             raise KubeError(0, "the response was lost")
         return copied(response)

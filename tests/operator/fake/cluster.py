@@ -21,9 +21,9 @@ from tests.operator.fake import controllers, raft
 from tests.operator.fake.admin_api import FakeMembers, state_of
 from tests.operator.fake.api_server import FakeKube, allowed_disruptions
 from tests.operator.fake.archiver import READY_POD, archiver_observer
-from tests.operator.fake.auth import Book
+from tests.operator.fake.auth import AuthState
 from tests.operator.fake.controllers import OUT_OF_SERVICE, copied
-from tests.operator.fake.raft import Disk, Group, Oracle
+from tests.operator.fake.raft import Disk, Group, InvariantViolation
 from tests.operator.fake.tls import Files, has_client_ca
 
 from oarlock.wire import admin_models
@@ -41,7 +41,7 @@ from oarlock_operator.k8s.cluster_lease import ClusterLease
 from oarlock_operator.label_selectors import selects
 from oarlock_operator.metrics import Metrics
 
-__all__ = ["NAME", "NAMESPACE", "Crash", "Disk", "FakeKube", "FakeMembers", "Group", "Oracle", "Sim"]
+__all__ = ["NAME", "NAMESPACE", "Crash", "Disk", "FakeKube", "FakeMembers", "Group", "InvariantViolation", "Sim"]
 
 NAMESPACE, NAME = "default", "demo"
 Key = tuple[str, str]
@@ -85,7 +85,7 @@ class Sim:
         self.duplicates: list[str] = []  # node ids of second processes that the members have rejected
         self.archiver_pod: Manifest = READY_POD  # the status of the archiver's Pod
         self.archiver_status: ArchiverStatus | None = None
-        self.book = Book()
+        self.auth_state = AuthState()
         self.cluster_version = 2
         self.snapshots_fail = False
         self.hold_commits = False  # joint configurations stay uncommitted
@@ -97,8 +97,8 @@ class Sim:
         self.stale = 0.0  # chance that a read from the API server is as old as the last `settle`
         self.past: dict[Key, Manifest] = {}
         self.disrupted: set[str] = set()  # members whose pods an operator removed, and that are not back
-        self.deceived = 0  # the number of reconciles for which a stale read still suspends some checks
-        self.requests = 0  # 1 while a user's request for a quorum recovery is pending
+        self.stale_reconciles_left = 0  # the number of reconciles for which a stale read still suspends some checks
+        self.recovery_requests = 0  # 1 while a user's request for a quorum recovery is pending
         self.bootstrapped: dict[str, str] = {}  # the recorded cluster ID, by UID of the RaftCluster
         self.watch: list[Callable[[str], None]] = []  # callbacks that run after each side effect
         self.now = 1000.0
@@ -139,7 +139,7 @@ class Sim:
         if value is not None:
             annotations[key] = value
         if key == names.RECOVER_ANNOTATION:
-            self.requests = int(value == cluster["metadata"]["uid"])
+            self.recovery_requests = int(value == cluster["metadata"]["uid"])
         cluster["metadata"]["annotations"] = annotations
         self.touch(cluster)
 
@@ -451,7 +451,7 @@ class Sim:
     def effect(self, what: str, *, write: bool = False) -> None:
         """Records a side effect of the operator, checks the invariants, and counts down to an injected crash."""
         (self.writes if write else self.calls).append(what)
-        oracles.state(self)
+        oracles.check_state(self)
         for callback in self.watch:
             callback(what)
         if self.fail_after is not None:

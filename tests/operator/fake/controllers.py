@@ -17,7 +17,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
 from tests.operator.fake import tls
-from tests.operator.fake.raft import Oracle
+from tests.operator.fake.raft import InvariantViolation
 
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
@@ -95,7 +95,7 @@ def _scaled_in(sim: Sim, sts: Manifest, pod: str) -> None:
         return
     disk = sim.disk_of(pod)
     if disk is not None and any(disk.node_id in group.ids() for group in sim.groups.values()):
-        raise Oracle(
+        raise InvariantViolation(
             f"I5: the StatefulSet's retention policy deletes the volume of a member: {key[1]} of {disk.node_id}"
         )
     sim.delete(key)

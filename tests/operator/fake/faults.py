@@ -30,7 +30,7 @@ from oarlock_operator.api.base import Manifest
 from oarlock_operator.k8s.client import KubeError
 
 READS = ("get", "list", "status", "barrier")
-KEPT = 5  # the number of versions of each object that a stale read can return
+KEPT_VERSIONS = 5  # the number of versions of each object that a stale read can return
 
 
 @dataclass(frozen=True)
@@ -38,15 +38,15 @@ class FaultRates:
     """The probability of each fault per request."""
 
     stale: float = 0.0
-    deaf: float = 0.0  # A read from the API server or from a member times out.
-    refused: float = 0.0
+    timeout: float = 0.0  # A read from the API server or from a member times out.
+    rejected: float = 0.0
     lost: float = 0.0  # A write takes effect, but its response is lost.
     crash: float = 0.0  # The operator crashes after a write or an admin call.
-    moves: float = 0.0  # Kubernetes or the members take a step before the request.
-    turns: float = 0.0  # Another operator runs before the request.
+    background_step: float = 0.0  # Kubernetes or the members take a step before the request.
+    task_switch: float = 0.0  # Another operator runs before the request.
 
 
-CALM = FaultRates()
+NO_FAULTS = FaultRates()
 
 
 class _Objects(dict[Key, Manifest]):
@@ -66,15 +66,17 @@ class _Objects(dict[Key, Manifest]):
         return super().pop(key, *default)
 
 
-class Chaos(Sim):
+class FaultySim(Sim):
     """A `Sim` that injects faults at `fault_rates`. All its random choices come from `fault_rng`."""
 
     def __init__(self, replicas: int = 3, *, seed: int = 0, spec: Manifest | None = None, nodes: int = 3):
-        self.dice = random.Random(f"chaos {seed}")
-        self.fault_rates = CALM
+        self.fault_rng = random.Random(f"chaos {seed}")
+        self.fault_rates = NO_FAULTS
         self.counts: Counter[str] = Counter()
-        self._past: dict[Key, deque[bytes | None]] = defaultdict(lambda: deque(maxlen=KEPT))
-        self._responses: dict[str, deque[admin_models.StatusResponse]] = defaultdict(lambda: deque(maxlen=KEPT))
+        self._past: dict[Key, deque[bytes | None]] = defaultdict(lambda: deque(maxlen=KEPT_VERSIONS))
+        self._responses: dict[str, deque[admin_models.StatusResponse]] = defaultdict(
+            lambda: deque(maxlen=KEPT_VERSIONS)
+        )
         self._quiet = False
         super().__init__(replicas, seed=seed, spec=spec, nodes=0)
         made = self.objects
@@ -93,32 +95,32 @@ class Chaos(Sim):
 
     def seen(self, key: Key) -> Manifest | None:
         if self._chance(self.fault_rates.stale) and self._past.get(key):
-            self._deceive("stale reads")
+            self._record_stale_read("stale reads")
             return self._older(key)
         return self.objects.get(key)
 
     def seen_all(self, kind: str) -> list[Manifest]:
         if not self._chance(2 * self.fault_rates.stale):
             return [item for (of, _), item in sorted(self.objects.items()) if of == kind]
-        self._deceive("stale reads")
+        self._record_stale_read("stale reads")
         keys = sorted(key for key in self._past if key[0] == kind)
         found = [self._older(key) if self._chance(0.4) else self.objects.get(key) for key in keys]
         return [item for item in found if item is not None]
 
-    def _deceive(self, how: str) -> None:
+    def _record_stale_read(self, how: str) -> None:
         self.counts[how] += 1
-        self.deceived = 4
+        self.stale_reconciles_left = 4
 
     def _older(self, key: Key) -> Manifest | None:
-        held = self.dice.choice(self._past[key])
+        held = self.fault_rng.choice(self._past[key])
         return None if held is None else marshal.loads(held)
 
     def deliver_status(self, pod: Manifest, now: admin_models.StatusResponse) -> admin_models.StatusResponse:
         before = self._responses[now.name]
         before.append(now)
         if self._chance(self.fault_rates.stale):
-            self._deceive("stale responses")
-            return self.dice.choice(before)
+            self._record_stale_read("stale responses")
+            return self.fault_rng.choice(before)
         return now
 
     # ---- request faults
@@ -127,21 +129,21 @@ class Chaos(Sim):
         if self._quiet or verb == "tokens":  # These scenarios have no client tokens, so that list decides nothing.
             return
         self.counts["calls"] += 1
-        if self._chance(self.fault_rates.turns):
+        if self._chance(self.fault_rates.task_switch):
             await asyncio.sleep(0)
-        while self._chance(self.fault_rates.moves):
-            self.move()
+        while self._chance(self.fault_rates.background_step):
+            self.step()
         member = kind == "Member"
         if verb in READS:
-            if self._chance(self.fault_rates.deaf):
+            if self._chance(self.fault_rates.timeout):
                 self.counts["missing responses"] += 1
                 raise MemberError("timed out") if member else KubeError(0, "timed out")
             return
         if kind == "Lease":
             return
-        if self._chance(self.fault_rates.refused):
+        if self._chance(self.fault_rates.rejected):
             self.counts["rejected calls"] += 1
-            status = self.dice.choice((409, 429, 500, 503))
+            status = self.fault_rng.choice((409, 429, 500, 503))
             raise MemberError("not now", "busy", 503) if member else KubeError(status, "refused")
         if self._chance(self.fault_rates.lost):
             self.counts["lost responses"] += 1
@@ -157,68 +159,68 @@ class Chaos(Sim):
 
     # ---- background activity
 
-    def move(self) -> None:
+    def step(self) -> None:
         """Takes one random step, such as a controller's sync or an election, and checks the invariants."""
         self.counts["background steps"] += 1
-        move = self.dice.choice(MOVES)
-        move(self)
-        oracles.state(self)
+        step = self.fault_rng.choice(BACKGROUND_STEPS)
+        step(self)
+        oracles.check_state(self)
 
     def settle(self) -> None:
         super().settle()
-        oracles.state(self)
+        oracles.check_state(self)
 
     def random_pod(self) -> Manifest | None:
         pods = [pod for (kind, _), pod in self.objects.items() if kind == "Pod"]
-        return self.dice.choice(pods) if pods else None
+        return self.fault_rng.choice(pods) if pods else None
 
     def some(self, ids: set[str]) -> set[str]:
-        return {id_ for id_ in sorted(ids) if self.dice.random() < 0.7}
+        return {id_ for id_ in sorted(ids) if self.fault_rng.random() < 0.7}
 
     def _chance(self, probability: float) -> bool:
-        return probability > 0 and self.dice.random() < probability
+        return probability > 0 and self.fault_rng.random() < probability
 
 
 # ---- background steps, which are finer than `settle`
 
 
-def _statefulset(sim: Chaos) -> None:
+def _statefulset(sim: FaultySim) -> None:
     controllers.statefulset(sim, NAME)
 
 
-def _kubelet(sim: Chaos) -> None:
+def _kubelet(sim: FaultySim) -> None:
     for _ in range(2):
         if (pod := sim.random_pod()) is not None:
             controllers.kubelet(sim, pod)
 
 
-def _volumes(sim: Chaos) -> None:
+def _volumes(sim: FaultySim) -> None:
     controllers.volumes(sim)
 
 
-def _nodes(sim: Chaos) -> None:
+def _nodes(sim: FaultySim) -> None:
     controllers.nodes(sim)
 
 
-def _elect(sim: Chaos) -> None:
+def _elect(sim: FaultySim) -> None:
     for group in sim.groups.values():
         raft.elect(group, sim.logs(group), sim.up(group))
 
 
-def _usurp(sim: Chaos) -> None:
+def _force_election(sim: FaultySim) -> None:
     """Holds an election although there is a leader, as after a long pause or lost heartbeats."""
     for group in sim.groups.values():
         if group.leader:
-            sim.lead(group, sim.dice.choice(sorted(m.id for m in group.voters)))
+            sim.lead(group, sim.fault_rng.choice(sorted(m.id for m in group.voters)))
 
 
-def _replicate(sim: Chaos) -> None:
+def _replicate(sim: FaultySim) -> None:
     for group in sim.groups.values():
         if group.leader:
             raft.replicate(group, sim.logs(group), sim.some(sim.up(group)))
 
 
-def _commit(sim: Chaos) -> None:
+def _commit(sim: FaultySim) -> None:
     for group in sim.groups.values():
         if group.leader and not sim.hold_commits:
             disks, up = sim.logs(group), sim.up(group)
@@ -226,20 +228,20 @@ def _commit(sim: Chaos) -> None:
                 raft.promote(group, disks, up)
 
 
-def _write(sim: Chaos) -> None:
+def _write(sim: FaultySim) -> None:
     for group in sim.groups.values():
         if group.leader:
             up = sim.up(group)
             raft.write(group, sim.logs(group), sim.some(up) | ({group.leader} & up))
 
 
-def _time(sim: Chaos) -> None:
-    sim.now += sim.dice.choice((1.0, 5.0, 40.0))
+def _time(sim: FaultySim) -> None:
+    sim.now += sim.fault_rng.choice((1.0, 5.0, 40.0))
 
 
-MOVES: tuple[Callable[[Chaos], None], ...] = (
+BACKGROUND_STEPS: tuple[Callable[[FaultySim], None], ...] = (
     *(_statefulset, _kubelet, _kubelet, _kubelet, _volumes, _nodes, _time),
-    *(_elect, _elect, _replicate, _replicate, _commit, _commit, _write, _write, _usurp),
+    *(_elect, _elect, _replicate, _replicate, _commit, _commit, _write, _write, _force_election),
 )
 
 

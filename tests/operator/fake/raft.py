@@ -16,7 +16,7 @@ from oarlock.wire import admin_models
 from oarlock.wire.admin_models import MemberModel
 
 
-class Oracle(AssertionError):
+class InvariantViolation(AssertionError):
     """The operator violated an invariant. The message starts with the invariant's ID and a colon."""
 
     @property
@@ -118,7 +118,7 @@ def elect(group: Group, disks: dict[str, Disk], up: set[str], prefer: str = "") 
     group.leader = prefer if prefer in eligible else eligible[0]
     log = disks[group.leader].log
     if log < group.acked:
-        raise Oracle(
+        raise InvariantViolation(
             f"I22: an acknowledged write at index {group.acked} is lost, because the log of the new leader "
             f"{group.leader} ends at index {log}"
         )

@@ -56,7 +56,7 @@ def recover(sim: Sim, pod: Manifest, disk: Disk, request: admin_models.RecoverRe
     if disk.survivor != disk.node_id:
         raise MemberError("a different member was chosen as the survivor", "not_chosen", 409)
     old = sim.groups[disk.cluster_id]
-    oracles.recovers(sim, disk, old)
+    oracles.check_recovery(sim, disk, old)
     name = pod["metadata"]["name"]
     cluster_key = (
         pod["metadata"]["labels"][names.CLUSTER_LABEL],
@@ -84,7 +84,7 @@ def reset(sim: Sim, pod: Manifest, disk: Disk, request: admin_models.ResetReques
         raise MemberError("another identity", "wrong_node", 409)
     if not disk.frozen or request.recovered_as is None:
         raise MemberError("is a member still", "still_a_member", 409)
-    oracles.resets_recovered(sim, disk, request.recovered_as)
+    oracles.check_reset_after_recovery(sim, disk, request.recovered_as)
     disk.node_id = sim.incarnation(names.ordinal_of_pod(oracles.NAME, pod["metadata"]["name"]) or 0)
     disk.cluster_id = disk.frozen = disk.survivor = disk.copied_from = ""
     disk.corrupt, disk.log, disk.snapshot = False, 0, None

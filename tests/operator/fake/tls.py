@@ -41,11 +41,11 @@ def files_of(sim: Sim, cluster: str) -> Files | None:
 def certificate_model(files: Files | None) -> CertificateModel | None:
     if files is None:
         return None
-    own, believed = certificate_infos(files.certificate)[0], [one.id for one in certificate_infos(files.authorities)]
-    return CertificateModel(id=own.id, expires_at=own.until.isoformat(), authorities=believed)
+    own, trusted = certificate_infos(files.certificate)[0], [one.id for one in certificate_infos(files.authorities)]
+    return CertificateModel(id=own.id, expires_at=own.until.isoformat(), authorities=trusted)
 
 
-def believes(authorities: bytes, certificate: bytes) -> bool:
+def trusts(authorities: bytes, certificate: bytes) -> bool:
     """Returns whether one of these CAs signed the certificate."""
     shown = x509.load_pem_x509_certificate(certificate)
     return any(
@@ -61,7 +61,7 @@ def _signed(authority: x509.Certificate, shown: x509.Certificate) -> bool:
     return True
 
 
-def answers(sim: Sim, pod: Manifest, endpoint: Endpoint) -> None:
+def check_handshake(sim: Sim, pod: Manifest, endpoint: Endpoint) -> None:
     """Raises MemberError if the TLS settings keep the operator from connecting to this Pod."""
     stage, files = stage_of_template(pod), sim.certificates.get(pod["metadata"]["uid"])
     if not endpoint.host:
@@ -70,15 +70,13 @@ def answers(sim: Sim, pod: Manifest, endpoint: Endpoint) -> None:
         return
     if stage is TlsStage.PLAIN or files is None:
         raise MemberError("ConnectError: it speaks plain HTTP")
-    if "BEGIN CERTIFICATE" not in endpoint.authorities or not believes(
-        endpoint.authorities.encode(), files.certificate
-    ):
+    if "BEGIN CERTIFICATE" not in endpoint.authorities or not trusts(endpoint.authorities.encode(), files.certificate):
         raise MemberError("ConnectError: certificate verify failed")
     if endpoint.signer is not None and endpoint.signer.certificate.strip() not in files.authorities:
         raise MemberError("ReadError: tlsv1 alert unknown ca")
 
 
-def reaches(sim: Sim, one: Manifest, other: Manifest, url: str) -> str:
+def connection_error(sim: Sim, one: Manifest, other: Manifest, url: str) -> str:
     """Returns why the member in the Pod `one` cannot connect to `other` at this URL, or an empty string if it can."""
     mine, yours = (sim.certificates.get(pod["metadata"]["uid"]) for pod in (one, other))
     if url.startswith("http:"):
@@ -87,9 +85,9 @@ def reaches(sim: Sim, one: Manifest, other: Manifest, url: str) -> str:
         return "the server has no certificate"
     if mine is None:
         return "the client has no certificate"
-    if not believes(mine.authorities, yours.certificate):
+    if not trusts(mine.authorities, yours.certificate):
         return "the client does not trust the server's CA"
-    return "" if believes(yours.authorities, mine.certificate) else "the server does not trust the client's CA"
+    return "" if trusts(yours.authorities, mine.certificate) else "the server does not trust the client's CA"
 
 
 def has_client_ca(pod: Manifest) -> bool:

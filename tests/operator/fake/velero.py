@@ -33,7 +33,7 @@ def restore(
     """A new Kubernetes with these kinds in the namespace `default`, without uids, owners and field managers."""
     namespace = source.objects[(names.KIND, NAME)]["metadata"]["namespace"]
     sim = Sim(seed=source.rng.getrandbits(32))
-    sim.now, sim.book = source.now, source.book
+    sim.now, sim.auth_state = source.now, source.auth_state
     for (kind, name), live in source.objects.items():
         left_out = kind == CLAIM and volumes is not None and names.ordinal_of_claim(NAME, name) not in volumes
         if kind not in kinds or left_out:

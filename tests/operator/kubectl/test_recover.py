@@ -42,13 +42,13 @@ def test_recover_sets_the_annotation_waits_for_the_result_and_removes_it(monkeyp
     run = CliRunner().invoke
 
     assert run(app, ["recover", NAME, "--yes"]).exit_code != 0, "there is a quorum"
-    assert not sim.requests
+    assert not sim.recovery_requests
 
     for ordinal in (1, 2):
         sim.empty_disk(ordinal)
     asyncio.run(sim.run(3, kubectl.operator))
     assert run(app, ["recover", NAME]).exit_code != 0, "nobody can be asked"
-    assert not sim.requests
+    assert not sim.recovery_requests
 
     done = run(app, ["recover", NAME, "--yes", "-o", "json"])
     assert done.exit_code == 0, done.output
@@ -65,7 +65,7 @@ def test_detach_waits_for_the_members_of_a_copy_and_rejects_other_clusters(monke
     run = CliRunner().invoke
 
     assert run(app, ["detach", NAME]).exit_code != 0, "nobody can be asked"
-    assert not sim.requests
+    assert not sim.recovery_requests
     done = run(app, ["detach", NAME, "--yes", "-o", "json"])
     assert done.exit_code == 0, done.output
     result = json.loads(done.stdout.splitlines()[-1])

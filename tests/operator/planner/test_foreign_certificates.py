@@ -145,7 +145,9 @@ async def test_a_ca_that_expires_before_its_certificate_is_reported_and_can_be_r
     reconciler = await sim.run(40)
     assert "CertificateExpires" in condition_text(sim, "Degraded")
     assert f"CA is valid until {sim.wall() + timedelta(days=10):%Y-%m}" in condition_text(sim, "Degraded")
-    monkeypatch.setattr(oracles, "_reach", lambda *_: None)  # With an expired CA, members do not reach each other.
+    monkeypatch.setattr(
+        oracles, "_check_connectivity", lambda *_: None
+    )  # With an expired CA, members do not reach each other.
     sim.now += 11 * DAY
     renewed = give(sim, authority(sim), HOSTS)
     await sim.run(40, reconciler)

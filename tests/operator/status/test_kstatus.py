@@ -12,7 +12,7 @@ from tests.operator import status_oracles
 from tests.operator.backups.support import BACKUP, HOURLY, finish, hours, kubernetes, live
 from tests.operator.controller.support import HOSTS, AuthSim, authority, condition_text, give, status
 from tests.operator.fake import controllers
-from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Oracle, Sim
+from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, InvariantViolation, Sim
 from tests.operator.oracles import OperatorView
 from tests.operator.status.support import MachineSim, exported, outcome, outcome_of, stored, wait_for_result
 
@@ -56,7 +56,7 @@ async def test_random_changes_become_current_only_when_in_effect(seed: int, monk
 async def test_install_with_authentication_is_current_only_once_tokens_are_required() -> None:
     sim = AuthSim(1)
     await installed(sim)
-    assert sim.book.on
+    assert sim.auth_state.on
 
 
 async def test_change_of_a_child_object_is_not_current_until_it_is_written() -> None:
@@ -208,7 +208,7 @@ async def test_only_a_failing_migration_stalls_the_cluster() -> None:
 @pytest.mark.parametrize(("stalled", "violation"), [("False", "N40"), ("True", "N41")])
 def test_oracle_rejects_an_early_verdict(stalled: str, violation: str) -> None:
     conditions = [{"type": "Stalled", "status": stalled, "reason": "Stuck"}]
-    with pytest.raises(Oracle, match=violation):
+    with pytest.raises(InvariantViolation, match=violation):
         status_oracles.check_status(OperatorView(Sim(1).objects), {"observedGeneration": 1, "conditions": conditions})
 
 
