@@ -144,14 +144,14 @@ class Disk:
 
     # .. slowness ..
 
-    def throttle(self, pid: int, *, writes_a_second: int = 0, bytes_a_second: int = 0) -> None:
+    def throttle(self, pid: int, *, writes_per_second: int = 0, bytes_per_second: int = 0) -> None:
         """Limits the process's write rate on this disk with cgroup v1's blkio controller. Zero means no limit."""
         if self._group is None:
             self._group = BLKIO / f"oarlock-chaos-{os.getpid()}-{self.name}"
             self._group.mkdir()
         device = run("findmnt", "-n", "-o", "MAJ:MIN", self.mount_point).strip()
-        (self._group / "blkio.throttle.write_iops_device").write_text(f"{device} {writes_a_second}")
-        (self._group / "blkio.throttle.write_bps_device").write_text(f"{device} {bytes_a_second}")
+        (self._group / "blkio.throttle.write_iops_device").write_text(f"{device} {writes_per_second}")
+        (self._group / "blkio.throttle.write_bps_device").write_text(f"{device} {bytes_per_second}")
         (self._group / "cgroup.procs").write_text(str(pid))
 
     def throttle_off(self) -> None:

@@ -22,7 +22,7 @@ from tests.chaos.commands import run
 
 CLONE_NEWNET = 0x40000000
 TABLE = "chaos"
-MIDDLE = "10.77.0.1"
+BRIDGE_ADDRESS = "10.77.0.1"
 
 Link = tuple[str, str]  # (sender, receiver)
 
@@ -38,9 +38,9 @@ def some(percent: int) -> str:
     return f"numgen random mod 100 < {percent}"
 
 
-def beyond(mebibytes_a_second: int) -> str:
+def beyond(mebibytes_per_second: int) -> str:
     """Returns an nftables expression that matches the packets that exceed this rate."""
-    return f"limit rate over {mebibytes_a_second} mbytes/second"
+    return f"limit rate over {mebibytes_per_second} mbytes/second"
 
 
 # -- which links a partition cuts --------------------------------------------------------------------------------------
@@ -132,7 +132,7 @@ class Network:
         try:
             run("ip", "link", "set", "lo", "up")
             run("ip", "link", "add", "middle", "type", "bridge")
-            run("ip", "addr", "add", f"{MIDDLE}/24", "dev", "middle")
+            run("ip", "addr", "add", f"{BRIDGE_ADDRESS}/24", "dev", "middle")
             run("ip", "link", "set", "middle", "up")
             for name in self._names:
                 self.add(name)

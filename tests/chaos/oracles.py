@@ -13,8 +13,8 @@ from typing import Any
 from tests.support.load.history_checker import Outcome, Read, Write
 from tests.support.load.linearizability import Decision, check_load
 
-LEAST_OPERATIONS = 200  # operations with a definite outcome that must precede a fault
-WGL_SECONDS = 10.0  # the search time per key, after which an undecided history is a failure
+MIN_OPERATIONS = 200  # operations with a definite outcome that must precede a fault
+SEARCH_SECONDS = 10.0  # the search time per key, after which an undecided history is a failure
 
 
 class NotObserved(AssertionError):
@@ -56,7 +56,7 @@ class Observation:
         return f"{self.fault}: " + ", ".join(f"{what} ({evidence})" for what, evidence in self.seen.items())
 
 
-def enough(history: Sequence[Write | Read], least: int = LEAST_OPERATIONS) -> None:
+def check_enough_operations(history: Sequence[Write | Read], least: int = MIN_OPERATIONS) -> None:
     """Raises AssertionError if too few operations have completed for a fault to be meaningful.
 
     Rejected writes and unknown outcomes do not count, because an unavailable cluster produces thousands of them.
@@ -91,7 +91,7 @@ def unequal_states(statuses: Mapping[str, Mapping[str, Any]], names: Iterable[st
     return [f"different or missing hashes at index {statuses[expected[0]]['applied_index']}: {hashes}"]
 
 
-def not_linearizable(history: Sequence[Write | Read], seconds: float = WGL_SECONDS) -> list[str]:
+def not_linearizable(history: Sequence[Write | Read], seconds: float = SEARCH_SECONDS) -> list[str]:
     """Reports the keys whose history is not linearizable, or for which the search ran out of budget."""
     writes = [op for op in history if isinstance(op, Write)]
     reads = [op for op in history if isinstance(op, Read)]
@@ -99,7 +99,7 @@ def not_linearizable(history: Sequence[Write | Read], seconds: float = WGL_SECON
     return [f"{key}: {response}" for key, response in sorted(responses.items()) if response is not Decision.YES]
 
 
-def unexpected(complaints: Iterable[str], caused: Iterable[str] = ()) -> list[str]:
+def unexpected(complaints: Iterable[str], expected_errors: Iterable[str] = ()) -> list[str]:
     """Returns the logged errors that contain none of the substrings in `expected_errors`."""
-    words = tuple(caused)
+    words = tuple(expected_errors)
     return [line for line in complaints if not any(word in line for word in words)]

@@ -107,12 +107,14 @@ class ChaosCluster(ProcessCluster):
         found = await asyncio.gather(*(one(name) for name in names or list(self.members)))
         return dict(each for each in found if each is not None)
 
-    async def until(self, what: str, true: Callable[[dict[str, dict[str, Any]]], object], seconds: float = 20) -> float:
+    async def until(
+        self, what: str, condition: Callable[[dict[str, dict[str, Any]]], object], seconds: float = 20
+    ) -> float:
         """Waits until the statuses satisfy `condition`, and returns the elapsed seconds. Fails after `seconds`."""
         started_at = time.monotonic()
         while True:
             found = await self.statuses()
-            if true(found):
+            if condition(found):
                 return time.monotonic() - started_at
             summary = {n: (s["state"], s["role"], s["term"], s["applied_index"]) for n, s in found.items()}
             assert time.monotonic() < started_at + seconds, (
@@ -137,7 +139,7 @@ class Trial:
     load: Load
     names: tuple[str, ...]
     observations: list[oracles.Observation] = field(default_factory=list)
-    caused: list[str] = field(default_factory=list)  # substrings of the errors that the faults may log
+    expected_errors: list[str] = field(default_factory=list)  # substrings of the errors that the faults may log
 
     def member(self, name: str) -> ChaosMember:
         return self.cluster.members[name]
@@ -156,8 +158,8 @@ class Trial:
         """
         seen = oracles.Observation(name)
         await self.load.steady()
-        await self.acknowledged(oracles.LEAST_OPERATIONS - len(self.load.acknowledged))
-        oracles.enough(self.load.history)
+        await self.acknowledged(oracles.MIN_OPERATIONS - len(self.load.acknowledged))
+        oracles.check_enough_operations(self.load.history)
         async with self.load.disturb(name):
             yield seen
         seen.check()
@@ -201,7 +203,7 @@ class Trial:
         assert not wrong, f"the linearizability check failed (no) or was undecided (unknown) for these keys: {wrong}"
         unequal = oracles.unequal_states(await self.all_at_one_index(), self.names)
         assert not unequal, f"the comparison of the members' states failed: {unequal}"
-        complaints = oracles.unexpected(self.cluster.complaints(), self.caused)
+        complaints = oracles.unexpected(self.cluster.complaints(), self.expected_errors)
         assert not complaints, f"members logged unexpected errors: {complaints}"
         self.load.record()
 
@@ -264,7 +266,7 @@ def _state_letter(stat: pathlib.Path) -> str:
         return ""
 
 
-async def read_late(load: Load, member: str, url: str, keys: Iterable[str], started: asyncio.Event) -> int:
+async def read_while_paused(load: Load, member: str, url: str, keys: Iterable[str], started: asyncio.Event) -> int:
     """Reads all keys concurrently through a paused member, and returns the number of successful reads.
 
     The kernel queues the requests, and the caller resumes the member once `started` is set. The reads are linearizable,

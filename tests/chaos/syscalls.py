@@ -26,7 +26,7 @@ class Injection:
         """The lines of strace's output for the calls that it failed or delayed."""
         return [line for line in self._output.read_text().splitlines() if line.rstrip().endswith(INJECTED)]
 
-    async def struck(self, seconds: float = 10) -> str:
+    async def first_call(self, seconds: float = 10) -> str:
         """Waits until strace has failed or delayed a call, and returns the first such line."""
         async with asyncio.timeout(seconds):
             while not self.lines:  # noqa: ASYNC110 - the output file must be polled
@@ -37,7 +37,7 @@ class Injection:
 @contextlib.asynccontextmanager
 async def injected(pid: int, root: pathlib.Path, fault: str, calls: str = DURABLE) -> AsyncIterator[Injection]:
     """Injects `fault` into `calls` in all threads. It has strace's syntax, as in `error=EIO:when=1`."""
-    output, words = root / f"strace-{pid}", root / f"strace-{pid}.words"
+    output, messages = root / f"strace-{pid}", root / f"strace-{pid}.words"
     command = [
         "strace",
         "-f",
@@ -50,15 +50,15 @@ async def injected(pid: int, root: pathlib.Path, fault: str, calls: str = DURABL
         "-e",
         f"inject={calls}:{fault}",
     ]
-    with words.open("wb") as output_file:
+    with messages.open("wb") as output_file:
         tracer = await asyncio.create_subprocess_exec(
             *command, stdout=output_file, stderr=output_file, stdin=subprocess.DEVNULL
         )
     try:
         async with asyncio.timeout(10):
-            while "attached" not in words.read_text():
+            while "attached" not in messages.read_text():
                 assert tracer.returncode is None, (
-                    f"strace exited before it attached to process {pid}: {words.read_text()}"
+                    f"strace exited before it attached to process {pid}: {messages.read_text()}"
                 )
                 await asyncio.sleep(0.02)
         yield Injection(output)

@@ -23,16 +23,16 @@ from tests.support.settings import override
 from oarlock.kv.retention import RETAIN_MS
 
 THREE = ("a", "b", "c")
-FLOODED_BYTES_A_SECOND = 10 << 20  # At this rate, one write of 64 MiB would take six election timeouts.
+FLOODED_BYTES_PER_SECOND = 10 << 20  # At this rate, one write of 64 MiB would take six election timeouts.
 FLOOD_SECONDS = 6.0
 FLOODERS = 100  # With 1 MiB each, the writers exceed what a member admits concurrently.
 # This is ten times the in-flight limit, because the log, two replication windows, the state and buffers hold copies.
 MAX_HELD_BYTES = 640 << 20
-TWO_TIME_OUTS = 2 * 2 * ELECTION_SECONDS  # Each election timeout is shorter than 2 * ELECTION_SECONDS.
-LAST_WORDS = ("Input/output error", "member_failed")  # logged if a write to the log or the store fails
+TWO_TIMEOUTS = 2 * 2 * ELECTION_SECONDS  # Each election timeout is shorter than 2 * ELECTION_SECONDS.
+DISK_ERRORS = ("Input/output error", "member_failed")  # logged if a write to the log or the store fails
 
 
-async def ended(member: ChaosMember, seconds: float = 15) -> int:
+async def wait_for_exit(member: ChaosMember, seconds: float = 15) -> int:
     """Waits for the member to exit, and returns its exit code."""
     assert member.process is not None
     return await asyncio.to_thread(member.process.wait, seconds)
@@ -50,22 +50,22 @@ async def test_cluster_survives_a_power_loss_of_one_member(tmp_path: pathlib.Pat
     with disks(tmp_path, *THREE) as on:
         async with trial(tmp_path, *THREE, disks=on.values()) as t:
             leader = await t.leader()
-            t.caused += LAST_WORDS
-            dark = leader if role == "leader" else t.others(leader)[0]
+            t.expected_errors += DISK_ERRORS
+            victim = leader if role == "leader" else t.others(leader)[0]
             async with t.fault(f"power loss of the {role}") as seen:
-                on[dark].lose_power()
-                seen.saw("a write gets EIO", on[dark].refuses_writes())
-                seen.saw("the member exits with an error", await ended(t.member(dark)) != 0)
-                await t.leader(other_than=dark)
+                on[victim].lose_power()
+                seen.saw("a write gets EIO", on[victim].refuses_writes())
+                seen.saw("the member exits with an error", await wait_for_exit(t.member(victim)) != 0)
+                await t.leader(other_than=victim)
                 await t.acknowledged()
-                power_returns(on[dark], t.member(dark))
+                power_returns(on[victim], t.member(victim))
                 await t.wait_until_healthy()
 
 
 async def test_cluster_survives_a_simultaneous_power_loss_of_all_members(tmp_path: pathlib.Path) -> None:
     with disks(tmp_path, *THREE) as on:
         async with trial(tmp_path, *THREE, disks=on.values()) as t, t.fault("power loss of all at once") as seen:
-            t.caused += LAST_WORDS
+            t.expected_errors += DISK_ERRORS
             for name in THREE:
                 on[name].lose_power()
             for name in THREE:
@@ -84,19 +84,19 @@ async def test_member_exits_after_a_failed_log_sync(tmp_path: pathlib.Path, role
     """
     async with trial(tmp_path, *THREE) as t:
         leader = await t.leader()
-        t.caused += LAST_WORDS
+        t.expected_errors += DISK_ERRORS
         bad = leader if role == "leader" else t.others(leader)[0]
         async with t.fault(f"EIO from the log's disk on the {role}") as seen:
             async with injected(t.member(bad).pid, tmp_path, "error=EIO:when=1") as injection:
-                seen.saw("strace", await injection.struck())
-                seen.saw("the member exits with an error", await ended(t.member(bad)) != 0)
+                seen.saw("strace", await injection.first_call())
+                seen.saw("the member exits with an error", await wait_for_exit(t.member(bad)) != 0)
             await t.leader(other_than=bad)
             await t.acknowledged()
             t.member(bad).start()
             await t.wait_until_healthy()
 
 
-async def another_leads(t: Trial, old: str) -> float:
+async def wait_for_new_leader(t: Trial, old: str) -> float:
     """Waits for a new leader, and returns the monotonic time. It skips the old leader, whose status could hang."""
     async with asyncio.timeout(20):
         while True:
@@ -119,14 +119,14 @@ async def test_leader_whose_disk_hangs_steps_down(tmp_path: pathlib.Path) -> Non
             async with t.fault("the leader's disk hangs") as seen:
                 started_at = time.monotonic()
                 await asyncio.to_thread(on[old].freeze)
-                took = await another_leads(t, old) - started_at
+                took = await wait_for_new_leader(t, old) - started_at
                 seen.saw("D in the states of its threads", t.member(old).thread_states().count("D"))
                 await t.acknowledged()
                 on[old].thaw()
                 await t.cluster.until("the old leader follows", lambda found: follows(found.get(old), term))
                 await t.wait_until_healthy()
-            assert took < TWO_TIME_OUTS, (
-                f"replacing the leader {old} took {took:.1f} s, expected less than {TWO_TIME_OUTS} s"
+            assert took < TWO_TIMEOUTS, (
+                f"replacing the leader {old} took {took:.1f} s, expected less than {TWO_TIMEOUTS} s"
             )
 
 
@@ -143,13 +143,11 @@ async def test_leader_whose_log_hangs_steps_down_in_its_term(tmp_path: pathlib.P
         async with t.fault("the leader's log hangs") as seen:
             async with injected(t.member(old).pid, tmp_path, "delay_enter=3000000") as injection:
                 started_at = time.monotonic()
-                took = await another_leads(t, old) - started_at
-                seen.saw("strace", await injection.struck())
+                took = await wait_for_new_leader(t, old) - started_at
+                seen.saw("strace", await injection.first_call())
                 await t.acknowledged()
             await t.wait_until_healthy()
-        assert took < TWO_TIME_OUTS, (
-            f"replacing the leader {old} took {took:.1f} s, expected less than {TWO_TIME_OUTS} s"
-        )
+        assert took < TWO_TIMEOUTS, f"replacing the leader {old} took {took:.1f} s, expected less than {TWO_TIMEOUTS} s"
         assert next_leader_event(t.member(old), term) == ("leader_lost", term)
 
 
@@ -203,7 +201,7 @@ async def test_leader_with_a_slow_disk_stays_leader_and_bounds_memory_in_a_write
             async with t.fault("a flood of large writes on the leader's slow disk") as seen:
                 small = t.member(leader).most_resident_bytes()
                 written = await writes(t, leader)
-                on[leader].throttle(t.member(leader).pid, bytes_a_second=FLOODED_BYTES_A_SECOND)
+                on[leader].throttle(t.member(leader).pid, bytes_per_second=FLOODED_BYTES_PER_SECOND)
                 end = time.monotonic() + FLOOD_SECONDS
                 writers = [Writer(f"flood/{n}", 1 << 20) for n in range(FLOODERS)]
                 flood = asyncio.gather(*(writer.run(url, end) for writer in writers))
@@ -231,7 +229,7 @@ async def slowed(t: Trial, disk: Disk, seen: Observation) -> AsyncIterator[None]
     """Slows the member's writes with blkio if the host has it, or else with strace. Records the method in `seen`."""
     member = t.member(disk.name)
     if can_throttle():
-        disk.throttle(member.pid, writes_a_second=10)
+        disk.throttle(member.pid, writes_per_second=10)
         seen.saw("slowed by", "the kernel: blkio, 10 writes a second")
         try:
             yield
@@ -239,7 +237,7 @@ async def slowed(t: Trial, disk: Disk, seen: Observation) -> AsyncIterator[None]
             disk.throttle_off()
     else:
         async with injected(member.pid, t.cluster.root, "delay_enter=100000") as injection:
-            seen.saw("slowed by", f"strace: {await injection.struck()}")
+            seen.saw("slowed by", f"strace: {await injection.first_call()}")
             yield
 
 
@@ -295,7 +293,7 @@ async def test_full_disks_reject_puts_but_allow_reads_and_deletes_until_space_is
                 seen.saw("507", refused.json()["code"])
                 for n in range(20):
                     response = await t.cluster.http.delete(f"{url}/v1/kv/spare/{n}")
-                    assert response.status_code in (200, 204), f"{response.text} {held(t, full)}"
+                    assert response.status_code in (200, 204), f"{response.text} {describe_ballast(t, full)}"
                     assert (await t.cluster.http.get(f"{url}/v1/kv/spare/{n}")).status_code == 404
                 assert (await t.cluster.http.put(f"{url}/v1/kv/spare/x", content=b"x")).status_code == 507
                 for name in full:
@@ -346,7 +344,7 @@ async def test_disk_filled_by_old_revisions_is_freed_automatically(tmp_path: pat
                 await m.put(b"hot", b"")
 
 
-def held(t: Trial, names: list[str]) -> str:
+def describe_ballast(t: Trial, names: list[str]) -> str:
     """Describes the size of each member's ballast file, for a failure message."""
     ballasts = {name: t.member(name).directory / "ballast" for name in names}
     return ", ".join(

@@ -53,8 +53,8 @@ def read(key: str, begin: float, end: float, number: int) -> Read:
 
 def test_history_with_too_few_operations_fails_the_check() -> None:
     with pytest.raises(AssertionError, match="199 operations"):
-        oracles.enough([read("k", 0, 1, 1)] * 199)
-    oracles.enough([read("k", 0, 1, 1)] * 200)
+        oracles.check_enough_operations([read("k", 0, 1, 1)] * 199)
+    oracles.check_enough_operations([read("k", 0, 1, 1)] * 200)
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,7 @@ def test_history_with_too_few_operations_fails_the_check() -> None:
 def test_only_operations_with_a_definite_outcome_count_toward_the_minimum(outcome: Outcome, counts: bool) -> None:
     history = [*[read("k", 0, 1, 1)] * 199, Write(0, "k", 1, ABSENT, 0, 1, outcome)]
     with contextlib.nullcontext() if counts else pytest.raises(AssertionError, match="199 operations"):
-        oracles.enough(history)
+        oracles.check_enough_operations(history)
 
 
 def statuses(**states: tuple[int, str]) -> dict[str, dict[str, object]]:
@@ -116,11 +116,11 @@ async def test_states_are_compared_once_all_members_report_the_same_index(tmp_pa
         statuses(a=(8, "y"), b=(8, "y"), c=(8, "z")),
     ]
 
-    class Told(ChaosCluster):
+    class ScriptedCluster(ChaosCluster):
         async def statuses(self, *_: str) -> dict[str, dict[str, object]]:
             return responses.pop(0) if responses else {}
 
-    cluster = Told(tmp_path, (), None, {})
+    cluster = ScriptedCluster(tmp_path, (), None, {})
     try:
         found = await Trial(cluster, Load(["http://unused"]), ("a", "b", "c")).all_at_one_index()
     finally:
@@ -131,20 +131,20 @@ async def test_states_are_compared_once_all_members_report_the_same_index(tmp_pa
 
 
 def report_leaders(
-    cluster: ChaosCluster, name: str, *, by_log: tuple[int, str] | None, by_word: dict[str, object]
+    cluster: ChaosCluster, name: str, *, noop: tuple[int, str] | None, log_event: dict[str, object]
 ) -> None:
     """Adds a stopped member, with a leader's no-op entry (term, node ID) in its WAL and one event in its log file."""
     member = cluster.members[name] = ChaosMember(name, cluster.root, cluster.token_file)
     member.directory.mkdir()
-    if by_log is not None:
-        term, leader = by_log
+    if noop is not None:
+        term, leader = noop
         wal, _ = Wal.open(member.directory / "wal", RealFiles())
         wal.append([Frame(HardState(term), (Entry(1, term, EntryKind.NOOP, 0, leader.encode()),))])
         wal.close()
-    member.log.write_text(json.dumps(by_word) + "\n")
+    member.log.write_text(json.dumps(log_event) + "\n")
 
 
-class Ended(Load):
+class FinishedLoad(Load):
     """A finished load, with one write that every member has applied."""
 
     async def final_reads(self, timeout_seconds: float = 0) -> dict[str, dict[str, Seen]]:
@@ -179,10 +179,10 @@ async def test_two_leaders_in_one_term_fail_the_check(
     """Leaders are found in both WAL entries and log events. The check also fails if it finds no leader at all."""
     cluster = ChaosCluster(tmp_path, (), None, {})
     try:
-        for name, (by_log, by_word) in (("a", one), ("b", other)):
-            report_leaders(cluster, name, by_log=by_log, by_word=by_word)
+        for name, (noop, log_event) in (("a", one), ("b", other)):
+            report_leaders(cluster, name, noop=noop, log_event=log_event)
         with pytest.raises(AssertionError, match=verdict):
-            await Trial(cluster, Ended(["http://unused"]), ()).check_oracles()
+            await Trial(cluster, FinishedLoad(["http://unused"]), ()).check_oracles()
     finally:
         await cluster.close()
 

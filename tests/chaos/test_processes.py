@@ -7,7 +7,7 @@ import pathlib
 import signal
 
 import pytest
-from tests.chaos.scenario import ELECTION_SECONDS, ChaosMember, read_late, trial
+from tests.chaos.scenario import ELECTION_SECONDS, ChaosMember, read_while_paused, trial
 from tests.support.process_cluster import pause, resume
 
 THREE = ("a", "b", "c")
@@ -100,7 +100,7 @@ async def test_leader_paused_beyond_the_election_timeout_serves_no_stale_reads(t
             started, url = asyncio.Event(), t.member(old).client_url
             keys = [f"load/{n}" for n in range(32)]
             async with asyncio.TaskGroup() as group:
-                late = group.create_task(read_late(t.load, old, url, keys, started))
+                late = group.create_task(read_while_paused(t.load, old, url, keys, started))
                 await started.wait()
                 assert t.member(old).kernel_state() == "T"
                 resume(t.member(old))

@@ -22,7 +22,7 @@ from typing import Any
 import msgspec
 import pytest
 from tests.support.clean_stops import mark_clean_stop
-from tests.support.disk.crash_states import Left, every_crash
+from tests.support.disk.crash_states import CrashState, every_crash
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, healthy
 from tests.support.models.wal_model import entries, frame, meta
 
@@ -59,7 +59,7 @@ def open_directory(disk: SimulatedFiles, first: int = 1) -> DataDirectory:
 
 
 def explore(
-    life: Callable[[SimulatedFiles, Promise], None], check: Callable[[Left[int]], int], killed: bool
+    life: Callable[[SimulatedFiles, Promise], None], check: Callable[[CrashState[int]], int], killed: bool
 ) -> tuple[set[int], int]:
     """The stages that were found after a stop of the machine, or of the process alone (`killed`), and how many
     operations it stopped at."""
@@ -171,7 +171,7 @@ def full_log(disk: SimulatedFiles, found: crash_recovery.StartupState) -> list[t
     return log
 
 
-def check_member(left: Left[int]) -> int:
+def check_member(left: CrashState[int]) -> int:
     disk = copy.deepcopy(left.disk)
     where = f"a stop before operation {left.operation}, subset {left.subset}"
     log = full_log(disk, start(disk))
@@ -225,7 +225,7 @@ def stages_of(identity: Identity) -> set[int]:
     return {3, 4, 5} if identity.cluster_id is not None else {0, 1, 2}
 
 
-def check_identity(left: Left[int]) -> int:
+def check_identity(left: CrashState[int]) -> int:
     disk = copy.deepcopy(left.disk)
     where = f"a stop before operation {left.operation}, subset {left.subset}"
     directory = open_directory(disk, first=1 if left.promised else 100)
@@ -276,7 +276,7 @@ def succession_life(disk: SimulatedFiles, promise: Promise) -> None:
     directory.close()
 
 
-def check_succession(left: Left[int]) -> int:
+def check_succession(left: CrashState[int]) -> int:
     disk = copy.deepcopy(left.disk)
     where = f"a stop before operation {left.operation}, subset {left.subset}"
     found = open_directory(disk, first=100).identity
@@ -319,7 +319,7 @@ def restore_life(disk: SimulatedFiles, promise: Promise) -> None:
     start(disk).close()
 
 
-def check_restore(left: Left[int]) -> int:
+def check_restore(left: CrashState[int]) -> int:
     disk = copy.deepcopy(left.disk)
     where = f"a stop before operation {left.operation}, subset {left.subset}"
     log = full_log(disk, start(disk))
@@ -363,7 +363,7 @@ def damage_life(disk: SimulatedFiles, promise: Promise) -> None:
     promise(5)
 
 
-def check_damage(left: Left[int]) -> int:
+def check_damage(left: CrashState[int]) -> int:
     disk = copy.deepcopy(left.disk)
     store = SnapshotStore(HOME / "snapshots", disk)
     store.discard_partial()
@@ -399,7 +399,7 @@ def ballast_life(disk: SimulatedFiles, promise: Promise) -> None:
     promise(1)
 
 
-def check_ballast(left: Left[int]) -> int:
+def check_ballast(left: CrashState[int]) -> int:
     """How much is held, if it is one of the amounts that were asked for, else -1."""
     disk = copy.deepcopy(left.disk)
     disk.capacity_bytes = None

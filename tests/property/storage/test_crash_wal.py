@@ -15,7 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from tests.support.disk.crash_states import Left, every_crash, fingerprint, survivors
+from tests.support.disk.crash_states import CrashState, every_crash, fingerprint, survivors
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, healthy
 from tests.support.models.wal_model import DIRECTORY, entries, frame, meta, state_after, state_of
 
@@ -92,7 +92,7 @@ def frames_in(recovered: RecoveredLog) -> int:
     raise AssertionError(f"a mix: {state_of(recovered)} is no state that ever was")
 
 
-def check(left: Left[int]) -> int:
+def check(left: CrashState[int]) -> int:
     """How many frames are there; none of those is lost by another power loss, nor by what is written next."""
     disk = copy.deepcopy(left.disk)
     wal, recovered = open_wal(disk)
@@ -115,7 +115,7 @@ def explore(killed: bool) -> tuple[int, set[int], set[int]]:
     """A life with a stop, of the machine or of the process alone (`killed`), then a recovery with a stop of the
     machine: (disks, where there were stops, frames found)."""
     found: set[int] = set()
-    first: list[Left[int]] = []
+    first: list[CrashState[int]] = []
     for left in every_crash(begin, life, 0):
         if (left.subset == 0) == killed:
             found.add(check(left))

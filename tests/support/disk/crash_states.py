@@ -24,7 +24,7 @@ TEARS = (0.0, 0.4, 1.0)  # the fractions of an interrupted write that reach the 
 
 
 @dataclass(frozen=True)
-class Left(Generic[Promised]):
+class CrashState(Generic[Promised]):
     """A disk after a crash. `promised` describes the data that had been reported as durable by then."""
 
     disk: SimulatedFiles
@@ -108,7 +108,7 @@ def every_crash(
     run: Callable[[SimulatedFiles, Callable[[Promised], None]], None],
     nothing: Promised,
     most: int = 1024,
-) -> Iterator[Left[Promised]]:
+) -> Iterator[CrashState[Promised]]:
     """Crashes `run(disk, promise)` at each modifying operation and after its end, and yields the resulting states.
 
     `begin` creates the disk for each run. Whenever more data has become durable, `run` calls `promise` with everything
@@ -134,12 +134,12 @@ def every_crash(
                 pass
             disk.fail, disk.rng = healthy, _Script([], lambda: False)  # type: ignore[assignment]
             disk.kill()
-            yield Left(copy.deepcopy(disk), held, at, 0)
+            yield CrashState(copy.deepcopy(disk), held, at, 0)
             for count, left in enumerate(survivors(disk, most, at), 1):
                 key = fingerprint(left)
                 if key not in found or found[key] != held:
                     found[key] = held
-                    yield Left(left, held, at, count)
+                    yield CrashState(left, held, at, count)
             if not tear.asked:
                 break
         at += 1

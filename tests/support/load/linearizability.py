@@ -26,7 +26,7 @@ from tests.support.load.history_checker import Outcome, Read, Seen, Write
 
 MAX_STEPS = 5_000_000
 MAX_REMEMBERED = 1_000_000  # cached pairs of (linearized operations, state), about 200 bytes each
-_ASK_EVERY = 4096  # steps between two checks of the time limit
+_STEPS_PER_TIME_CHECK = 4096  # steps between two checks of the time limit
 
 
 class Decision(StrEnum):
@@ -60,16 +60,16 @@ def linearizable(
     operations: Sequence[Operation[What]],
     step: Callable[[State, What], State | Verdict],
     initial: State,
-    most_steps: int = MAX_STEPS,
-    enough: Callable[[], bool] = _never,
+    max_steps: int = MAX_STEPS,
+    should_stop: Callable[[], bool] = _never,
 ) -> Decision:
     """Decides whether the model `step`, starting at `initial`, allows an order that respects the operations' times.
 
     `step` must be pure, and states must be hashable and immutable. The result is UNKNOWN after `max_steps` steps, or
     once `should_stop` returns True.
     """
-    line = _Line(operations)
-    behind = _behind_equals(operations)
+    line = _Timeline(operations)
+    behind = _equal_predecessors(operations)
     state, done = initial, 0
     remembered: set[tuple[int, State]] = {(done, state)}
     taken: list[tuple[int, State]] = []  # the linearized calls, each with the state before it
@@ -78,7 +78,11 @@ def linearizable(
     while at:  # Reaching the list head, 0, means that every operation is linearized.
         number = line.operation[at]
         if line.is_call[at]:
-            if steps >= most_steps or len(remembered) > MAX_REMEMBERED or (steps % _ASK_EVERY == 0 and enough()):
+            if (
+                steps >= max_steps
+                or len(remembered) > MAX_REMEMBERED
+                or (steps % _STEPS_PER_TIME_CHECK == 0 and should_stop())
+            ):
                 return Decision.UNKNOWN
             steps += 1
             waits = behind[number] & ~done  # An equal operation must be linearized first.
@@ -104,7 +108,7 @@ def linearizable(
     return Decision.YES
 
 
-def _behind_equals(operations: Sequence[Operation[What]]) -> list[int]:
+def _equal_predecessors(operations: Sequence[Operation[What]]) -> list[int]:
     """Returns, for each operation, the bit of the equal operation that must be linearized before it, or 0.
 
     Equal requests with lost responses are interchangeable, because the earliest can take effect whenever a later one
@@ -121,7 +125,7 @@ def _behind_equals(operations: Sequence[Operation[What]]) -> list[int]:
     return bits
 
 
-class _Line:
+class _Timeline:
     """Holds the calls and returns in time order, as a doubly linked list whose sentinel is position 0.
 
     A call precedes a return with the same time, because intervals are closed.
@@ -208,7 +212,7 @@ def check_load(writes: Sequence[Write], reads: Sequence[Read], seconds: float = 
     for read in reads:
         histories[read.key].append(Operation(read.begin, read.end, read))
     return {
-        key: linearizable(operations, load_step, Known(), enough=_after(seconds))
+        key: linearizable(operations, load_step, Known(), should_stop=_after(seconds))
         for key, operations in histories.items()
     }
 

@@ -313,7 +313,7 @@ def test_exhausted_budget_returns_unknown() -> None:
     hard = [Operation(0, 1, ("write", value, 0)) for value in range(1, 11)] + [Operation(2, 3, ("read", 0, 0))]
     assert linearizable(hard, register, 0, 1_000) is Decision.UNKNOWN
     assert linearizable(hard, register, 0) is Decision.NO
-    assert linearizable(hard, register, 0, enough=lambda: True) is Decision.UNKNOWN
+    assert linearizable(hard, register, 0, should_stop=lambda: True) is Decision.UNKNOWN
     assert check_load([FIRST, SECOND], [], seconds=-1) == {K: Decision.UNKNOWN}
 
 
