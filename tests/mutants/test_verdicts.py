@@ -26,8 +26,8 @@ def test_mutant_that_no_expected_oracle_catches_survives() -> None:
         ("Violated: [uncaught] m0: AssertionError('x')", CRASH),
         ("Violated: [uncaught] m0: TypeError('x')", CRASH),
         ("KeyError: 3", CRASH),
-        ("Violated: [search] is the history of b'key-1' linearizable? no\nOperation(...)", "search"),
-        ("Violated: [search] is the history of b'key-1' linearizable? unknown\nOperation(...)", GAVE_UP),
+        ("Violated: [search] found no linearization for b'key-1' (search result: no):\nOperation(...)", "search"),
+        ("Violated: [search] found no linearization for b'key-1' (search result: unknown):\nOperation(...)", GAVE_UP),
     ],
 )
 def test_crash_of_a_simulation_run_does_not_count_as_a_catch(failure: str, verdict: str) -> None:

@@ -18,7 +18,7 @@ CRASHES = (
 LOOKUPS = ("KeyError", "IndexError")  # crashes in the product; in a test it is the answer that is missing
 
 _ORACLE = re.compile(r"Violated: \[([a-z ]+)\]")
-_GAVE_UP = re.compile(r"Violated: \[search\] .* linearizable\? unknown")
+_GAVE_UP = re.compile(r"Violated: \[search\] .* \(search result: unknown\)")
 _RAISED = re.compile(r"^(\S+\.py):\d+: (\w+)$", re.MULTILINE)  # how pytest ends a traceback
 _MARGIN = re.compile(r"^ +\| ", re.MULTILINE)
 _RAISED_IN_GROUP = re.compile(r'^  File "(.+)", line \d+, in .+\n(?:    .*\n)*(?:\w+\.)*(\w+)(?::|$)', re.MULTILINE)

@@ -166,7 +166,11 @@ class Clients:
         if rejection.code in SERVES_NOBODY:
             self._avoided[op.member] = self.world.now + self.world.rng.uniform(0.0, 1.0)
         if rejection.code == COMPACTED and (op.revision or op.pinned) >= self.ledger.floor:
-            raise violated("read", f"{op} is above the floor, {self.ledger.floor}, and was refused as compacted")
+            raise violated(
+                "read",
+                f"{op.member} rejected revision {op.revision or op.pinned} as compacted, but the compaction revision "
+                f"is {self.ledger.floor}: {op}",
+            )
         if rejection.outcome == "unknown" or op.outcome == "unsettled":
             self._retry(client, op, rejection.code)
             return
@@ -212,7 +216,11 @@ class Clients:
             self._check_write(op)
             return
         if not op.stale and not op.pinned and op.revision < op.floor:
-            raise violated("linearizable", f"{op} is stale: revision {op.floor} had been seen before it began")
+            raise violated(
+                "linearizable",
+                f"{op.member} served a read at revision {op.revision}, but a client had seen revision {op.floor} "
+                f"before the read started: {op}",
+            )
         if op.kind in LISTS:
             self._check_list(op)
             return
@@ -221,7 +229,10 @@ class Clients:
         actual = None if found is None else (found.value, found.create_revision, found.mod_revision, found.version)
         right = None if wanted is None else (wanted.value, wanted.create_revision, wanted.mod_revision, wanted.version)
         if actual != right:
-            raise violated("read", f"{op} read {actual} at revision {op.revision}, and the log says {right}")
+            raise violated(
+                "read",
+                f"{op.member} returned {actual} at revision {op.revision}, but the committed log yields {right}: {op}",
+            )
 
     def _check_write(self, op: Operation) -> None:
         result = op.result
@@ -235,26 +246,37 @@ class Clients:
             and (f.revision == result.revision if exact else f.revision <= result.revision)
         ]
         if not matches:
-            raise violated("acknowledged", f"{op} was answered, and the log says {fates}")
+            raise violated("acknowledged", f"{op.member} returned {result}, but the committed log yields {fates}: {op}")
         if op.again and not matches[-1].newly_applied:
             self.world.reach("client: a repeat got the first answer")
         self.ledger.acknowledged = max(self.ledger.acknowledged, matches[0].index)
         op.revision = matches[0].revision
         if op.revision < op.floor or (op.changes and op.tries == 1 and op.revision <= op.floor):
-            raise violated("linearizable", f"{op} took effect before what had ended when it began")
+            raise violated(
+                "linearizable",
+                f"{op.member} acknowledged a write at revision {op.revision}, but a client had seen revision "
+                f"{op.floor} before the write started: {op}",
+            )
 
     def _check_list(self, op: Operation) -> None:
         wanted = self.ledger.listed(op.key, op.revision)
         if op.kind == "count":
             if op.count != len(wanted):
-                raise violated("list", f"{op} counted {op.count}, and the log says {len(wanted)}")
+                raise violated(
+                    "list",
+                    f"{op.member} counted {op.count} keys at revision {op.revision}, but the committed log yields "
+                    f"{len(wanted)}: {op}",
+                )
             return
         if op.kind == "stream" and op.limit:
             wanted = wanted[: op.limit]
         actual = [(i.key, i.value, i.create_revision, i.mod_revision, i.version) for i in op.items]
         right = [(key, i.value, i.create_revision, i.mod_revision, i.version) for key, i in wanted]
         if actual != right:
-            raise violated("list", f"{op} listed {actual} at revision {op.revision}, and the log says {right}")
+            raise violated(
+                "list",
+                f"{op.member} listed {actual} at revision {op.revision}, but the committed log yields {right}: {op}",
+            )
 
     def check_at_end(self) -> None:
         """Once everything is committed that ever will be."""
@@ -262,19 +284,26 @@ class Clients:
         for op in self.done:
             fates = self.ledger.fates.get(op.mark, [])
             if op.outcome == "not_applied" and fates and op.tries == 1:
-                raise violated("outcome", f"{op} was refused as not applied, and is in the log: {fates}")
+                raise violated(
+                    "outcome", f"{op.member} reported a write as not applied, but it was committed as {fates}: {op}"
+                )
             if len(fates) > 1 and not op.idempotency:
-                raise violated("doubled", f"{op} stands in the log {len(fates)} times: {fates}")
+                raise violated("doubled", f"a write to {op.member} was committed {len(fates)} times, as {fates}: {op}")
             fresh = [fate for fate in fates if fate.newly_applied]
             for first, second in itertools.pairwise(fresh):
                 outlived.add(op.key)
                 self.world.reach("client: a repeat came after its record's end")
                 if second.at_ms - first.at_ms < self.ledger.lifetime_ms - ROUNDED_MS:
-                    raise violated("doubled", f"{op} was applied twice while its key was to be remembered: {fates}")
+                    raise violated(
+                        "doubled",
+                        f"a write was applied at index {first.index} and again at index {second.index}, "
+                        f"{second.at_ms - first.at_ms:.0f} ms later, but its idempotency record must last "
+                        f"{self.ledger.lifetime_ms} ms: {op}",
+                    )
             if op.outcome == "acknowledged" and op.kind in WRITES and not fates:
-                raise violated("lost", f"{op} was acknowledged, and is not in the log")
+                raise violated("lost", f"{op.member} acknowledged a write that is not in the committed log: {op}")
         for key, response in linearizability.check_keys(op for op in self.done if op.key not in outlived).items():
             if response is not Found.YES:
                 history = "\n".join(str(op) for op in self.done if op.key == key)
-                raise violated("search", f"is the history of {key!r} linearizable? {response}\n{history}")
+                raise violated("search", f"found no linearization for {key!r} (search result: {response}):\n{history}")
             self.world.reach("end: a short history was searched")

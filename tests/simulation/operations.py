@@ -183,4 +183,4 @@ def _refusal(op: Operation, response: Response) -> Refusal:
 
 def _check(op: Operation, response: Response, right: bool) -> None:
     if not right:
-        raise violated("answer", f"{op} was answered {response}")
+        raise violated("answer", f"{op.member} returned an unexpected or inconsistent {response} for {op}")

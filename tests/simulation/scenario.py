@@ -77,10 +77,14 @@ class Scenario:
         world.run(HEALING_EVENTS, LOADED_SECONDS)
         before = self.clients.acknowledged
         if not world.run(HEALING_EVENTS, HEALING_SECONDS, lambda: self.clients.acknowledged > before):
-            raise violated("liveness", f"no write is acknowledged after all had healed: {self.states()}")
+            raise violated("liveness", f"no write was acknowledged after the faults ended; members: {self.states()}")
         self.clients.stopped = True
         if not world.run(HEALING_EVENTS, HEALING_SECONDS, self._is_healthy_at_times):
-            raise violated("convergence", f"not whole after all had healed: {self.states()}")
+            raise violated(
+                "convergence",
+                f"the cluster did not converge after the faults ended; expected voters: {sorted(self.admin.wanted)}; "
+                f"unfinished clients: {len(self.clients.open)}; members: {self.states()}",
+            )
         self.clients.check_at_end()
         self._compare_states()
         for process in self.processes:
@@ -190,7 +194,9 @@ class Scenario:
                     items += page.items
             found = {i.key: (i.value, i.create_revision, i.mod_revision, i.version) for i in items}
             if found != wanted:
-                raise violated("state", f"{process.name} holds {found}, and the log says {wanted}")
+                raise violated(
+                    "state", f"{process.name} ends with the keys {found}, but the committed log yields {wanted}"
+                )
 
     def states(self) -> str:
         return "; ".join(map(self.state_of, self.processes))
@@ -201,8 +207,9 @@ class Scenario:
             return f"{process.name} down ({process.died_of or process.refused_start or 'killed'})"
         status = node.status()
         return (
-            f"{status.node_id} {status.state} ({status.reason}) {status.role} of {status.leader} in term {status.term}"
-            f", commit {status.commit_index} applied {status.applied_index} last {status.last_index}"
+            f"{status.node_id} {status.state} ({status.reason}), {status.role} in term {status.term}"
+            f", leader {status.leader}, commit index {status.commit_index}, applied index {status.applied_index}"
+            f", last index {status.last_index}"
         )
 
 

@@ -34,9 +34,9 @@ def soak(hours: float, started_at: float) -> dict[str, Any]:
                 totals["failed"] += 1
                 shrunk = shrink(one, EVENTS)
                 keep(shrunk)
-                print(f"seed {one.seed}: {one.failure}\nagain: {shrunk.command}", flush=True)
-        print(f"{totals['seeds']} scenarios told, {totals['failed']} failed", flush=True)
-    raise AssertionError("time does not end")
+                print(f"seed {one.seed} failed: {one.failure}\nTo reproduce: {shrunk.command}", flush=True)
+        print(f"{totals['seeds']} seeds run, {totals['failed']} failed", flush=True)
+    raise AssertionError("unreachable, because the loop is infinite")
 
 
 def keep(shrunk: Shrunk) -> None:

@@ -49,7 +49,8 @@ def check_no_failure(scenarios: list[RunResult]) -> None:
     failed = [result for result in scenarios if result.failure]
     for result in failed[:3]:
         shrunk = shrink(result, EVENTS)
-        print(f"seed {result.seed}: {result.failure}", *shrunk.result.lines[-60:], f"again: {shrunk.command}", sep="\n")
+        print(f"seed {result.seed} failed: {result.failure}", *shrunk.result.lines[-60:], sep="\n")
+        print(f"To reproduce: {shrunk.command}")
     assert not failed, [(result.seed, result.failure) for result in failed]
     assert all(result.events >= EVENTS for result in scenarios)
 

@@ -81,7 +81,7 @@ class Oracles:
         try:
             self._core(process.name, core)
         except InvariantViolated as error:
-            raise violated("invariant", str(error)) from error
+            raise violated("invariant", f"{node.node_id} violates a Raft invariant: {error}") from error
         self._applied(process.name, node.node_id, environment)
 
     def _check_messages(self, process: Process, node: Node) -> None:
@@ -93,7 +93,9 @@ class Oracles:
                 try:
                     check_durable(message, *log.stored)
                 except InvariantViolated as error:  # The member would catch an exception.
-                    self.world.found = violated("message", str(error))
+                    self.world.found = violated(
+                        "message", f"{node.node_id} sent a message that is ahead of its disk: {error}"
+                    )
             return send(message)
 
         node.transport.send = check_and_send
@@ -105,7 +107,10 @@ class Oracles:
             self.witness.forget(core.node_id)
             self._late.pop(core.node_id, None)
             if core.term < self.terms.get(core.node_id, 0):
-                raise violated("vote", f"{core.node_id} is in term {core.term}, and was in {self.terms[core.node_id]}")
+                raise violated(
+                    "vote",
+                    f"{core.node_id} restarted in term {core.term}, but had persisted term {self.terms[core.node_id]}",
+                )
             self._trace(name, core, None)
             elected = core.role is Role.LEADER
         else:
@@ -148,12 +153,18 @@ class Oracles:
     def _timed(self, entry: Entry) -> None:
         """Rule 28: cluster time never goes back, nor does it pass faster than on the fastest clock."""
         if entry.time_ms < self.ledger.time_ms:
-            raise violated("cluster time", f"{entry.time_ms} ms at {entry.index}, after {self.ledger.time_ms} ms")
+            raise violated(
+                "cluster time",
+                f"the cluster time decreased from {self.ledger.time_ms} ms to {entry.time_ms} ms at entry "
+                f"{entry.term}.{entry.index}",
+            )
         ahead_ms = entry.time_ms - self.appended[entry.index, entry.term]
         if ahead_ms > self._ahead_ms + ROUNDED_MS:
-            much = ahead_ms - self._ahead_ms
+            excess_ms = ahead_ms - self._ahead_ms
             raise violated(
-                "cluster time", f"{entry.time_ms} ms at {entry.term}.{entry.index} is {much:.0f} ms too much"
+                "cluster time",
+                f"entry {entry.term}.{entry.index} has the cluster time {entry.time_ms} ms, which is {excess_ms:.0f} "
+                "ms ahead of the fastest clock",
             )
         self._ahead_ms = min(self._ahead_ms, ahead_ms)
 
@@ -167,7 +178,7 @@ class Oracles:
         self.world.reach("raft: a configuration was committed")
         self._kept()
         if returned := sorted(self.gone & now):
-            raise violated("removed", f"{returned} were removed, and are in configuration {placed.id} again")
+            raise violated("removed", f"the removed members {returned} reappear in configuration {placed.id}")
 
     def look_at_leaders(self, processes: Sequence[Process], cut: set[tuple[str, str]]) -> None:
         """Once a second. Check-quorum: a leader that no majority can have answered for so long has stepped down."""
@@ -191,15 +202,22 @@ class Oracles:
                 continue
             since, term = self._alone.setdefault(here, (self.world.now, core.term))
             if term == core.term and self.world.now - since > ALONE_SECONDS:
-                raise violated("check quorum", f"{core.node_id} has led term {term} alone for {ALONE_SECONDS} s")
+                raise violated(
+                    "check quorum",
+                    f"{core.node_id} is still the leader of term {term} after {ALONE_SECONDS} s without a quorum; it "
+                    f"can reach only {reached}",
+                )
 
     def look_at_guests(self, processes: Iterable[Process]) -> None:
         """Nothing is kept of a peer that no configuration names and that listens no more (rule 33)."""
         for process in processes:
             if process.up and process.node is not None and not process.node.stopping:
-                kept = [p.node_id for p in process.node.transport.statuses() if not p.configured and not p.outgoing]
-                if kept:
-                    raise violated("guests", f"{process.name} keeps {kept}")
+                leaked = [p.node_id for p in process.node.transport.statuses() if not p.configured and not p.outgoing]
+                if leaked:
+                    raise violated(
+                        "guests",
+                        f"{process.name} still tracks the peers {leaked}, which are neither configured nor connected",
+                    )
 
     def look_for_false_alarms(self, processes: Sequence[Process]) -> None:
         """Once a second. Rule 26: nobody is called diverged whose state is what it applied, and there is an alarm only
@@ -215,8 +233,9 @@ class Oracles:
             if (is_excluded and node.node_id not in diverged) or alarms:
                 raise violated(
                     "false alarm",
-                    f"{node.node_id}: {node.participation.disabled},"
-                    f" alarmed by {sorted(node.housekeeping.reported.divergence)}",
+                    f"{node.node_id} reports a divergence that no fault caused; disabled: "
+                    f"{node.participation.disabled}; reported peers: {sorted(node.reported.divergence)}; ever "
+                    f"diverged: {sorted(strayed)}",
                 )
 
     def _remember_disk(self, core: Core) -> bool:
@@ -262,7 +281,7 @@ class Oracles:
             self.votes.setdefault((term, vote), set()).add(id)
             known = self.voted.setdefault((id, term), vote)
             if known != vote:
-                raise violated("vote", f"{id} votes for {known} and {vote} in term {term}")
+                raise violated("vote", f"{id} voted for both {known} and {vote} in term {term}")
 
     def _holds(self, id: NodeId, index: int, term: int | None) -> bool:
         """Returns whether the entry is on the member's disk, in its log or in a snapshot."""
@@ -275,13 +294,19 @@ class Oracles:
         term = self.witness.committed.get(index)
         lacking = [id for id in participants(configuration) if not self._holds(id, index, term)]
         if index and has_majorities(configuration, lacking):
-            raise violated("lost", f"{term}.{index} was acknowledged, and {lacking} can decide without it")
+            raise violated(
+                "lost", f"the acknowledged entry {term}.{index} is missing on {lacking}, which form a quorum"
+            )
 
     def _elected(self, core: Core) -> None:
         placed = core.placed.configuration
         voters = self.votes.get((core.term, core.node_id), set())
         if not has_majorities(placed, sorted(voters)):
-            raise violated("election quorum", f"{core.node_id} leads term {core.term} by the votes of {sorted(voters)}")
+            raise violated(
+                "election quorum",
+                f"{core.node_id} became the leader of term {core.term} with durable votes from {sorted(voters)}, "
+                f"which is not a quorum of {list(participants(placed))}",
+            )
 
     def _committed(self, core: Core, before: PlacedConfiguration) -> None:
         """Figure 8 and section 3.6: an index is committed only when majorities hold it durably. One event may commit,
@@ -291,21 +316,35 @@ class Oracles:
         index, term = core.commit_index, core.term_at(core.commit_index)
         holders = [id for id in ids if self._holds(id, index, term)]
         if not any(has_majorities(one.configuration, holders) for one in in_force):
-            raise violated("commit quorum", f"{core.node_id} commits {term}.{index}, which is on {holders} alone")
+            raise violated(
+                "commit quorum",
+                f"{core.node_id} committed entry {term}.{index}, but it is durable only on {holders}, which is not a "
+                f"quorum of {list(ids)}",
+            )
 
     def _applied(self, name: str, node_id: NodeId, environment: Environment) -> None:
         applied = environment.applied
         self._compare(name, node_id, environment)
         if applied.index > self.ledger.index:
-            raise violated("apply", f"{name} applied {applied.index}, and only {self.ledger.index} is committed")
+            raise violated(
+                "apply", f"{name} applied index {applied.index}, but the highest committed index is {self.ledger.index}"
+            )
         if applied.index and self.witness.committed[applied.index] != applied.term:
-            raise violated("apply", f"{name} applied {applied.term}.{applied.index}, which was not committed")
+            raise violated(
+                "apply",
+                f"{name} applied entry {applied.term}.{applied.index}, but the committed entry at that index has term "
+                f"{self.witness.committed[applied.index]}",
+            )
         if applied.index == self.ledger.index:
             self._revision(name, environment)
 
     def _revision(self, name: str, environment: Environment) -> None:
         if environment.revision != self.ledger.revision:
-            raise violated("revision", f"{name} is at revision {environment.revision}, not {self.ledger.revision}")
+            raise violated(
+                "revision",
+                f"{name} is at revision {environment.revision} at index {self.ledger.index}, but the committed log "
+                f"yields revision {self.ledger.revision}",
+            )
 
     def _compare(self, name: str, node_id: NodeId, environment: Environment) -> None:
         """A state that was led astray is the product's to find; so is a copy of it, and nothing else: those have a hash
@@ -323,7 +362,10 @@ class Oracles:
         else:
             known = self.hashes.setdefault(index, (state_hash, name))
             if known[0] != state_hash:
-                raise violated("state hash", f"{name} and {known[1]} differ at index {index}")
+                raise violated(
+                    "state hash",
+                    f"{name} has the state hash {state_hash} at index {index}, but {known[1]} had {known[0]}",
+                )
 
     def _trace(self, name: str, core: Core, before: CoreSummary | None) -> None:
         world = self.world

@@ -121,6 +121,9 @@ class EtcdExchange:
         if self.ended:
             return
         if error is None and (self._size or self._received):
-            self._world.found = violated("etcd read", "a response does not have its announced size")
+            self._world.found = violated(
+                "etcd read",
+                f"{self._member_loop.name} announced a response of {self._size} bytes, but sent {len(self._received)}",
+            )
         self.ended = True
         self._report(error)

@@ -108,7 +108,7 @@ class Exchange:
             await app.node.clients.wait(app.kind_of(scope), ReplicaLimits().leaderless_seconds)
             await _unhurried(app(scope, self._receive, self._send), self._turn)
         except Exception as error:
-            self._loop.call_exception_handler({"message": "the API let an exception out", "exception": error})
+            self._loop.call_exception_handler({"message": "the HTTP API raised an exception", "exception": error})
 
     async def _receive(self) -> Message:
         if self._parts:

@@ -395,7 +395,7 @@ class Client(PeerClient):
                     body += piece
                 code = msgspec.json.decode(bytes(body) or b"{}").get("code", "")
                 raise HandshakeRejected(connection.status, code or f"http_{connection.status}", "", response)
-            assert response is not None, "an answer without a hello"
+            assert response is not None, "the peer's response has no handshake"
             yield connection, response
         finally:
             connection.close()

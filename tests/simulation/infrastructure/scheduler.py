@@ -91,7 +91,9 @@ class World:
                 continue
             instant = instant + 1 if at <= self.now else 0
             if instant > MAX_IN_AN_INSTANT:
-                raise Violated(f"time stands still: {handle}")
+                raise Violated(
+                    f"time stands still: over {MAX_IN_AN_INSTANT} events at {at:.4f} s; next on {loop.name}: {handle}"
+                )
             self.now = max(self.now, at)
             self.events += 1
             loop.execute(handle)

@@ -123,7 +123,10 @@ class Mover(Actor):
 
     def _check(self, amounts: dict[str, int], revision: int) -> None:
         if sum(amounts.values()):
-            raise violated("sum", f"half of a transfer is seen at revision {revision}: {amounts}")
+            raise violated(
+                "sum",
+                f"the balances at revision {revision} do not add up to 0, so a transfer is partly visible: {amounts}",
+            )
 
 
 class Session(Actor):
@@ -194,6 +197,7 @@ class Watcher:
         self.on_drained: Callable[[], None] = lambda: None
         self._connection = 0
         self._exchange: Exchange | None = None
+        self._member = ""  # the member that serves the current connection
         self.received = 0
 
     def connect(self) -> None:
@@ -204,7 +208,7 @@ class Watcher:
         if not process.up or process.api is None:
             self.clients.loop.after(rng.uniform(0.01, 0.3), self.connect)
             return
-        connection = self._connection
+        connection, self._member = self._connection, process.name
         asked = {"prefix": self.prefix, "from": self.next}
         request = Request("GET", f"/v1/watch?{urlencode(asked)}", ((b"accept", b"application/x-ndjson"),))
 
@@ -235,7 +239,11 @@ class Watcher:
         if problem["code"] == "compacted":
             ledger = self.clients.ledger
             if self.next > ledger.floor:
-                raise violated("watch", f"revision {self.next} is called compacted, and the floor is {ledger.floor}")
+                raise violated(
+                    "watch",
+                    f"{self._member} rejected revision {self.next} as compacted, but the compaction revision is "
+                    f"{ledger.floor}",
+                )
             self.next = ledger.floor + 1
         self._broken(connection)
 
@@ -252,14 +260,18 @@ class Watcher:
             missed = [r for r in range(self.next, revision + (events is None)) if self._wanted(r)]
             if missed:
                 raise violated(
-                    "watch", f"{missed[:5]} did not come before {message}; the ledger is at {ledger.revision}"
+                    "watch",
+                    f"{self._member} skipped the revisions {missed[:5]} before {message}; the committed log is at "
+                    f"revision {ledger.revision}",
                 )
             if events is None:
                 self.next = max(self.next, revision + 1)
                 continue
             if revision < self.next or self._wanted(revision) != [_event(event) for event in events]:
                 raise violated(
-                    "watch", f"{message} came after {self.next - 1}, and the log says {self._wanted(revision)}"
+                    "watch",
+                    f"{self._member} sent {message} after revision {self.next - 1}; expected a later revision with "
+                    f"the changes {self._wanted(revision)}",
                 )
             self.next = revision + 1
             self.received += 1
@@ -373,9 +385,16 @@ class Coordinators:
     def holds(self, name: str, client: int, token: int, until_ms: float) -> None:
         before, old, old_until_ms = self._held.get(name, (client, token, 0.0))
         if old != token and self.world.most_ms() < old_until_ms:
-            raise violated("lock", f"{name} is held by {client} with {token}, and by {before} with {old}")
+            raise violated(
+                "lock",
+                f"client {client} holds the lock {name!r} with token {token}, while client {before} still holds it "
+                f"with token {old}",
+            )
         if token < old:
-            raise violated("lock", f"{name} is held with {token}, and was with {old}")
+            raise violated(
+                "lock",
+                f"client {client} holds the lock {name!r} with token {token}, which is below the earlier token {old}",
+            )
         self._held[name] = client, token, until_ms
         self.world.reach("lock: held")
 
@@ -388,11 +407,13 @@ class Coordinators:
         for lease, until_ms in self.kept.items():
             ended_ms = self.ledger.ended_ms.get(lease)
             if ended_ms is not None and ended_ms < until_ms - ROUNDED_MS:
-                raise violated("lease", f"{lease:x} ended {until_ms - ended_ms:.0f} ms before its time")
+                raise violated(
+                    "lease", f"lease {lease:x} expired {until_ms - ended_ms:.0f} ms before the end of its renewed TTL"
+                )
         for revision, changes in self.ledger.changes.items():
             touched = {key for key, _ in changes if key.startswith(b"acc/")}
             if len(touched) not in (0, 2):
-                raise violated("sum", f"revision {revision} has half of a transfer: {changes}")
+                raise violated("sum", f"revision {revision} changes {len(touched)} accounts instead of 2: {changes}")
 
 
 class CoordinationScenario(Scenario):

@@ -103,7 +103,9 @@ class Copies(Scenario):
         elif process.node.participation.copied_from is not None or process.name in self.bound:
             self.world.reach("copies: a copy was held")
             if process.node.driver is not None or any(one.opener == process.name for one in self.network.connections):
-                raise violated("copy", f"{process.name} runs on a copied directory, and takes part")
+                raise violated(
+                    "copy", f"{process.name} runs on a copied directory, but has started Raft or dialed a peer"
+                )
 
 
 def check_no_copy_is_connected(original: Process) -> None:

@@ -328,10 +328,14 @@ class ChainScenario(Scenario):
     def _await(self, attempt: Attempt) -> None:
         self.world.run(HEALING_EVENTS, PROBE_SECONDS, lambda: attempt.end <= self.world.now)
         if attempt.outcome in ("unknown", "not_applied"):
-            raise violated("liveness", f"a command made no progress after all had healed: {attempt}; {self.states()}")
+            raise violated(
+                "liveness", f"a command made no progress after the faults ended: {attempt}; members: {self.states()}"
+            )
 
     def _compare_states(self) -> None:
         for process in self.members:
             assert process.state is not None
             if (rows := rows_in(process.state)) != self.history.states[-1].rows:
-                raise violated("state", f"{process.name} has {rows}, but the history ends with other rows")
+                raise violated(
+                    "state", f"{process.name} has {rows}, but the history ends with {self.history.states[-1].rows}"
+                )

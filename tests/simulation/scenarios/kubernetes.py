@@ -66,7 +66,11 @@ def check_error(ledger: Ledger, requested_revision: int, outcome: EtcdOutcome) -
     if error is None or error.code in (Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED):
         return
     if "compacted" not in error.message or outcome.is_truncated or not 0 < requested_revision < ledger.floor:
-        raise violated("etcd compaction", f"revision {requested_revision} got {error!r}; the floor is {ledger.floor}")
+        raise violated(
+            "etcd compaction",
+            f"a request for revision {requested_revision} failed with {error!r}; the compaction revision is "
+            f"{ledger.floor}",
+        )
 
 
 def check_watch(ledger: Ledger, start: int, responses: Sequence[pb.WatchResponse]) -> int | None:
@@ -74,7 +78,11 @@ def check_watch(ledger: Ledger, start: int, responses: Sequence[pb.WatchResponse
     for response in responses:
         if response.compact_revision:
             if not start < response.compact_revision <= ledger.floor:
-                raise violated("etcd watch", f"revision {start} is reported as compacted; the floor is {ledger.floor}")
+                raise violated(
+                    "etcd watch",
+                    f"revision {start} is reported as compacted at {response.compact_revision}; the compaction "
+                    f"revision is {ledger.floor}",
+                )
             return None
         if response.created or response.canceled:
             continue
@@ -91,7 +99,9 @@ def check_watch(ledger: Ledger, start: int, responses: Sequence[pb.WatchResponse
         for event in response.events:
             previous = ledger.at(event.kv.key, event.kv.mod_revision - 1)
             if event.kv.mod_revision > ledger.floor and event.prev_kv.value != (previous.value if previous else b""):
-                raise violated("etcd watch", f"an event has the previous value {event.prev_kv.value!r}: {previous}")
+                raise violated(
+                    "etcd watch", f"an event has the previous value {event.prev_kv.value!r}, but the log has {previous}"
+                )
         start = last + 1
     return start
 

@@ -202,11 +202,13 @@ class Movers:
         for mark, outcome in self.outcomes.items():
             fates = self.ledger.fates.get(mark, [])
             if len(fates) > 1:
-                raise violated("doubled", f"{mark} stands in the log {len(fates)} times: {fates}")
+                raise violated("doubled", f"command {mark} was committed {len(fates)} times: {fates}")
             if outcome == "not_applied" and fates:
-                raise violated("outcome", f"{mark} was refused as not applied, and is in the log: {fates}")
+                raise violated("outcome", f"command {mark} was reported as not applied, but was committed: {fates}")
             if isinstance(outcome, int) and [returned for _, returned in fates] != [outcome]:
-                raise violated("acknowledged", f"{mark} returned {outcome}, and the log says {fates}")
+                raise violated(
+                    "acknowledged", f"command {mark} returned {outcome}, but the committed log yields {fates}"
+                )
 
 
 def _returned_value(result: Result) -> int:
@@ -246,7 +248,7 @@ class SavingsScenario(Scenario):
     def _compare_states(self) -> None:
         ledger: Any = self.oracles.ledger
         if sum(ledger.accounts.values()) != START * len(ledger.accounts):
-            raise violated("sum", f"money was made or lost: {ledger.accounts}")
+            raise violated("sum", f"the balances do not add up to {START * len(ledger.accounts)}: {ledger.accounts}")
         for process in self.processes:
             if process.name not in self.admin.wanted or process.node is None:
                 continue
@@ -255,7 +257,7 @@ class SavingsScenario(Scenario):
                 state = machine.view(trees, 0)
                 found = dict(state.accounts.items()), dict(state.moves.items()) if hasattr(state, "moves") else {}
             if found != (ledger.accounts, ledger.moves):
-                raise violated("state", f"{process.name} holds {found}, and the log says {ledger}")
+                raise violated("state", f"{process.name} ends with {found}, but the committed log yields {ledger}")
 
 
 def drifting(salt: int, *, newer: bool) -> type[UserMachine]:

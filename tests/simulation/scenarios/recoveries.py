@@ -65,11 +65,17 @@ class Acknowledged:
         order = list(self._first)
         for other in order[order.index(cluster) + 1 :]:
             if started_at > self._first[other]:
-                raise violated("two clusters", f"{cluster} accepts {key!r} after {other} has begun to accept writes")
+                raise violated(
+                    "two clusters",
+                    f"cluster {cluster} acknowledged {key!r}, which was sent after the newer cluster {other} had "
+                    "acknowledged a write",
+                )
         for other in order[: order.index(cluster)]:
             if revision <= self._revision[other]:
                 raise violated(
-                    "revision", f"{cluster} gives {revision} out, and {other} was at {self._revision[other]}"
+                    "revision",
+                    f"cluster {cluster} assigned revision {revision}, but the earlier cluster {other} had reached "
+                    f"revision {self._revision[other]}",
                 )
         self._revision[cluster] = max(revision, self._revision.get(cluster, 0))
 
@@ -119,7 +125,7 @@ class Recoveries:
             if not process.up:
                 process.start()
         if not self.world.run(400_000, 300.0, lambda: self.world.events % 50 == 0 and self.is_healthy()):
-            raise violated("liveness", f"not whole after all had healed: {self.states()}")
+            raise violated("liveness", f"the cluster did not converge after the faults ended; members: {self.states()}")
         self.world.reach("end: whole")
 
     # -- the members
@@ -147,7 +153,9 @@ class Recoveries:
         for process in self.processes:
             status = process.node.status() if process.up and process.node is not None else None
             found.append(
-                f"{status.node_id} {status.state} ({status.reason}) of {status.cluster_id}" if status else "down"
+                f"{status.node_id} {status.state} ({status.reason}) in cluster {status.cluster_id}"
+                if status
+                else f"{process.name} down"
             )
         return "; ".join(found)
 
@@ -392,7 +400,11 @@ class Recoveries:
 
 def check_kept(missing: list[bytes], where: str) -> None:
     if missing:
-        raise violated("kept", f"{missing} were acknowledged, and are on a disk, and {where} begins without them")
+        raise violated(
+            "kept",
+            f"the cluster that was recovered on {where} lacks the acknowledged keys {missing}, although a surviving "
+            "disk has them",
+        )
 
 
 def keys_on(process: Process) -> set[bytes]:
