@@ -1,6 +1,6 @@
-"""The administrator: founds the cluster, changes its members by what the admin contract allows, and replaces the lost.
+"""Simulates an administrator, who bootstraps the cluster, changes its membership and replaces lost members.
 
-Rule of this module: it asks members what anybody could ask over the admin port, and takes every refusal for an answer.
+The administrator requests only operations that the admin API offers. A rejected request does not fail the run.
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ if TYPE_CHECKING:
     from oarlock.runtime.node import Node
 
 CLUSTER = "simulated"
-ALARM_SECONDS = 5.0  # so long a person waits for the members to find out by themselves who went astray
+ALARM_SECONDS = 5.0  # how long the members get to identify a diverged member before the administrator does
 
 
 class Admin:
     def __init__(self, world: World, processes: list[Process], wanted: int, restless: float) -> None:
         self.world, self.processes = world, processes
         self.wanted = {p.name for p in processes[:wanted]}
-        self.restless = restless  # how likely a round changes something that nobody needs changed
+        self.restless = restless  # the probability that a round makes a random, unneeded change
         self.min_voters = world.rng.choice((1, 1, wanted))
         self.bootstrapped = False
         self.busy = False
-        self.given_up: set[str] = set()  # ids that a person found to be astray
+        self.given_up: set[str] = set()  # the IDs of diverged members that the administrator will replace
         self._alarmed_at: float | None = None
         self._requests = itertools.count()
 
-    # -- what is seen
+    # -- observations
 
     def leader(self) -> Process | None:
         leading = [p for p in self.processes if p.up and p.node and p.node.driver and self._leads(p.node)]
@@ -47,7 +47,7 @@ class Admin:
         return node.driver is not None and not node.driver.halted and node.driver.core.role is Role.LEADER
 
     def configuration(self, *, committed: bool = False) -> Configuration | None:
-        """The leader's; if it is committed, where that is asked for."""
+        """Returns the leader's latest configuration. With `committed`, returns None unless it is committed."""
         leader = self.leader()
         if leader is None or leader.node is None or leader.node.driver is None:
             return None
@@ -55,22 +55,22 @@ class Admin:
         return None if committed and core.placed is not core.committed_placed else core.placed.configuration
 
     def member(self, process: Process, *, promote: bool = False) -> Member | None:
-        """As it is now; None if nobody answers."""
+        """Returns the process's current ID and URLs, or None if its member is down, removed or disabled."""
         node = process.node
         if not process.up or node is None or node.participation.removed or node.participation.disabled is not None:
             return None
         return Member(node.node_id, process.peer_url, f"http://{process.name}:2379", promote)
 
     def every_voter_is_here(self) -> bool:
-        """With the disk that it had, and done with reading it: what a member that starts has lost shows only then."""
+        """Returns whether every voter runs under its configured ID and has finished the startup that finds damage."""
         configuration = self.configuration()
         here = {m.id for p in self.processes if (m := self.member(p)) is not None and p.node and p.node.driver}
         return configuration is not None and all(m.id in here for m in (*configuration.voters, *configuration.outgoing))
 
-    # -- what is done
+    # -- actions
 
     def round(self) -> None:
-        """Once in a while. One thing at a time."""
+        """Starts at most one operation, unless the previous one is still in progress."""
         if self.busy:
             return
         if not self.bootstrapped:
@@ -80,7 +80,7 @@ class Admin:
             node = process.node
             if process.up and node is not None and self._is_lost(node):
                 if node.status().state == "Outdated":
-                    continue  # it waits for a newer version, not for another disk
+                    continue  # It needs an upgrade, not a reset.
                 self._do(process, "reset", self._reset(process))
                 return
             if self._is_unaware_of_removal(process):
@@ -97,13 +97,13 @@ class Admin:
             return
         rng = self.world.rng
         if self._alarmed_at is not None:
-            return  # whoever is right may be the one that would go
+            return  # A random change could remove the only member with a correct state.
         if rng.random() < self.restless:
             acts = (self._scale, self._transfer, self._snapshot, self._stale_change, self._demote, self._move)
             rng.choice(acts)(leader)
 
     def _look_into_alarm(self, leader: Process) -> None:
-        """Where the members cannot tell who is wrong, a person looks at what they hold, and gives those members up."""
+        """Marks the diverged members for replacement if a divergence alarm lasts longer than ALARM_SECONDS."""
         assert leader.node is not None
         if not leader.node.housekeeping.reported.divergence:
             self._alarmed_at = None
@@ -113,23 +113,30 @@ class Admin:
             if self.world.diverged.keys() - self.given_up:
                 self.world.reach("admin: a person told who went astray")
             self.given_up |= self.world.diverged.keys()
-            if self.wanted <= {one.rpartition("-")[0] for one in self.world.diverged}:  # nobody would have the state
+            # Keep the current members if no wanted member has a correct state.
+            if self.wanted <= {one.rpartition("-")[0] for one in self.world.diverged}:
                 self.wanted |= self.names_in(self.configuration() or Configuration())
 
     def _is_lost(self, node: Node) -> bool:
-        """It says so itself; or it was removed before it had heard of any configuration, and so nobody tells it."""
+        """Returns whether the member needs a reset.
+
+        A member usually reports that itself, except if it was removed before it had received any configuration.
+        """
         if node.participation.removed or node.participation.stale or node.participation.disabled is not None:
             return True
         configuration, driver = self.configuration(), node.driver
         gone = configuration is not None and node.node_id in configuration.tombstones
         if not gone or driver is None or driver.replica.participant(node.node_id) is not None:
             return False
-        hasty = self.configuration(committed=True) is None  # it must refuse then, if its vote may be needed
+        # The member must reject such an early reset if its vote may still be needed.
+        hasty = self.configuration(committed=True) is None
         return hasty or node.node_id.rpartition("-")[0] not in self.names_in(driver.core.committed_placed.configuration)
 
     def _is_unaware_of_removal(self, process: Process) -> bool:
-        """It was removed while it was cut off, and where it looks for those whom it knew is no member: they are removed
-        too, or are elsewhere. It refuses a reset. A person can see why, and delete its data."""
+        """Returns whether the member was removed during a partition, and has no way to learn that.
+
+        All the peers that it knows have been removed or have moved. It rejects a reset, so its disk must be wiped.
+        """
         configuration, node = self.configuration(committed=True), process.node
         if not process.up or node is None or node.driver is None or configuration is None:
             return False
@@ -156,7 +163,10 @@ class Admin:
         self.bootstrapped = True
 
     def _reconcile(self, leader: Process) -> bool:
-        """Toward the members that are wanted: lost ones are replaced, new ones come as learners that shall vote."""
+        """Starts a change toward the wanted membership if one is needed and safe, and returns whether it did.
+
+        Lost members are removed. New members join as learners that are promoted automatically.
+        """
         assert leader.node is not None
         assert leader.node.driver is not None
         core = leader.node.driver.core
@@ -174,15 +184,15 @@ class Admin:
                 voters.append(one)
             elif one.promote or self.world.rng.random() < 0.5:
                 learners.append(replace(one, promote=True))
-            else:  # one that was demoted is named among the voters, which is refused unless it has caught up
+            else:  # Promote a demoted member directly. The leader rejects this unless the member has caught up.
                 voters.append(one)
         here = {m.id.rpartition("-")[0] for m in (*voters, *learners)}
         for name in sorted(self.wanted - here):
             if name in current and current[name].id not in {*now.tombstones, *self.given_up}:
                 learners.append(current[name])
-        if not voters:  # none that is wanted votes yet: those that do go on until one does
+        if not voters:  # The current voters stay until a wanted member is a voter.
             voters = [m for m in now.voters if current.get(m.id.rpartition("-")[0], m).id == m.id]
-        if self._too_few(voters):  # nobody who votes goes yet
+        if self._too_few(voters):  # No voter may be removed yet.
             voters = [*now.voters, *(m for m in voters if m not in now.voters)]
         as_it_is = set(voters) == set(now.voters) and set(learners) == set(now.learners)
         taken = {one.peer_url for one in voters}
@@ -191,13 +201,15 @@ class Admin:
             return False
         answering = {m.id for m in current.values()}
         if 2 * sum(m.id in answering for m in voters) <= len(voters):
-            return False  # such a configuration could decide nothing, and maybe never again: it waits for them
+            return False  # The new configuration would have no running quorum, possibly forever.
         self._do(leader, "configuration", self._change(leader.node, voters, learners, core.placed.id))
         return True
 
     def _find(self, leader: Process) -> bool:
-        """A learner that moved before it had heard of anybody: none looks for the other, until `member move` says
-        where it is."""
+        """Updates the URL of a learner that moved before it received a configuration, as `member move` would.
+
+        Neither the learner nor its peers know where to dial. Returns whether there is such a learner.
+        """
 
         def lost(member: Member) -> bool:
             there = next((p for p in self.processes if p.name == member.id.rpartition("-")[0]), None)
@@ -220,7 +232,7 @@ class Admin:
         return True
 
     def _too_few(self, voters: list[Member]) -> bool:
-        """Without one of them that has lost what it knew, and is about to find out: it takes two others to go on."""
+        """Returns whether a voter is damaged or diverged, and there are fewer than two others to replace it."""
         rotten = {p.name for p in self.processes if p.disk.rotten}
         lost = any(m.id in self.world.diverged or m.id.rpartition("-")[0] in rotten for m in voters)
         return lost and len(voters) < 3
@@ -251,7 +263,7 @@ class Admin:
             self._do(leader, "transfer", leader.node.transfer(target.node_id, 3.0))
 
     def change_at(self, leader: Process) -> None:
-        """A voter less, or a learner more, whatever was wanted: for a leader that may not be one any more."""
+        """Asks a possibly deposed leader for a random change, which can remove a voter and add a learner."""
         node, rng = leader.node, self.world.rng
         if self.busy or node is None or node.driver is None or not self.every_voter_is_here():
             return
@@ -283,7 +295,7 @@ class Admin:
         self._rearrange(leader, "a voter was demoted", wanted)
 
     def _move(self, leader: Process) -> None:
-        """The configuration learns where members are that have moved; or it is told wrongly."""
+        """Updates the voters' URLs to their current addresses, or sometimes gives one voter unreachable URLs."""
 
         def wanted(voters: list[Member], learners: list[Member]) -> None:
             if self.world.rng.random() < 0.3:
@@ -295,8 +307,10 @@ class Admin:
         self._rearrange(leader, "a member was moved", wanted)
 
     def _rearrange(self, leader: Process, what: str, wanted: Callable[[list[Member], list[Member]], None]) -> None:
-        """One change of what the members are; nobody comes, nobody goes, and nobody is missed: a voter that has lost
-        its disk can be replaced only by those who vote now."""
+        """Changes the roles or URLs of existing members. `wanted` edits the lists of voters and learners in place.
+
+        Does nothing while a voter is missing, because all other voters may be needed to replace it.
+        """
         node = leader.node
         if not self.every_voter_is_here():
             return
@@ -306,7 +320,7 @@ class Admin:
         voters, learners = list(placed.configuration.voters), list(placed.configuration.learners)
         try:
             wanted(voters, learners)
-        except IndexError:  # there is none
+        except IndexError:  # There is no member to change.
             return
         if self._too_few(voters):
             return

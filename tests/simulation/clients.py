@@ -1,9 +1,8 @@
-"""Clients: they write, read, list and retry over HTTP, and keep what they were told. Their judge compares it with the
-ledger.
+"""Simulates clients that write, read and list over HTTP, and checks their responses against the ledger.
 
-Rules of this module: a client has one operation at a time; what it was not told is `unknown`; a retry after that is
-sent only under an Idempotency-Key, and so is a repeat of what is long over. An operation bears a mark of its own, by
-which the ledger finds it in the log.
+Each client has one operation in flight. Without a response, the outcome is `unknown`. Only a write with an
+Idempotency-Key is retried, or repeated long after it has finished. Each operation has a unique mark, by which the
+ledger finds it in the log.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ from oarlock.machine.records import PAGE_CONTENT_BYTES
 if TYPE_CHECKING:
     from tests.simulation.infrastructure.process import Process
 
-PATIENCE_SECONDS = (0.3, 4.0, 4.0, 4.0, 4.0)  # a member's is in between
+PATIENCE_SECONDS = (0.3, 4.0, 4.0, 4.0, 4.0)  # The members' own request timeout is between these values.
 SHARES = {"put": 58, "delete": 8, "read": 26, "list": 3, "stream": 2, "count": 3}
 MAX_TRIES = 6
 EXPIRED, COMPACTED = "idempotency_expired", "compacted"
@@ -41,17 +40,17 @@ class Clients:
         self.world, self.ledger, self.processes = world, ledger, processes
         self.loop = Loop(world, "cli")
         self.keys = [b"key-%d" % number for number in range(keys)]
-        self.floor = 0
+        self.floor = 0  # the highest revision that any client has seen, except in stale reads
         self.done: list[Operation] = []
-        self.open: set[int] = set()
+        self.open: set[int] = set()  # the clients that have an operation in flight
         self.stopped = False
         self.pace = world.rng.choice((0.02, 0.1, 0.3))
         self._sizes = large_stores.VALUE_BYTES if large_stores.is_large(world.seed) else (0, 10, 300, 2000)
         self._marks = itertools.count()
         self._last_seen: dict[bytes, int] = {}
         self._known: dict[bytes, KeyValue] = {}
-        self._avoided: dict[str, float] = {}  # members that serve nobody: until when they are not asked
-        self._repeats: deque[tuple[float, Operation]] = deque()  # from when on, what
+        self._avoided: dict[str, float] = {}  # member that is out of service -> time until which it is avoided
+        self._repeats: deque[tuple[float, Operation]] = deque()  # (earliest time, write to repeat)
         for number in range(count):
             self.loop.after(world.rng.uniform(0, self.pace), self._next, number)
 
@@ -59,7 +58,7 @@ class Clients:
     def acknowledged(self) -> int:
         return sum(op.outcome == "acknowledged" and op.kind in WRITES for op in self.done)
 
-    # -- one after the other
+    # -- sending operations
 
     def _next(self, client: int) -> None:
         if self.stopped:
@@ -106,7 +105,7 @@ class Clients:
         return f"{made_ms[:8]}-{made_ms[8:]}-7000-8000-{mark[-12:].decode()}"
 
     def _repeat(self) -> Operation | None:
-        """A client that does not remember how it ended, or never knew."""
+        """Returns an earlier write that is due to be sent again, as by a client that has forgotten its outcome."""
         if not self._repeats or self._repeats[0][0] > self.world.now:
             return None
         _, op = self._repeats.popleft()
@@ -126,7 +125,7 @@ class Clients:
             self.loop.after(0.001, self._on_response, client, op, attempt, None)
 
     def _arrive(self, process: Process, client: int, op: Operation, attempt: int) -> None:
-        """On the member's loop."""
+        """Delivers the request. Runs on the member's event loop."""
 
         def on_response(response: Response | None) -> None:
             self.loop.after(self.world.rng.uniform(0.0002, 0.002), self._on_response, client, op, attempt, response)
@@ -148,7 +147,7 @@ class Clients:
                 self._retry(client, op, "late")
 
     def _on_response(self, client: int, op: Operation, attempt: int, response: Response | None) -> None:
-        """Without an answer there was no connection."""
+        """Handles the end of an attempt. `response` is None if the client could not connect."""
         if op.has_response or op.tries != attempt:
             return
         rejection = record_response(op, response) if response is not None else Refusal("unreachable", "not_applied")
@@ -207,7 +206,7 @@ class Clients:
         elif op.kind == "put" and op.changes:
             self._last_seen[op.key] = op.revision
 
-    # -- judging
+    # -- checks
 
     def _check_now(self, op: Operation) -> None:
         if op.outcome != "acknowledged":
@@ -279,8 +278,8 @@ class Clients:
             )
 
     def check_at_end(self) -> None:
-        """Once everything is committed that ever will be."""
-        outlived = set()  # keys with a write that was applied anew once its record had ended
+        """Checks the whole history. Call this only when no further write can be committed."""
+        outlived = set()  # keys with a write that was applied again after its idempotency record expired
         for op in self.done:
             fates = self.ledger.fates.get(op.mark, [])
             if op.outcome == "not_applied" and fates and op.tries == 1:

@@ -1,7 +1,9 @@
-"""What is done to a cluster: processes, disks, networks, clocks and versions, each fault with its end.
+"""Injects faults into processes, disks, the network and clocks. A temporary fault schedules its own end.
 
-Rules of this module: what destroys data destroys a minority's at most, until that is replaced; a fault says what it did
-(`fault: ...`) only when it did it.
+Faults destroy the data of at most a minority, until those members have been repaired or replaced. A fault records its
+coverage point (`fault: ...`) only if it was really injected.
+
+The name of a fault's method is also its name in `--without`, in kept.json and in tests/README.md.
 """
 
 from __future__ import annotations
@@ -27,8 +29,9 @@ from oarlock.storage.segment import SEGMENT_HEADER_BYTES
 
 CALM = (0.0002, 0.002)  # seconds of latency
 BY_THE_MEMBER = ("a write begins", "a message is sent", "a message has come", "the machine works")
-"""Hand-overs in the middle of a member's code, which must not go on without its process: it ends right behind them,
-before anything that they led to."""
+"""These handovers happen inside the member's own code, which must not continue after its process has died. The kill is
+therefore scheduled as a separate event at the same virtual time.
+"""
 HANDOVERS = (*BY_THE_MEMBER, "a write is done", "in a thread", "a thread is done")
 
 
@@ -36,10 +39,10 @@ class Faults:
     def __init__(
         self, world: World, network: Network, processes: list[Process], admin: Admin, without: Collection[str]
     ) -> None:
-        """`without`: names of faults that this run shall not know, though its seed drew them."""
+        """`without` names the faults that are disabled even if the seed selects them."""
         rng = world.rng
         self.world, self.network, self.processes, self.admin = world, network, processes, admin
-        self.keeper = Loop(world, "sim")  # what happens to members happens on no member's clock
+        self.keeper = Loop(world, "sim")  # Faults have their own loop, which no pause or clock jump affects.
         self.ended = False
         self.damage = Damage(world, processes)
         self._cuts = 0
@@ -75,7 +78,7 @@ class Faults:
         return sorted({fault.__name__ for fault in self.known})
 
     def strike(self) -> None:
-        """One of those that this run knows; then the next, after a while."""
+        """Injects one of the enabled faults, and schedules the next injection."""
         if self.ended or not self.known:
             return
         self.world.rng.choice(self.known)()
@@ -135,7 +138,7 @@ class Faults:
                 self._restart_later(process)
 
     def kill_at_handover(self) -> None:
-        """Not at any time, but where loop, log, machine, threads and network hand work to each other."""
+        """Kills a member just as work passes between its event loop and its log, state machine, threads or network."""
         process = self._one()
         if process is None:
             return
@@ -234,12 +237,12 @@ class Faults:
         groups = {name: rng.randrange(rng.choice((2, 2, 3))) for name in names}
         cut = {(a, b) for a in names for b in names if groups[a] != groups[b]}
         shape = rng.random()
-        if shape < 0.2:  # each sees its neighbours
+        if shape < 0.2:  # Each member reaches only its two neighbors.
             cut = {
                 (a, b) for i, a in enumerate(names) for j, b in enumerate(names) if abs(i - j) % (len(names) - 1) > 1
             }
             self._cut("a ring", cut)
-        elif shape < 0.4:  # two halves, and one that both see
+        elif shape < 0.4:  # Two halves are separated, and one member reaches both.
             _, *others = rng.sample(names, len(names))
             left, right = others[: len(others) // 2], others[len(others) // 2 :]
             cut = {pair for a in left for b in right for pair in ((a, b), (b, a))}
@@ -261,7 +264,7 @@ class Faults:
             self._cut("the leader isolated", cut)
 
     def depose(self) -> None:
-        """A leader, alone or with one other, goes on writing and changing members while the rest elects another."""
+        """Isolates the leader, sometimes with one peer, and often asks it for a membership change in that state."""
         leader = self.admin.leader()
         if leader is None:
             return
@@ -273,8 +276,10 @@ class Faults:
             self.admin.change_at(leader)
 
     def freeze_leader(self) -> None:
-        """It is cut off and stands still for longer than an election; when it goes on, it is still cut off, and clients
-        that can reach it ask what it knows."""
+        """Isolates the leader and pauses it for longer than an election timeout.
+
+        It can resume while it is still isolated, and then receives requests without knowing of its successor.
+        """
         leader = self.admin.leader()
         if leader is None:
             return
@@ -295,7 +300,7 @@ class Faults:
         number = self._cuts
 
         def heal() -> None:
-            if number == self._cuts:  # a later cut lasts its own time
+            if number == self._cuts:  # A later partition has its own timer.
                 self.network.heal_cuts()
 
         self._later(heal, 3.0)
@@ -306,7 +311,7 @@ class Faults:
             self.network.break_one()
 
     def swallow(self) -> None:
-        """Connections that are open, or the next ones."""
+        """Silently drops the traffic of some open connections, or of the next new ones."""
         rng, network = self.world.rng, self.network
         self.did("connections swallowed")
         if network.connections and rng.random() < 0.5:
@@ -316,7 +321,7 @@ class Faults:
             network.swallowing = rng.randint(1, 4)
 
     def break_fetch(self) -> None:
-        """The next ranges of a snapshot, of which some has come already, break off on their way."""
+        """Resets the connections of the next few snapshot range requests, except those for a snapshot's first range."""
         left = self.world.rng.randint(1, 3)
 
         def started(connection: Connection) -> None:
@@ -380,11 +385,12 @@ class Faults:
             disk.capacity_bytes = disk.used_bytes() + self.world.rng.choice((0, 3000, 40_000))
             self._later(lambda: setattr(disk, "capacity_bytes", None), 3.0)
 
-    # What destroys data.
+    # Faults that destroy data.
 
     def _may_destroy(self, process: Process) -> bool:
-        """A minority at most has lost what it knew, and has not been replaced yet."""
-        configuration = self.admin.configuration(committed=True)  # else the one before it may still have to decide
+        """Returns whether the cluster can tolerate the loss of one member's data now."""
+        # Until the latest configuration is committed, the previous one may still need a quorum.
+        configuration = self.admin.configuration(committed=True)
         if configuration is None or configuration.outgoing or len(configuration.voters) < 3 or self.admin.busy:
             return False
         if any(m.id in self.world.diverged for m in (*configuration.voters, *configuration.learners)):
@@ -408,14 +414,15 @@ class Faults:
             self._restart_later(process)
 
     def old_disk(self) -> None:
-        """A disk whose member was replaced comes back, in a process that no configuration names."""
+        """Gives a process a disk that `wipe` took from it, once the process is outside the configuration."""
         having = [p for p in self._running() if self.old_disks.get(p.name)]
-        configuration = self.admin.configuration(committed=True)  # else the one before it may still have to decide
+        # Until the latest configuration is committed, the previous one may still need a quorum.
+        configuration = self.admin.configuration(committed=True)
         if not having or configuration is None:
             return
         process = self.world.rng.choice(having)
         if len(self.admin.wanted) > 1:
-            self.admin.wanted.discard(process.name)  # so that, a while later, no configuration names it
+            self.admin.wanted.discard(process.name)  # The administrator will remove it, so a later call can proceed.
         if process.name in self.admin.names_in(configuration):
             return
         self.did("an old disk comes back")
@@ -424,7 +431,10 @@ class Faults:
         process.start()
 
     def flip_log(self) -> None:
-        """Within what later frames vouch for (rule 3: the last group commit is protected by replication)."""
+        """Flips a bit in an idle log, whose durability watermark is current.
+
+        Damage to the last group commit would otherwise look like a torn tail. See rule 3 (no silent truncation).
+        """
         process = self._one()
         if process is None or not self._may_destroy(process) or process.log is None or not process.log.idle:
             return
@@ -452,7 +462,7 @@ class Faults:
             self._restart_later(process)
 
     def rot(self) -> None:
-        """A bit of a running member's snapshots, a leader's mostly: it may still offer them to others."""
+        """Flips a bit in each snapshot of a running member, usually the leader, which may still offer them to peers."""
         process = self.admin.leader() if self.world.rng.random() < 0.8 else self._one()
         if process is None or not self._may_destroy(process):
             return
@@ -479,8 +489,11 @@ class Faults:
             self.did("a bit of the state flipped")
 
     def go_astray(self) -> None:
-        """A member's digest becomes another one, as if it had applied a command differently (rule 26). What clients
-        read of it stays right, so that their histories are judged as always."""
+        """Changes a member's state hash, as if it had applied a command differently. See rule 26 (state hash
+        comparison).
+
+        The keys that clients read stay correct, so the checks of their responses still apply.
+        """
         process = self._one()
         if process is None or process.node is None or not self._may_destroy(process) or not self._flushed(process):
             return
@@ -510,7 +523,7 @@ class Faults:
             process.wall_offset_ms = self.world.rng.choice((-86_400_000, -1000, 0, 5000, 86_400_000))
 
     def upgrade(self) -> None:
-        """To the next version; never back (a member that meets a newer cluster stops, rule 34)."""
+        """Restarts a member with the next version. There are no downgrades, because of rule 34 (mixed versions)."""
         older = [p for p in self._running() if not p.newer]
         if older:
             process = self.world.rng.choice(older)
@@ -520,7 +533,7 @@ class Faults:
             self._restart_later(process, 0.3)
 
     def readdress(self) -> None:
-        """A member comes back at another address, and the configuration has the old one."""
+        """Restarts a member on a different peer port, while the configuration still has the old one."""
         if process := self._one():
             self.did("a member at another address")
             process.kill()

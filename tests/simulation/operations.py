@@ -1,7 +1,7 @@
-"""What a client wants, as an HTTP request, and what it learns from the answers. Pure.
+"""Converts client operations to HTTP requests, and records their responses.
 
-Rule of this module: it knows docs/reference/http-api.md, and nothing of a member. What no request of the simulation
-deserves (a 500, an ETag that is not the revision) is a violation [answer].
+This module does no I/O, and relies only on docs/reference/http-api.md. A response that no simulated request should get,
+such as a 500 or an ETag that differs from the revision, fails the check [answer].
 """
 
 from __future__ import annotations
@@ -26,37 +26,37 @@ FUTURE = "future_revision"
 
 @dataclass
 class Operation:
-    mark: bytes  # by which the ledger finds a write: its Idempotency-Key, if it has one
+    mark: bytes  # identifies a write in the ledger; equals its Idempotency-Key, if it has one
     kind: str  # put | delete | read | list | stream | count
-    key: bytes  # of lists: the prefix
+    key: bytes  # the key, or the prefix of a list
     floor: int  # the highest revision that any client had seen when it began
-    payload: bytes = b""  # of a write: what it asks, as the log has it
+    payload: bytes = b""  # the command of a write, encoded as in the log
     idempotency: str = ""
-    again: bool = False  # it repeats another, which is over
-    parts: int = 1  # in which its body is sent
-    unfinished: bool = False  # the client leaves before the last of them
+    again: bool = False  # whether this operation repeats a finished one
+    parts: int = 1  # the number of parts in which the body is sent
+    unfinished: bool = False  # whether the client disconnects before the body is complete
     stale: bool = False
-    pinned: int = 0  # the revision that it asks for
+    pinned: int = 0  # the requested revision, or 0 for the latest
     limit: int = 0
-    cached: KeyValue | None = None  # what the client knows of the key, to be sent only if it has changed
+    cached: KeyValue | None = None  # the client's cached copy, whose revision is sent in If-None-Match
     patience_seconds: float = 0.0
-    member: str = ""  # that was asked last
+    member: str = ""  # the member that received the latest attempt
     begin: float = 0.0
     end: float = 0.0
     outcome: str = "unknown"  # acknowledged | not_applied | unknown
     code: str = ""
-    result: Result | None = None  # of a write. Of what has changed nothing, and of a delete, `revision` may be later
+    result: Result | None = None  # A write's result. Unless it is a successful put, `revision` may be later.
     item: KeyValue | None = None  # of a read
     items: tuple[KeyValue, ...] = ()  # of a list
     count: int = 0
-    next: str = ""  # the page after these
-    revision: int = 0  # at which it saw the store, or changed it
+    next: str = ""  # the URL of the next page
+    revision: int = 0  # the revision that the operation read or created
     tries: int = 0
     has_response: bool = field(default=False, repr=False)
 
     @property
     def changes(self) -> bool:
-        """Does it say that it has changed something?"""
+        """Whether the response reports a change to the store."""
         return self.result is not None and self.result.status in (Status.OK, Status.CREATED)
 
 
@@ -108,7 +108,7 @@ def _write(op: Operation) -> Request:
 
 
 def record_response(op: Operation, response: Response) -> Refusal | None:
-    """Writes down what it says. A list may have a `next` page then."""
+    """Records the response in `op`, or returns the rejection. Sets `op.next` if a list has another page."""
     status, headers = response.status, response.headers
     revision = int(headers[b"oarlock-revision"])
     if op.kind in WRITES:
@@ -157,7 +157,7 @@ def _item(fields: dict[str, Any]) -> KeyValue:
 
 
 def _result(op: Operation, response: Response, revision: int) -> Result | None:
-    """None: a refusal, which the log knows nothing of."""
+    """Returns the result of a write, or None if the response is an error without a result."""
     match response.status:
         case 200 | 201:
             body = msgspec.json.decode(response.body)

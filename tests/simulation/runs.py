@@ -1,6 +1,6 @@
-"""Many scenarios, on all cores; and the smallest form of one that fails.
+"""Runs seeds in parallel, and shrinks failing runs.
 
-Rule of this module: a run is its seed's alone, so it does not matter which process tells it, nor after which other.
+A run depends only on its seed and its options. The worker process and the runs before it have no effect.
 """
 
 from __future__ import annotations
@@ -22,31 +22,32 @@ from typing import NamedTuple
 
 from tests.simulation.scenario import MEMORY, Scenario, run_scenario
 
-SHORTEST = 500  # events
+SHORTEST = 500  # Shrinking stops once a run has at most this many events.
 _ORACLE = re.compile(r"Violated: \[([a-z ]+)\]")
 
 
 class RunResult(NamedTuple):
     seed: int
-    failure: str  # "" for none
+    failure: str  # empty if the run passed
     lines: tuple[str, ...]
     reached: Counter[str]
-    faults: tuple[str, ...]  # that the run knew
+    faults: tuple[str, ...]  # the faults that were enabled
     events: int
     acknowledged: int
     fingerprint: int
 
     @property
     def oracle(self) -> str:
-        """Which one stopped it; "" if none did."""
+        """The name of the check that failed, or an empty string if the run passed or the failure has no name."""
         found = _ORACLE.match(self.failure)
         return found[1] if found else ""
 
 
 def run(seed: int, events: int, without: Collection[str] = (), within: str | None = MEMORY) -> RunResult:
-    """One scenario. What an oracle found is told, what nobody expected is raised."""
-    warnings.filterwarnings("ignore", "coroutine .* was never awaited")  # of processes that were killed at birth
-    sys.unraisablehook = lambda _: None  # of coroutines that are thrown away between two scenarios, where no loop runs
+    """Runs one seed. An exception during the run is returned in `failure`."""
+    # A process can be killed before its tasks start.
+    warnings.filterwarnings("ignore", "coroutine .* was never awaited")
+    sys.unraisablehook = lambda _: None  # Discarded coroutines are finalized between runs, without a loop.
     try:
         scenario, failure = run_scenario(seed, events, without, within), ""
     except Exception as error:
@@ -67,12 +68,15 @@ def run(seed: int, events: int, without: Collection[str] = (), within: str | Non
 
 def _begin_process() -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
-    gc.freeze()  # or the collection before each scenario would go through all modules
+    gc.freeze()  # The collection before each run would otherwise traverse all modules.
 
 
 def run_all(seeds: Iterable[int], events: int, without: Collection[str] = ()) -> Iterator[RunResult]:
-    """What each told, in the order of the seeds. Ctrl-C ends the processes at once, as a run would take the exception
-    for one of its own; so the directories that they leave are removed here."""
+    """Yields the results in the order of the seeds.
+
+    Ctrl-C terminates the workers immediately, because a simulated member would catch KeyboardInterrupt. The workers
+    therefore cannot clean up, and this function removes their directories.
+    """
     with (
         tempfile.TemporaryDirectory(prefix="oarlock-simulation-", dir=MEMORY) as directory,
         ProcessPoolExecutor(os.cpu_count(), get_context("spawn"), _begin_process) as pool,
@@ -89,13 +93,13 @@ class Shrunk:
 
     @property
     def command(self) -> str:
-        """That repeats it."""
+        """The shell command that reproduces the shrunk run."""
         less = f" --without {','.join(self.without)}" if self.without else ""
         return f".venv/bin/python -m tests.simulation --seeds 1 --from {self.result.seed} --events {self.events}{less}"
 
 
 def shrink(result: RunResult, events: int, without: Collection[str] = ()) -> Shrunk:
-    """Fewer kinds of fault and fewer events, as long as the same oracle stops the run."""
+    """Disables the faults one by one, and then halves the events, as long as the same check fails."""
     best = Shrunk(result, events, tuple(without))
     for fault in result.faults:
         less = (*best.without, fault)

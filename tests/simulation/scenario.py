@@ -1,7 +1,7 @@
-"""One seed, one scenario: a cluster is founded, faults come and go under load, all heals, and everything is judged.
+"""Defines one simulation run: bootstrap a cluster, inject faults under load, end the faults, and check the result.
 
-Rule of this module: a seed draws which faults it knows and how often they come (swarm testing: a run with few kinds
-goes deeper into them); in the end a cluster that is left alone must be whole again, in bounded time.
+The seed selects the cluster's size, a subset of the faults, and their frequency. This is swarm testing: a run with few
+kinds of fault explores them more deeply. After the faults end, the cluster must converge within a time limit.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from tests.support.disk.fake_filesystem import healthy
 from oarlock.kv.reads import query
 from oarlock.machine import idempotency
 
-HEALING_SECONDS = 120.0  # of virtual time, in which a healed cluster must be whole
+HEALING_SECONDS = 120.0  # the virtual time that the cluster gets to recover after the faults end
 HEALING_EVENTS = 80_000
-LOADED_SECONDS = 1.0  # of clients going on after that
-LIFETIME_MS = 5_000  # of idempotency keys, and
-PAGE_STEPS = 4  # keys looked at for a page: or no scenario would see a record end, or a list of several pages
-MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None  # where disks are quick; None: where files usually go
+LOADED_SECONDS = 1.0  # how long the clients continue after the faults end, before liveness is checked
+LIFETIME_MS = 5_000  # Idempotency records are short-lived, so that some expire during a run.
+PAGE_STEPS = 4  # A page scans only this many keys, so that lists have several pages.
+MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None  # None selects the default temporary directory.
 
 
 class Scenario:
@@ -60,7 +60,7 @@ class Scenario:
         self.keeper.after(0.2, self._administer)
         self.keeper.after(1.0, self._watch)
 
-    # -- what another machine has in another way (scenarios/machines.py)
+    # -- hooks for the variants in scenarios/
 
     def _oracles(self) -> Oracles:
         return Oracles(self.world)
@@ -106,7 +106,7 @@ class Scenario:
     # -- keeping the members alive
 
     def _watch(self) -> None:
-        """What a kubelet does: a process that ended is started again, if its disk lets it."""
+        """Runs the periodic checks, and restarts the members that have exited, are outdated or could not start."""
         self.oracles.look_at_leaders(self.processes, self.network.cut)
         self.oracles.look_for_false_alarms(self.processes)
         self.oracles.look_at_guests(self.processes)
@@ -139,7 +139,7 @@ class Scenario:
         self.admin.restless = 0.0
         wanted = self.admin.wanted
         if len(wanted) == 2 or any(p.disk.rotten for p in self.processes):
-            for process in self.processes:  # of two nobody can say which one went astray
+            for process in self.processes:  # It takes three members to identify a diverged one by majority.
                 if len(wanted) < 3:
                     wanted.add(process.name)
         self.faults.heal()
@@ -148,8 +148,11 @@ class Scenario:
         return self.world.events % 20 == 0 and not self.clients.open and self.is_healthy()
 
     def is_healthy(self) -> bool:
-        """One leader, the wanted members its voters, every one of them up, caught up, of one mind and of one state, and
-        nobody waits for them."""
+        """Returns whether the cluster has converged.
+
+        The voters must be exactly the wanted members. All of them must be running, agree on the leader, have applied
+        its whole log, have the same undamaged state, and have no pending requests.
+        """
         leader = self.admin.leader()
         if leader is None or leader.node is None or leader.node.driver is None or self.admin.busy:
             return False
@@ -180,7 +183,7 @@ class Scenario:
         return len(hashes) == 1
 
     def _compare_states(self) -> None:
-        """Every key of every voter is what the log says."""
+        """Checks that each voter has exactly the keys that result from the committed log."""
         ledger = self.oracles.ledger
         wanted = {key: (i.value, i.create_revision, i.mod_revision, i.version) for key, i in ledger.store.items()}
         for process in self.processes:
@@ -217,10 +220,10 @@ class Scenario:
 def opened(
     seed: int, without: Collection[str] = (), within: str | None = MEMORY, kind: type[Scenario] = Scenario
 ) -> Iterator[Scenario]:
-    """A scenario that has just begun, on directories of its own; it ends with the block."""
+    """Yields a new scenario in a temporary directory. Afterward, kills its members and removes the directory."""
     root = Path(tempfile.mkdtemp(prefix="oarlock-simulation-", dir=within))
     gc.collect()
-    gc.disable()  # a coroutine that is thrown away runs its `finally`: not in the middle of another's life
+    gc.disable()  # The `finally` of a discarded coroutine must not run during an event of another process.
     try:
         with patch.object(idempotency, "LIFETIME_MS", LIFETIME_MS), patch.object(query, "PAGE_STEPS", PAGE_STEPS):
             scenario = kind(seed, root, without)
@@ -237,7 +240,7 @@ def opened(
 def run_scenario(
     seed: int, events: int, without: Collection[str] = (), within: str | None = MEMORY, kind: type[Scenario] = Scenario
 ) -> Scenario:
-    """Runs one scenario to its end. Raises what it found, with the end of the trace."""
+    """Runs one scenario to its end. If it fails, the exception has the scenario in its attribute `scenario`."""
     with opened(seed, without, within, kind) as scenario:
         try:
             scenario.run(events)

@@ -1,7 +1,7 @@
-"""Tells new scenarios for hours (`make test-long PART=soak HOURS=N`).
+"""Runs new seeds for hours (`make test-long PART=soak HOURS=N`).
 
-Rule of this module: no seed is told twice, by any soak; what fails is shrunk and kept in kept.json, which every later
-the simulation tier runs again.
+The first seed derives from the start time, so that each soak runs different seeds. A failing run is shrunk and added to
+kept.json, whose seeds the simulation tier always runs.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from tests.simulation.runs import Shrunk, run_all, shrink
 
 KEPT = Path(__file__).parent / "kept.json"
 EVENTS = 20_000
-BATCH = 40  # scenarios between two looks at the clock
+BATCH = 40  # the number of runs between two checks of the deadline
 
 
 def soak(hours: float, started_at: float) -> dict[str, Any]:
-    """What was told until `hours` after `started_at` (seconds of Unix time, which also says which seeds are new)."""
+    """Runs seeds until `hours` after `started_at`, which is in seconds of Unix time, and returns the totals."""
     first = int(started_at) * 1000
     totals = {"seeds": 0, "from": first, "events": 0, "acknowledged": 0, "failed": 0}
     for start in itertools.count(first, BATCH):

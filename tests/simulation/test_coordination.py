@@ -1,4 +1,4 @@
-"""Clusters whose clients coordinate, under the same faults as the store; and each oracle fires."""
+"""Runs transactions, leases, locks and watches under faults, and shows that each of their oracles can fail."""
 
 from __future__ import annotations
 

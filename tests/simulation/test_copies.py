@@ -68,7 +68,7 @@ def start(cluster: ScriptedCluster, member: Process) -> NodeStatus:
 
 @contextmanager
 def scoped_cluster(scope: str = ORIGINAL) -> Iterator[ScriptedCluster]:
-    """Has the key `before`. Copies are killed with it."""
+    """A cluster that has the key `before`. The teardown also kills its copies."""
     with running_cluster(1) as cluster:
         for member in cluster.members if scope else ():
             member.kill()

@@ -1,4 +1,4 @@
-"""A snapshot that rots while its leader runs, between two that are due: other scenarios soon take the next one."""
+"""Corrupts a running leader's snapshot when no new one is due. In random runs, a new snapshot soon replaces it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.simulation.scenario import Scenario, opened
 
 @pytest.fixture
 def scenario() -> Iterator[Scenario]:
-    """Three members, no faults; their log has been cut, and no snapshot will be due any more."""
+    """Three members without faults, whose logs are compacted, and which schedule no further snapshots."""
     with opened(3) as scenario:
         scenario.faults.known, scenario.admin.restless = [], 0.0
         scenario.admin.wanted = {process.name for process in scenario.processes[:3]}

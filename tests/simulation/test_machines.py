@@ -1,4 +1,4 @@
-"""Clusters with a user's machine, under the same faults as the store."""
+"""Runs a custom state machine under the same faults as the store."""
 
 from __future__ import annotations
 

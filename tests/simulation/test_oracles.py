@@ -1,4 +1,4 @@
-"""Each oracle of the simulation fires: a sound run is told something that is not so, or a member is made to lie."""
+"""Shows that each oracle can fail, by falsifying its records or a member's state in an otherwise correct run."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ SEED = 3
 
 @pytest.fixture
 def quiet() -> Iterator[Scenario]:
-    """A cluster at work, that nothing has happened to."""
+    """A healthy cluster under load, without faults."""
     with opened(SEED) as one:
         one.faults.known = []
         one.admin.restless = 0.0
@@ -105,7 +105,7 @@ def test_oracle_detects_an_acknowledged_write_that_a_quorum_lacks(quiet: Scenari
     assert last, "a write was acknowledged"
     oracles.floors.clear()
     del oracles.durable[ids[0]][last]
-    oracles._kept()  # a minority may
+    oracles._kept()  # A minority may lack the entry.
     for id in ids[1:]:
         oracles.durable[id].pop(last, None)
     with found_by("lost"):
@@ -199,7 +199,7 @@ def test_oracle_detects_an_operation_that_violates_real_time_order(quiet: Scenar
 
 @pytest.mark.parametrize("stale", [False, True])
 def test_oracle_detects_a_read_of_a_value_that_never_existed(quiet: Scenario, stale: bool) -> None:
-    """A stale read may be old, but what it sees must have been so at its revision."""
+    """A stale read may return an old revision, but the value must be correct for that revision."""
     op = replace(acknowledged(quiet, "read"), stale=stale)
     quiet.oracles.ledger.history[op.key] = [(1, KeyValue(op.key, b"x", 1, 1, 1))]
     with found_by("read"):
@@ -216,7 +216,7 @@ def test_oracle_detects_an_available_revision_rejected_as_compacted(quiet: Scena
 @pytest.mark.parametrize("kind", ["list", "stream", "count"])
 @pytest.mark.parametrize("stale", [False, True])
 def test_oracle_detects_a_list_that_matches_no_revision(quiet: Scenario, kind: str, stale: bool) -> None:
-    """As it would be if its parts came from different revisions."""
+    """Such a list would result if its pages came from different revisions."""
     op = acknowledged(quiet, kind)
     quiet.clients._check_now(op)
     quiet.oracles.ledger.history[op.key + b"1x"] = [(1, KeyValue(op.key, b"x", 1, 1, 1))]
@@ -239,7 +239,7 @@ def test_oracle_detects_a_self_contradictory_response() -> None:
 
 
 def test_oracle_detects_an_idempotent_write_that_is_applied_twice(quiet: Scenario) -> None:
-    """Once its record has ended it may be."""
+    """The write may be applied again only after its idempotency record has expired."""
     op = next(op for op in quiet.clients.done if op.idempotency and op.changes)
     fates, lifetime_ms = quiet.oracles.ledger.fates[op.mark], quiet.oracles.ledger.lifetime_ms
     (first,) = [fate for fate in fates if fate.newly_applied]
@@ -334,14 +334,14 @@ def test_shrinking_keeps_the_failure_and_drops_unneeded_faults_and_events(monkey
 
 
 def test_members_detect_and_replace_a_diverged_member(quiet: Scenario) -> None:
-    """Rule 26, on the whole way: compared, told, halted, remembered, replaced."""
+    """Covers all steps from the comparison of hashes to the replacement. See rule 26 (state hash comparison)."""
     others = [p for p in quiet.processes if p.name in quiet.admin.wanted and p is not quiet.admin.leader()]
     quiet.world.rng.choice = lambda _: others[0]  # type: ignore[assignment, method-assign]
     quiet.faults.go_astray()
     del quiet.world.rng.choice
     (diverged,) = quiet.world.diverged
     quiet.world.run(20, seconds=0.01)
-    assert not quiet.is_healthy()  # its state is another
+    assert not quiet.is_healthy()  # The state hashes differ.
     reset = quiet.world.reached["admin: a member was reset"]
     assert quiet.world.run(200_000, 60.0, lambda: quiet.world.reached["admin: a member was reset"] > reset)
     assert any(
@@ -354,7 +354,7 @@ def test_members_detect_and_replace_a_diverged_member(quiet: Scenario) -> None:
 
 
 def test_oracle_tracks_injected_divergence_by_the_content_of_the_state(quiet: Scenario) -> None:
-    """A copy of a state astray is astray; a state that was built anew is not; any other difference is a violation."""
+    """A copy of a diverged state is exempt from the check, but a rebuilt state is not."""
     process, _ = leader_of(quiet)
     assert process.node is not None
     assert process.node.driver is not None
@@ -365,7 +365,7 @@ def test_oracle_tracks_injected_divergence_by_the_content_of_the_state(quiet: Sc
     oracles._compare("m9", "m9-1", environment)
     assert diverged.keys() == {"m8-1", "m9-1"}
     quiet.world.wrong.clear()
-    diverged["m8-1"] = object()  # which it has no more
+    diverged["m8-1"] = object()  # The member has since replaced this state.
     oracles._compare("m8", "m8-1", environment)
     assert diverged.keys() == {"m9-1"}
     oracles.hashes[environment.applied.index] = ("another", "m7")
@@ -393,7 +393,7 @@ def test_cluster_with_a_stuck_write_does_not_count_as_converged(quiet: Scenario)
 
 
 def two_reads(one: Scenario) -> tuple[Operation, Operation] | None:
-    """Of one key, one after the other, with different answers."""
+    """Returns two reads of one key that do not overlap in time and have different results."""
     reads = [op for op in one.clients.done if op.kind == "read" and op.item and not op.stale and not op.pinned]
     pairs = ((a, b) for a in reads for b in reads if a.key == b.key and a.item != b.item and a.end < b.begin)
     return next(pairs, None)
@@ -401,7 +401,7 @@ def two_reads(one: Scenario) -> tuple[Operation, Operation] | None:
 
 @pytest.fixture
 def searched(quiet: Scenario, monkeypatch: pytest.MonkeyPatch) -> Scenario:
-    """What is told next is found by the search alone: the log is not asked."""
+    """A finished run in which the linearizability search covers every history, regardless of its length."""
     assert quiet.world.run(60_000, until=lambda: two_reads(quiet) is not None)
     quiet.clients.stopped = True
     assert quiet.world.run(60_000, until=lambda: not quiet.clients.open)

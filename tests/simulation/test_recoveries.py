@@ -27,7 +27,7 @@ def test_oracles_detect_injected_violations() -> None:
     acknowledged = Acknowledged()
     acknowledged.add(b"a", "one", 5, started_at=1.0, now=2.0)
     acknowledged.add(b"b", "two", 9, started_at=3.0, now=4.0)
-    acknowledged.add(b"c", "one", 6, started_at=3.5, now=4.5)  # asked, and perhaps committed, before the other began
+    acknowledged.add(b"c", "one", 6, started_at=3.5, now=4.5)  # sent before the second cluster's first write
     with pytest.raises(Violated, match="two clusters"):
         acknowledged.add(b"d", "one", 7, started_at=4.1, now=4.6)
     with pytest.raises(Violated, match="revision"):

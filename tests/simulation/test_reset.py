@@ -1,4 +1,4 @@
-"""A reset at a moment that real members pass too quickly."""
+"""Requests a reset before the member's removal is committed. With real processes, that window is too short to hit."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from oarlock.runtime.errors import RequestError
 
 
 def test_voter_rejects_a_reset_until_its_removal_is_committed() -> None:
-    """The others may have the joint configuration only, in which they cannot elect without it."""
+    """The other members may have only the joint configuration, in which an election needs this member's vote."""
     with opened(3) as scenario:
         scenario.faults.known, scenario.admin.restless = [], 0.0
         assert scenario.world.run(60_000, until=scenario.is_healthy)

@@ -1,4 +1,4 @@
-"""Hundreds of clusters, whatever happens to them: rules 1 to 27 under everything at once."""
+"""Runs the fixed seeds and those that once failed, and tests the simulator's coverage and determinism."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ def test_command_in_the_first_line_of_a_trace_reproduces_the_trace(
 
 
 def test_same_seed_gives_the_same_run_in_any_process() -> None:
-    """Whatever the order of sets and dictionaries, and whatever was told before in the same process."""
+    """Neither Python's hash seed nor earlier runs in the same process may affect a run."""
     program = "from tests.simulation.runs import run; print([run(s, 6000).fingerprint for s in (3, 17, 24)])"
     fingerprints = [run(seed, 6000).fingerprint for seed in (24, 3, 17)]
     paths = os.pathsep.join((str(ROOT), os.environ.get("PYTHONPATH", "")))

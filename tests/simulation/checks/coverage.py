@@ -1,7 +1,7 @@
-"""What a run has been through: named points, seen from the product's own log, its messages and its counters.
+"""Records coverage points, which are named situations that show in the members' logs, messages and counters.
 
-Rule of this module: a point that no run reaches is a failure of the simulation (POINTS), for what is never reached is
-never tested; the sources of points only look.
+The long tests fail if no run reaches one of POINTS, because that situation would be untested. Recording a point never
+changes a member's behavior.
 """
 
 from __future__ import annotations
@@ -107,12 +107,13 @@ CI_FLOORS = {  # lower bounds for the sums over CI_SEEDS
 }
 CRASHES = ("fault: kill -9", "fault: power loss", "fault: the leader killed", "log: fatal")
 
-FAILURES = ("member_failed", "housekeeping_failed")  # of the machine, never of the program
-OMITTED_FIELDS = ("configuration", "ts", "level", "event", "why", "bytes")  # of a log line: not for the trace
+FAILURES = ("member_failed", "housekeeping_failed")  # Only a storage fault may cause these log events.
+# the log fields that the trace does not list as name=value
+OMITTED_FIELDS = ("configuration", "ts", "level", "event", "why", "bytes")
 
 
 class LogTap:
-    """The members' own log: a line of the trace each, and a point for each kind of event."""
+    """Turns each log event of a member into a trace line and a coverage point."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -146,7 +147,7 @@ class LogTap:
 
 
 def tap_messages(world: World, node: Node) -> None:
-    """Look at what a member hears, before it does."""
+    """Records coverage points for the peer messages that the member receives."""
     deliver: Callable[[PeerMessage], None] = node.transport._on_message
 
     def look(message: PeerMessage) -> None:
@@ -159,7 +160,7 @@ def tap_messages(world: World, node: Node) -> None:
 
 
 def observe_response(process: Process, callback: Callable[[Response], None]) -> Callable[[Response], None]:
-    """Look at what a client hears, before it does. A request begins here."""
+    """Wraps `callback` to record coverage points for the response. Call this when the request starts."""
     state = process.state
 
     def on_response(response: Response) -> None:
@@ -200,7 +201,7 @@ def _point_of(message: PeerMessage) -> str:
 
 
 def see_configuration(world: World, name: str, core: Core, before: PlacedConfiguration | None) -> None:
-    """The latest configuration of a member has moved."""
+    """Records a trace line and coverage points if the member's latest configuration has changed."""
     now, new = core.placed, core.placed.configuration
     if before is None or before == now:
         return
@@ -225,7 +226,7 @@ def see_configuration(world: World, name: str, core: Core, before: PlacedConfigu
 
 
 def count_up(world: World, node: Node) -> None:
-    """At the end of a process: what it has counted."""
+    """Records a coverage point for each nonzero counter of a process that is ending."""
     peers, counted = node.transport.counters, node.metrics
     for kind in ("dropped", "rejected", "refused"):
         for why in getattr(peers, kind):

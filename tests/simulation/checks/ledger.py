@@ -1,7 +1,6 @@
-"""What the cluster has committed, replayed on a model that a person can read at a glance.
+"""Replays the committed log on the reference model in tests/support/models/kv_model.py.
 
-Rule of this module: it knows the log and nothing of the members (tests/support/models/kv_model.py says what a command
-means). What a client was told is compared with it, and so is every member's state.
+The ledger depends only on the log. It supplies the expected values for the clients' responses and the members' states.
 """
 
 from __future__ import annotations
@@ -19,19 +18,19 @@ from oarlock.raft.types import Entry, EntryKind
 
 @dataclass(frozen=True)
 class Fate:
-    """What one occurrence of a command in the log does."""
+    """The expected result of one occurrence of a command in the log."""
 
     index: int
     status: int
     revision: int
     body: bytes
     at_ms: float = 0.0  # when its leader appended it, as `World.most_ms` counts
-    newly_applied: bool = True  # it was applied, and not answered from a record
+    newly_applied: bool = True  # False if the check of the idempotency key determined the result
 
 
 @dataclass
 class Ledger:
-    lifetime_ms: int  # of what is remembered of an Idempotency-Key
+    lifetime_ms: int  # the lifetime of an idempotency record
     index: int = 0
     time_ms: int = 0  # cluster time
     model: Model = field(default_factory=lambda: Model(cluster_version=0))
@@ -39,7 +38,8 @@ class Ledger:
     history: dict[bytes, list[tuple[int, KeyValue | None]]] = field(default_factory=dict)
     changes: dict[int, list[tuple[bytes, KeyValue | None]]] = field(default_factory=dict)  # by revision
     fates: dict[bytes, list[Fate]] = field(default_factory=dict)  # by the operation's own mark
-    keyed: dict[str, tuple[int, bytes, Fate]] = field(default_factory=dict)  # until when, fingerprint, first fate
+    # idempotency key -> (expiry time, fingerprint, first occurrence)
+    keyed: dict[str, tuple[int, bytes, Fate]] = field(default_factory=dict)
 
     def apply(self, entry: Entry, at_ms: float = 0.0) -> None:
         assert entry.index == self.index + 1
@@ -54,7 +54,7 @@ class Ledger:
                     self.fates.setdefault(mark, []).append(fate)
 
     def at(self, key: bytes, revision: int) -> KeyValue | None:
-        """The key as it was then."""
+        """Returns the key as of `revision`, or None if it did not exist."""
         found = None
         for changed, item in self.history.get(key, ()):
             if changed > revision:
@@ -63,7 +63,7 @@ class Ledger:
         return found
 
     def listed(self, prefix: bytes, revision: int) -> list[tuple[bytes, KeyValue]]:
-        """All keys with that prefix, as they were then."""
+        """Returns all keys with the prefix as of `revision`."""
         then = ((key, self.at(key, revision)) for key in sorted(self.history) if key.startswith(prefix))
         return [(key, item) for key, item in then if item is not None]
 
@@ -96,6 +96,7 @@ class Ledger:
 
     @property
     def floor(self) -> int:
+        """The compaction revision."""
         return self.model.floor
 
     @property
@@ -104,5 +105,5 @@ class Ledger:
 
 
 def _made_ms(key: str, now_ms: int) -> int:
-    """When a UUIDv7 was made; any other key may be new."""
+    """Returns the timestamp of a UUIDv7, or `now_ms` for any other key."""
     return int(key[:8] + key[9:13], 16) if key[8:9] == "-" and key[14:15] == "7" else now_ms

@@ -1,8 +1,8 @@
-"""Checks short histories by exhaustive search, using only what clients saw of a key.
+"""Checks the linearizability of short single-key histories by exhaustive search, independently of the ledger.
 
-Rules of this module: it trusts nothing that the ledger says; where a revision was not told it takes any, so that it
-errs on the side of the cluster; a history that the search cannot decide is a failure. Of a write whose answer was lost
-the value is forgotten where no read found it, so that the search sees how many there are that differ in nothing.
+A revision that no client received matches any revision, which avoids false alarms. An undecided search is a failure. If
+a write has an unknown outcome and no read returned its value, the value is erased. Such writes then become
+interchangeable, which keeps the search small.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ if TYPE_CHECKING:
     from oarlock.kv.reads.query import KeyValue
     from oarlock.machine.command import Result
 
-SHORT = 40  # operations on a key
+SHORT = 40  # Keys with more operations are not checked.
 MAX_STEPS = 300_000
 
 
 class Seen(NamedTuple):
-    """A key's state. `revision` is None where the write's answer was lost."""
+    """A key's state. `revision` is None where the write's response was lost."""
 
     value: bytes | None = None
     version: int = 0
@@ -40,10 +40,10 @@ ABSENT = Seen()
 
 
 class Asked(NamedTuple):
-    """All that decides what an operation may do: two that are equal may stand for each other."""
+    """An operation's input and output. The search treats equal values as interchangeable."""
 
     write: Put | Delete | None  # None: a read
-    known: Result | None = None  # what a write was told
+    known: Result | None = None  # the result of a write, if the client received it
     item: KeyValue | None = None  # what a read found
 
 
@@ -76,7 +76,7 @@ def _read(state: Seen, item: KeyValue | None) -> Seen | Verdict:
 
 
 def _holds(state: Seen, asked: Put | Delete) -> bool | None:
-    """Does its condition? None if that depends on a revision that nobody was told."""
+    """Returns whether the write's precondition holds, or None if that depends on an unknown revision."""
     if isinstance(asked, Put) and asked.if_none_match:
         return state.value is None
     if asked.if_match is None:
@@ -87,7 +87,7 @@ def _holds(state: Seen, asked: Put | Delete) -> bool | None:
 
 
 def check_keys(done: Iterable[ClientOperation]) -> dict[bytes, Decision]:
-    """Of each key with a short history."""
+    """Returns the result of the search for each key that has a short history."""
     histories: dict[bytes, list[ClientOperation]] = defaultdict(list)
     for op in done:
         if op.again or op.stale or op.pinned or op.kind not in ("put", "delete", "read"):

@@ -1,7 +1,8 @@
-"""What must hold after every event, whatever was done to the cluster.
+"""Checks the invariants that must hold after every event, under any faults. Such a check is called an oracle.
 
-Rules of this module: it only looks; it counts majorities by the book, and not with the core's own arithmetic; each
-oracle has a name, and a test in which it fires (test_oracles.py).
+Oracles never change a member's behavior. They count quorums with a reference implementation, independently of the Raft
+core. Each oracle has a name, which starts its failure message, and a test in test_oracles.py that makes it fail.
+Messages identify a log entry as TERM.INDEX.
 """
 
 from __future__ import annotations
@@ -27,8 +28,8 @@ from oarlock.raft.types import Configuration, Entry, NodeId, PlacedConfiguration
 from oarlock.runtime.host.wal_thread import Submission
 from oarlock.runtime.node import Node
 
-ALONE_SECONDS = 4.5  # more than two election time-outs, of slow clocks too
-ROUNDED_MS = 1.5  # cluster time is told in whole milliseconds
+ALONE_SECONDS = 4.5  # more than two election timeouts, even on a slow clock
+ROUNDED_MS = 1.5  # the tolerance for rounding the cluster time to milliseconds
 
 
 def violated(oracle: str, what: str) -> Violated:
@@ -40,26 +41,26 @@ class Oracles:
         self.world = world
         self.witness = Witness()
         self.ledger = Ledger(idempotency.LIFETIME_MS)
-        self.hashes: dict[int, tuple[str, str]] = {}  # applied index -> (state hash, who had it first)
+        self.hashes: dict[int, tuple[str, str]] = {}  # applied index -> (state hash, first member with that hash)
         self.votes: dict[tuple[int, NodeId], set[NodeId]] = {}  # (term, candidate) -> who durably voted for it
-        self.durable: dict[NodeId, dict[int, int]] = {}  # what is in a member's log on its disk: index -> term
-        self.floors: dict[NodeId, int] = {}  # and the index that its snapshot covers, with all that the log lacks
-        self.terms: dict[NodeId, int] = {}  # the highest that was durable
-        self.voted: dict[tuple[NodeId, int], NodeId] = {}  # (who, term) -> for whom, durably
+        self.durable: dict[NodeId, dict[int, int]] = {}  # each member's durable log, as index -> term
+        self.floors: dict[NodeId, int] = {}  # the index up to which each member's entries are durable outside `durable`
+        self.terms: dict[NodeId, int] = {}  # each member's highest durable term
+        self.voted: dict[tuple[NodeId, int], NodeId] = {}  # (voter, term) -> candidate, for durable votes
         self.gone: set[NodeId] = set()  # dropped by a committed configuration
-        self.settled = PlacedConfiguration(0, 0, Configuration())  # the latest that is committed
+        self.settled = PlacedConfiguration(0, 0, Configuration())  # the latest committed configuration
         self.appended: dict[tuple[int, int], float] = {}  # (index, term) -> `most_ms` as its leader appended it
-        self._ahead_ms = float("inf")  # the least that cluster time ever was ahead of `most_ms`
+        self._ahead_ms = float("inf")  # the smallest difference so far between the cluster time and `most_ms`
         self._seen: dict[str, tuple[Core, CoreSummary, int]] = {}
-        self._alone: dict[str, tuple[float, int]] = {}  # leaders that reach no majority: since when, in which term
+        self._alone: dict[str, tuple[float, int]] = {}  # leader without a quorum -> (start time, term)
         self._late: dict[NodeId, dict[int, int]] = {}  # durable entries that the core does not count yet: index -> term
-        self._on_disk: dict[NodeId, list[Entry]] = {}  # of which `durable` was made
+        self._on_disk: dict[NodeId, list[Entry]] = {}  # the entries from which `durable` was built
         self._watched: dict[str, Node] = {}  # the nodes whose outgoing messages are checked
         self._quick: dict[str, tuple[object, ...]] = {}
         self._placed: dict[str, tuple[Core, PlacedConfiguration]] = {}
 
     def observe(self, process: Process) -> None:
-        """After an event of this process."""
+        """Checks the process after one of its events, if its Raft state or applied index has changed."""
         node = process.node
         if not process.up or node is None or node.driver is None or node.driver.halted:
             return
@@ -143,7 +144,7 @@ class Oracles:
         self._seen[name] = (core, seen, core.durable_index)
 
     def _remember_appending(self, core: Core) -> None:
-        """Nobody has an entry before its leader, which may have stepped down in the same event."""
+        """Records when each entry first appears. The role is ignored, as the leader may already have stepped down."""
         for index in range(core.last_index, core.first_index - 1, -1):
             term = core.term_at(index)
             if term is None or (index, term) in self.appended:
@@ -151,7 +152,7 @@ class Oracles:
             self.appended[index, term] = self.world.most_ms()
 
     def _timed(self, entry: Entry) -> None:
-        """Rule 28: cluster time never goes back, nor does it pass faster than on the fastest clock."""
+        """Checks that the cluster time neither decreases nor outruns the fastest clock. See rule 28 (cluster time)."""
         if entry.time_ms < self.ledger.time_ms:
             raise violated(
                 "cluster time",
@@ -169,7 +170,7 @@ class Oracles:
         self._ahead_ms = min(self._ahead_ms, ahead_ms)
 
     def _settled(self, placed: PlacedConfiguration) -> None:
-        """Rule 15: an id that was dropped never returns."""
+        """Checks that no removed ID is in a newly committed configuration. See rule 15 (IDs are never reused)."""
         if placed.index <= self.settled.index:
             return
         before, now = (set(one.configuration.member_ids) for one in (self.settled, placed))
@@ -181,7 +182,7 @@ class Oracles:
             raise violated("removed", f"the removed members {returned} reappear in configuration {placed.id}")
 
     def look_at_leaders(self, processes: Sequence[Process], cut: set[tuple[str, str]]) -> None:
-        """Once a second. Check-quorum: a leader that no majority can have answered for so long has stepped down."""
+        """Checks that a leader without a reachable quorum steps down (CheckQuorum). Runs once a second."""
         running = {p.name for p in processes if p.up and not p.loop.paused}
         for process in processes:
             node = process.node
@@ -209,7 +210,7 @@ class Oracles:
                 )
 
     def look_at_guests(self, processes: Iterable[Process]) -> None:
-        """Nothing is kept of a peer that no configuration names and that listens no more (rule 33)."""
+        """Checks that members forget disconnected peers outside the configuration. See rule 33 (bounded resources)."""
         for process in processes:
             if process.up and process.node is not None and not process.node.stopping:
                 leaked = [p.node_id for p in process.node.transport.statuses() if not p.configured and not p.outgoing]
@@ -220,8 +221,10 @@ class Oracles:
                     )
 
     def look_for_false_alarms(self, processes: Sequence[Process]) -> None:
-        """Once a second. Rule 26: nobody is called diverged whose state is what it applied, and there is an alarm only
-        between two of whom one had another state."""
+        """Checks that members report only divergence that a fault has caused. See rule 26 (state hash comparison).
+
+        Only a diverged member may be disabled, and an alarm must involve a member that has diverged at some time.
+        """
         diverged, strayed = self.world.diverged, self.world.ever_diverged
         for node in [p.node for p in processes if p.up and p.node is not None]:
             is_excluded = node.participation.disabled is not None and node.participation.disabled.survives_restart
@@ -239,7 +242,7 @@ class Oracles:
                 )
 
     def _remember_disk(self, core: Core) -> bool:
-        """Has it less than before, or another's?"""
+        """Records the member's durable log and vote. Returns whether a durable entry was lost or replaced."""
         first = core.first_index
         entries, before = core.entries(first, core.durable_index), self.durable.get(core.node_id, {})
         known = kept(self._on_disk.get(core.node_id, []), entries)
@@ -289,7 +292,7 @@ class Oracles:
         return term in terms or self.floors.get(id, 0) >= index
 
     def _kept(self) -> None:
-        """An acknowledged write is in every later quorum's log: those that lack the last one are no quorum."""
+        """Checks that the voters that lack the latest acknowledged write do not form a quorum."""
         index, configuration = self.ledger.acknowledged, self.settled.configuration
         term = self.witness.committed.get(index)
         lacking = [id for id in participants(configuration) if not self._holds(id, index, term)]
@@ -309,8 +312,11 @@ class Oracles:
             )
 
     def _committed(self, core: Core, before: PlacedConfiguration) -> None:
-        """Figure 8 and section 3.6: an index is committed only when majorities hold it durably. One event may commit,
-        and then append the next configurations: any that was in force since `before` will do."""
+        """Checks that a newly committed entry is durable on a quorum (Raft paper, figure 8; thesis, section 3.6).
+
+        One event can commit an entry and then append configurations, so a quorum of any configuration since `before` is
+        accepted.
+        """
         in_force = [one for one in core._state.configurations.newest_first() if one.index >= before.index]
         ids = dict.fromkeys(id for one in in_force for id in participants(one.configuration))
         index, term = core.commit_index, core.term_at(core.commit_index)
@@ -347,8 +353,11 @@ class Oracles:
             )
 
     def _compare(self, name: str, node_id: NodeId, environment: Environment) -> None:
-        """A state that was led astray is the product's to find; so is a copy of it, and nothing else: those have a hash
-        that a state astray had at that index. A member that has built its state anew since is as good as any."""
+        """Checks that all members have the same state hash at the same index.
+
+        A state with injected divergence is exempt, and so are its copies, because the members must detect those
+        themselves. The exemption ends when the member gets a correct state.
+        """
         index, state_hash = environment.applied.index, environment.state_hash
         diverged, wrong = self.world.diverged, self.world.wrong
         if diverged.get(node_id) is not environment:

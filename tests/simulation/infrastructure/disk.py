@@ -34,7 +34,7 @@ class Disk(SimulatedFiles):
     def __init__(self, rng: random.Random, root: Path) -> None:
         super().__init__(rng)
         self.root = root
-        self.aside: Path | None = None  # where its real part lies while another is in its place
+        self.aside: Path | None = None  # the location of the real directory while the disk is swapped out
         self.slow = False
         self.hung = False
         self.has_flips = False  # whether a bit has ever flipped on this disk
@@ -49,11 +49,11 @@ class Disk(SimulatedFiles):
         return self.rng.uniform(*(SLOW if self.slow else FAST))
 
     def thread_seconds(self) -> float:
-        """Of one piece of a member's work beside the log: a copy, a publication, a range of a snapshot written."""
+        """Draws the duration of a background job, such as copying, publishing or writing part of a snapshot."""
         return self.rng.uniform(*THREAD_SECONDS) * (20 if self.slow else 1)
 
     def holds(self, go_on: Callable[[], None]) -> bool:
-        """Does it hang? Then what the thread does next waits."""
+        """Returns whether the disk hangs. If it does, `go_on` is called when it recovers."""
         if self.hung:
             self.waiting.append(go_on)
         return self.hung
@@ -201,7 +201,7 @@ class Disk(SimulatedFiles):
     def rmdir(self, path: Path) -> None:
         super().rmdir(path)
         if path.is_dir():
-            shutil.rmtree(path)  # with the state of a quarantine, which is LMDB's alone
+            shutil.rmtree(path)  # A quarantine contains LMDB files, which exist only in the real directory.
 
     # -- faults
 
@@ -235,7 +235,7 @@ class Disk(SimulatedFiles):
             path.write_bytes(self.contents(path))
 
     def rot(self, path: Path) -> None:
-        """A bit of a published snapshot, under the member that runs."""
+        """Flips a random bit of a published snapshot while the member is running."""
         self.flip(path, self.rng.randrange(max(1, len(self.contents(path)))), self.rng.randrange(8))
         self._rotten[path] = bytes(self.contents(path))
 
@@ -252,7 +252,7 @@ class Disk(SimulatedFiles):
             return False
 
     def snapshot_files(self) -> list[Path]:
-        """Of what is published. A compressed one is on the simulated disk alone."""
+        """Returns the files of the published snapshots. Compressed files exist only on the simulated disk."""
         plain = [home / STATE_FILE for home in sorted((self.root / "snapshots").glob("[0-9]*"))]
         return [path if path.exists() else compressed_path(path) for path in plain]
 
@@ -260,7 +260,7 @@ class Disk(SimulatedFiles):
         return [p.read_bytes() if p.exists() else b"".join(decompress(p, self)) for p in self.snapshot_files()]
 
     def _pull(self, path: Path) -> None:
-        """What LMDB or a fetch wrote to a snapshot's file is written, and not synced."""
+        """Copies a snapshot's real file, which LMDB or a fetch wrote, to the simulated disk as an unsynced write."""
         if path.name != STATE_FILE or not path.exists():
             return
         real = path.read_bytes()
@@ -277,7 +277,7 @@ class Disk(SimulatedFiles):
             self._change(node, 0, real)
 
     def _push(self, directory: Path) -> None:
-        """The real directory becomes what the simulated one is."""
+        """Updates the real directory to match the simulated one."""
         if not super().exists(directory):
             shutil.rmtree(directory)
             return
@@ -302,9 +302,9 @@ class Disk(SimulatedFiles):
 
 
 class LogThread(WalThread):
-    """The log's writer, its steps taken in virtual time: what is queued when one begins is written when it ends."""
+    """Runs the log writer in virtual time. A step takes the queued items at its start, and writes them at its end."""
 
-    disk: Disk  # set by the process that makes the class its own
+    disk: Disk  # set by `log_thread_of`
 
     def __init__(self, wal: Wal, loop: Loop, on_durable: Callable[[Durable], None], *rest: Any) -> None:
         def check_and_report(durable: Durable) -> None:
@@ -342,7 +342,7 @@ class LogThread(WalThread):
 
     @property
     def idle(self) -> bool:
-        """Everything it was given is written, and vouched for."""
+        """Whether all submitted items are written and covered by the durability watermark."""
         return not self._busy and not self._queued and self._wal._watermark_is_current
 
     @property
@@ -351,7 +351,7 @@ class LogThread(WalThread):
         return self._wal._hard_state, self._wal._outline.last_index or 0
 
     def crash(self, rng: random.Random) -> None:
-        """The machine stops while a write is under way: some of it may be on the disk."""
+        """Simulates a crash during the current write, which may reach the disk in part."""
         if not self._taken or self.ended or self.disk.hung or rng.random() < 0.5:
             return
         left = rng.randrange(4)

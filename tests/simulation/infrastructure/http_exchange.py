@@ -1,8 +1,7 @@
-"""One HTTP request to a member, on its loop: the real application of its client port, under a connection in memory.
+"""Sends one HTTP request to a member's real client application, over an in-memory connection.
 
-Rule of this module: what uvicorn and `oarlock.api.transport.http1.connection` do around the application is done here in
-a few lines; whatever the answer says is the application's. To others on its loop, a turn that it leaves to them takes
-time.
+This module replaces uvicorn and `oarlock.api.transport.http1.connection`. The response comes entirely from the
+application. Virtual time passes whenever the application yields to the event loop, so other events can interleave.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ if TYPE_CHECKING:
     from oarlock.api.http.errors import Headers
     from oarlock.api.routing.base_app import RawApp
 
-TURN_SECONDS = (0.0, 0.01)  # a busy member's
+TURN_SECONDS = (0.0, 0.01)  # the duration of an event loop iteration on a busy member
 
 _mark: ContextVar[bytes] = ContextVar("mark", default=b"")
 
@@ -42,7 +41,7 @@ class Request(NamedTuple):
     headers: tuple[tuple[bytes, bytes], ...] = ()
     parts: tuple[bytes, ...] = (b"",)  # of the body
     unfinished: bool = False  # the client leaves before the body's last part
-    mark: bytes = b""  # for the log: by it, the ledger finds a write that has no Idempotency-Key
+    mark: bytes = b""  # identifies a write without an Idempotency-Key in the ledger
 
 
 class Response(NamedTuple):
@@ -70,12 +69,12 @@ class Exchange:
         on_response: Callable[[Response], None],
         stream: ResponseStream | None = None,
     ) -> None:
-        """`stream`: the client's end of an answer without end."""
+        """`stream` receives a streaming response, such as that of a watch."""
         self._stream = stream
         self._loop, self._rng = process.loop, process.world.rng
         self._asked, self._on_response = asked, on_response
         self._parts = deque(asked.parts)
-        self._here = True  # the client
+        self._here = True  # False once the client has disconnected
         self._leaving = process.loop.create_future()
         self._status = 0
         self._headers: Headers = []
@@ -142,7 +141,7 @@ class Exchange:
 
 @coroutine
 def _unhurried(work: Coroutine[Any, Any, None], turn: Callable[[], asyncio.Future[None]]) -> Generator[Any, Any, None]:
-    """Awaits `work`. Where that leaves a turn of the loop to others (`asyncio.sleep(0)`), time passes."""
+    """Awaits `work`, and lets virtual time pass whenever it yields with `asyncio.sleep(0)`."""
     step: Callable[[Any], Any] = work.send
     given: Any = None
     while True:
@@ -161,7 +160,7 @@ def _unhurried(work: Coroutine[Any, Any, None], turn: Callable[[], asyncio.Futur
 
 
 def mark_writes(node: Node) -> None:
-    """A command without an Idempotency-Key has no fingerprint, and needs none: it gets the mark of its request."""
+    """Stores each request's mark in its command's fingerprint, which is unused without an Idempotency-Key."""
     submit = node.submit
 
     def marked(command: Command, waiter: ResultWaiter, **options: Any) -> None:

@@ -1,8 +1,8 @@
-"""The network between members: connections in memory, below the real transport of oarlock.peers.
+"""Simulates the network between members with in-memory connections, below the real transport of oarlock.peers.
 
-Rules of this module: a connection delivers in order or breaks, as TCP does, and what is sent into a cut waits for it to
-heal; on top of that, whole frames of Raft's own messages may be lost, doubled or swapped, which the core must bear (but
-never a forwarded command, which a stream cannot double).
+As in TCP, a connection delivers in order or breaks, and data waits until a partition heals. In addition, whole Raft
+messages can be lost, duplicated or reordered, which the core must tolerate. Forwarded commands are exempt, because they
+rely on the guarantees of the stream.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ from oarlock.peers.tokens import ClusterTokens
 if TYPE_CHECKING:
     from tests.simulation.infrastructure.process import Process
 
-WINDOW_BYTES = 256 * 1024  # taken by a connection before its reader has them
-FORWARDS = (14, 15)  # tags of messages that no network may double
+WINDOW_BYTES = 256 * 1024  # how much undelivered data a connection accepts
+FORWARDS = (14, 15)  # the tags of the messages that are never lost, duplicated or reordered
 END = object()
 
 
 class Network:
-    """Who reaches whom. `cut` holds directions: what `a` sends to `b` waits."""
+    """The connectivity between members. If `cut` contains `(a, b)`, data from `a` to `b` is held back."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -42,9 +42,9 @@ class Network:
         self.latency = (0.0002, 0.002)
         self.loss = self.doubling = self.swapping = 0.0
         self.connections: list[Connection] = []
-        self.swallowing = 0  # so many of the next connections are swallowed
-        self.unfinished: set[tuple[str, str]] = set()  # (who, path of a snapshot): a range began, and has not ended
-        self.on_range: Callable[[Connection], None] = lambda _: None  # told of a snapshot's ranges but the first
+        self.swallowing = 0  # the number of future connections that will silently drop their traffic
+        self.unfinished: set[tuple[str, str]] = set()  # (member, snapshot path) of each incomplete range request
+        self.on_range: Callable[[Connection], None] = lambda _: None  # called for each snapshot range after the first
 
     def delay(self) -> float:
         rng = self.world.rng
@@ -62,18 +62,18 @@ class Network:
             connection.back.release()
 
     def died(self, process: Process) -> None:
-        """The kernel of a killed process resets its connections; those that it can reach hear of it."""
+        """Resets the connections of a killed process, as its kernel would."""
         for connection in [c for c in self.connections if process.name in (c.opener, c.server)]:
             connection.lost(process.name)
 
     def swallow(self, connection: Connection) -> None:
-        """A way of it, or both, carries nothing any more, and nobody is told: not now, and not when all has healed."""
+        """Makes one or both directions silently drop all data, even after the network has healed."""
         pipes = (connection.forth, connection.back)
         for pipe in self.world.rng.choice((pipes, pipes[:1], pipes[1:])):
             pipe.swallows = True
 
     def break_one(self) -> bool:
-        """A connection is reset, at both ends."""
+        """Resets a random connection at both ends. Returns False if there is none."""
         if not self.connections:
             return False
         connection = self.world.rng.choice(self.connections)
@@ -101,7 +101,7 @@ class Pipe:
         self._network.processes[self._way[0]].loop.handover("a message is sent")
 
     def lose_the_last(self, items: int) -> None:
-        """What is still on its way, and never comes. Its time of arrival is left to what is sent after it."""
+        """Drops the last `items` in flight. Later items can use their scheduled arrival times."""
         for _ in range(items):
             self.waiting_bytes -= self._queue.pop()[1]
 
@@ -225,7 +225,7 @@ class Connection:
             self._finish(error)
 
     def _mangled(self, body: bytes) -> bytes:
-        """Frames of Raft's messages are lost, doubled, or overtaken by what is sent next."""
+        """Randomly drops, duplicates or reorders the Raft messages in `body`."""
         network, rng = self._network, self._network.world.rng
         faulty = network.loss or network.doubling or network.swapping or self._late
         if not faulty or self._scope["path"] != "/raft/stream":
@@ -235,7 +235,7 @@ class Connection:
         while at < len(body):
             end = at + HEADER.size + HEADER.unpack_from(body, at)[0]
             if end > len(body):
-                return late + body  # a frame cut into chunks: left alone
+                return late + body  # A frame that spans chunks is delivered unchanged.
             frame = body[at:end]
             at = end
             if frame == EMPTY_FRAME or msgspec.msgpack.decode(frame[HEADER.size :])[0] in FORWARDS:
@@ -279,7 +279,7 @@ class Connection:
             self.forth.put(END)
 
     def lost(self, dead: str) -> None:
-        """Reset: by the death of one side, or of the way (""). Of what was sent, the last may never come."""
+        """Resets the connection, which can lose data in flight. `dead` names the process that died, if any."""
         if self in self._network.connections:
             self._network.connections.remove(self)
         rng = self._network.world.rng
@@ -303,7 +303,7 @@ class Connection:
 
 
 class Response:
-    """As much of an httpx.Response as a snapshot's fetch reads."""
+    """Implements the part of httpx.Response that a snapshot fetch uses."""
 
     def __init__(self, connection: Connection) -> None:
         self.status_code = connection.status
@@ -325,7 +325,7 @@ async def _as_httpx(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
 
 
 class Client(PeerClient):
-    """What a member opens its peers with."""
+    """Opens a member's peer connections on the simulated network."""
 
     def __init__(self, network: Network, process: Process, tokens: ClusterTokens) -> None:
         self._network, self._process = network, process
@@ -352,7 +352,7 @@ class Client(PeerClient):
             self._network.world.reach("peers: a snapshot came in parts")
             if fetch in broken:
                 self._network.world.reach("peers: an interrupted snapshot was resumed")
-        broken.add(fetch)  # until this range has come: an error, and the end of the process, leave it here
+        broken.add(fetch)  # The entry remains if an error or a kill interrupts this range.
         async with self._open(address, path, handshake, headers or {}) as (connection, response):
             if not first:
                 self._network.on_range(connection)

@@ -1,6 +1,7 @@
-"""One member's process: the real Node on a simulated loop, disk and network. It can be killed, paused and restarted.
+"""Runs a real Node on a simulated event loop, disk and network. The process can be killed, paused and restarted.
 
-Rule of this module: nothing of a member is made here; what differs from production is the Host that it is given.
+The simulated parts are injected through the member's `Host`. Sizes and retention times are scaled down, so that short
+runs include snapshots and compactions.
 """
 
 from __future__ import annotations
@@ -45,22 +46,21 @@ from oarlock.typed import TypedMachine
 
 TOKEN = "simulated"
 DIVERGENCE_KEY = b"astray"  # This record changes the state hash, although the state passes every check for damage.
-PORT = 2380  # until it moves
-RETAIN_MS = 3_000  # of history
+PORT = 2380  # the initial peer port
+RETAIN_MS = 3_000  # how long the store retains its history
 KEEP_REVISIONS = 5
 COMMAND_TIMEOUT_SECONDS = 1.0
-LIMITS = Limits(request_seconds=3.5)  # longer than a request waits for a leader, shorter than most clients do
+LIMITS = Limits(request_seconds=3.5)  # longer than the wait for a leader, shorter than most clients' timeouts
 
 
 class NoSpace(lmdb.Error):
-    """As LMDB says it, whose file lies in real memory here."""
+    """LMDB's error for a full disk. It must be injected, because LMDB's files are outside the simulated disk."""
 
     code = errno.ENOSPC
 
 
 class ForgetfulKv(KvMachine):
-    """The store we ship, whose history is compacted after seconds, or no scenario would see it happen; it cannot apply
-    while the disk is full."""
+    """The production store, except that it compacts its history within seconds, and notices a simulated full disk."""
 
     def __init__(self, is_full: Callable[[], bool]) -> None:
         self.has_no_room = is_full
@@ -86,8 +86,11 @@ class ForgetfulKv(KvMachine):
 
 
 class NewerKv(ForgetfulKv):
-    """The next version of the machine. What it does differently waits until the whole cluster can (rule 34): each
-    change is counted in the state hash, so that states differ as soon as one member begins earlier than another."""
+    """A future version of the store, whose new behavior must wait for the cluster version. See rule 34 (mixed
+    versions).
+
+    It counts changes in the state hash, so the hashes differ if one member activates the behavior before another.
+    """
 
     version = KvMachine.version + 1
     trees = (*KvMachine.trees, "newer")
@@ -131,7 +134,7 @@ class NewerSession(ForgetfulSession):
 
 
 def store(process: Process) -> StateMachine:
-    """What a process runs, unless its scenario says otherwise."""
+    """Returns the default state machine for the process's version."""
     return (NewerKv if process.newer else ForgetfulKv)(process.no_space_to_apply)
 
 
@@ -184,7 +187,7 @@ class Process:
         self._swaps = itertools.count()
         self._pods = itertools.count()
         self._starts = itertools.count()
-        self.deaths: list[Callable[[], None]] = []  # called once, by the next end of this process
+        self.deaths: list[Callable[[], None]] = []  # callbacks that run once, when the process next ends
         network.processes[name] = self
 
     @property
@@ -205,9 +208,9 @@ class Process:
 
     @property
     def api(self) -> RawApp | None:
-        """Of its client port, which opens once there is a node: the routes of keys, or of commands.
+        """The client application for keys or commands, or None until the member has started.
 
-        (FastAPI, which serves the others, keeps each application for ever, and the whole scenario with it.)
+        The FastAPI routes are omitted, because FastAPI never frees an application, which would leak the whole scenario.
         """
         if self._api is None and self.node is not None:
             if isinstance(machine := self.node.machine, TypedMachine):
@@ -225,7 +228,7 @@ class Process:
 
     @property
     def state(self) -> Environment | None:
-        """What it reads from; another once a snapshot is installed."""
+        """The member's current state. Installing a snapshot replaces this object."""
         return self.node.driver.environment if self.node is not None and self.node.driver is not None else None
 
     def start(self) -> None:
@@ -243,7 +246,7 @@ class Process:
 
         def work_clock() -> float:
             loop.handover("the machine works")
-            return next(ticks) * 0.0007  # a slice of applying holds a few commands
+            return next(ticks) * 0.0007  # With this step, each time slice applies a few commands.
 
         def command_thread(loop: Loop, on_late: Callable[[], None]) -> SimulatedCommandThread:
             self.commands = SimulatedCommandThread(loop, on_late, lambda: self.command_delay())
@@ -296,7 +299,7 @@ class Process:
             self.refused_start = error
             self.world.note(self.name, f"does not start: {error}")
             return
-        except OSError as error:  # as `oarlock serve` does, the process ends, and is started again
+        except OSError as error:  # Exit as `oarlock serve` does. The scenario restarts the process.
             self._fatal(f"does not start: {error}")
             return
         node.transport.options = replace(node.transport.options, range_bytes=12 << 10)
@@ -311,7 +314,7 @@ class Process:
         return full
 
     def kill(self, *, power: bool = False) -> None:
-        """kill -9, or the machine's power."""
+        """Simulates `kill -9`, or with `power` a power loss of the host."""
         self.world.note(self.name, "power loss" if power else "killed")
         if self.log is not None:
             self.log.crash(self.world.rng)
@@ -322,7 +325,7 @@ class Process:
             self.disk.kill()
 
     def swap_disk(self, other: Disk | None) -> Disk:
-        """Puts another disk in, or an empty one; the one that was there."""
+        """Replaces the disk with `other`, or with an empty disk, and returns the previous disk."""
         assert not self.up
         aside = self.disk.root.with_name(f"{self.name}-aside-{next(self._swaps)}")
         taken = self.disk
@@ -337,7 +340,7 @@ class Process:
         return taken
 
     def gone(self, *, power: bool) -> None:
-        """It has stopped of itself, cleanly; the machine, too, perhaps, and not so cleanly."""
+        """Ends the process after a clean stop. With `power`, the host then loses power."""
         self.world.note(self.name, "has stopped, then its machine" if power else "has stopped")
         self._end()
         if power:
@@ -364,7 +367,7 @@ class Process:
             self.loop.open_files.pop().close()
 
     def _fatal(self, why: str) -> None:
-        """The process ends itself (rule 5)."""
+        """Exits after a fatal error. See rule 5 (disk failures and full disks)."""
         self.died_of = why
         self.world.note(self.name, f"ends: {why}")
         self.loop.call_soon(self._exit)

@@ -1,10 +1,10 @@
-"""One seeded scheduler for everything that happens: virtual time, and an event loop for each process.
+"""Schedules all events of a run in virtual time, with one event loop for each simulated process.
 
-Rules of this module: nothing sleeps and nothing runs in parallel; what is due at one instant runs in the order in which
-it was asked for; all randomness is the world's. So a seed is a run, whatever machine it is repeated on.
+An event is one callback on one loop. Nothing sleeps or runs in parallel, simultaneous events run in the order in which
+they were scheduled, and all randomness derives from the seed. A seed therefore produces the same run on every host.
 
     world = World(seed)
-    loop = Loop(world, "m0")        # an asyncio loop; its clock may drift, jump and stand still
+    loop = Loop(world, "m0")        # an asyncio loop, which can be paused, and whose clock can drift and jump
     loop.call_soon(function)
     world.run(events=20_000)
 """
@@ -22,56 +22,59 @@ from collections.abc import Callable, Coroutine, Mapping
 from contextvars import Context
 from typing import Any
 
-THREAD_SECONDS = (0.0002, 0.004)  # what a piece of work in a thread takes
-RATES = (1.0, 1.0, 0.97, 1.03)  # of members' clocks
+THREAD_SECONDS = (0.0002, 0.004)  # the range of durations of a job in a thread
+RATES = (1.0, 1.0, 0.97, 1.03)  # the possible speeds of a member's clock
 MAX_IN_AN_INSTANT = 20_000
 MANY_TASKS = 1000
 
 
 class Violated(AssertionError):
-    """What an oracle found."""
+    """A check has failed. The message starts with the name of the check."""
 
 
 class World:
+    """The virtual time, event queue, random generator and trace of one run."""
+
     def __init__(self, seed: int) -> None:
         self.seed = seed
         self.rng = random.Random(seed)
         self.now = 0.0
         self.events = 0
-        self.leapt = 0.0  # seconds that clocks have leapt forward, all together
+        self.leapt = 0.0  # the sum of all clock jumps
         self.reached: Counter[str] = Counter()  # coverage points
         self.lines: list[str] = []
-        self.hidden = "\0"  # the name of a place that differs between two runs
-        self.fingerprint = 0  # of the whole run: equal runs have equal ones
-        self.found: Violated | None = None  # by somebody who could not raise it
-        self.diverged: dict[str, object] = {}  # node id -> its environment, which is another than what it applied
+        self.hidden = "\0"  # the run's temporary directory, which is removed from trace lines
+        self.fingerprint = 0  # a checksum of the run, for testing determinism
+        self.found: Violated | None = None  # set by code that cannot raise; `run` raises it after the event
+        self.diverged: dict[str, object] = {}  # node ID -> its environment, while that has injected divergence
         self.wrong: set[tuple[int, str]] = set()  # (index, hash) of such states
-        self.ever_diverged: set[str] = set()  # node ids that ever had one
+        self.ever_diverged: set[str] = set()  # the IDs of all members that have had such a state
         self.after_event: Callable[[Loop], None] = lambda _: None
         self.on_log: Callable[[str, Mapping[str, Any]], None] = lambda name, event: None
-        self.graveyard: list[list[asyncio.Task[Any]]] = []  # of killed processes: what they held must not be closed yet
+        self.graveyard: list[list[asyncio.Task[Any]]] = []  # keeps the tasks of killed processes from being finalized
         self._heap: list[tuple[float, int, Loop, asyncio.Handle]] = []
         self._sequence = 0
 
     def note(self, who: str, what: str) -> None:
-        """A line of the trace."""
+        """Appends a line to the trace."""
         line = f"{self.now:9.4f} {who:4} {what.replace(self.hidden, '')}"
         self.fingerprint = zlib.crc32(line.encode(), self.fingerprint)
         self.lines.append(line)
 
     def mark(self, what: str) -> None:
-        """What a reader of the trace has no use for, and what two runs of a seed must have in common all the same."""
+        """Adds a detail to the fingerprint without showing it in the trace."""
         self.fingerprint = zlib.crc32(f"{self.now:.6f} {what}".encode(), self.fingerprint)
 
     def reach(self, point: str) -> None:
+        """Counts a coverage point."""
         self.reached[point] += 1
 
     def most_ms(self) -> float:
-        """No clock counts more milliseconds between two moments than this figure grows."""
+        """Returns a time that advances at least as fast as every member's monotonic clock, including its jumps."""
         return (self.now * max(RATES) + self.leapt) * 1000
 
     def wall_ms(self) -> int:
-        """What a wall clock says that nobody has moved."""
+        """Returns the correct wall-clock time, without any member's offset."""
         return 1_700_000_000_000 + int(self.now * 1000)
 
     def push(self, at: float, loop: Loop, handle: asyncio.Handle) -> None:
@@ -79,7 +82,7 @@ class World:
         heapq.heappush(self._heap, (at, self._sequence, loop, handle))
 
     def run(self, events: int, seconds: float = float("inf"), until: Callable[[], bool] = lambda: False) -> bool:
-        """So many events or seconds more, or until it is true; whether it became true."""
+        """Runs until `until` holds, for at most `events` events and `seconds` seconds. Returns whether it holds."""
         most, end = self.events + events, self.now + seconds
         instant = 0
         while self.events < most and self._heap and self._heap[0][0] <= end:
@@ -107,7 +110,7 @@ class World:
         return until()
 
     def reschedule(self, loop: Loop) -> None:
-        """The clock of `loop` was moved: its timers are due at other times."""
+        """Recomputes when the timers of `loop` are due, after its clock has jumped."""
         heap = []
         for at, sequence, one, handle in self._heap:
             if one is loop and isinstance(handle, asyncio.TimerHandle):
@@ -118,18 +121,19 @@ class World:
 
 
 class Loop(asyncio.AbstractEventLoop):
-    """What asyncio asks of a loop, in virtual time. `rate`: seconds of its own clock in a second of the world's."""
+    """An asyncio event loop in virtual time. `rate` is the speed of its clock relative to the world's time."""
 
     def __init__(self, world: World, name: str, rate: float = 1.0) -> None:
         self.world, self.name, self.rate = world, name, rate
         self.dead = False
         self.paused = False
-        self.kept: list[asyncio.Handle] = []  # what came due during a pause
-        self.thread_seconds: Callable[[], float] = lambda: world.rng.uniform(*THREAD_SECONDS)  # of a piece of work
-        self.holds: Callable[[Callable[[], None]], bool] = lambda _: False  # does a thread hang? what goes on then
+        self.kept: list[asyncio.Handle] = []  # the callbacks that became due during a pause
+        self.thread_seconds: Callable[[], float] = lambda: world.rng.uniform(*THREAD_SECONDS)  # a job's duration
+        self.holds: Callable[[Callable[[], None]], bool] = lambda _: False  # see `Disk.holds`
         self.on_error: Callable[[dict[str, Any]], None] = self._unexpected
-        self.handover: Callable[[str], None] = lambda _: None  # told of moments between the loop and its threads
-        self.finished: dict[int, Any] = {}  # results of threads that nobody has taken yet
+        # a hook for faults, called where work changes threads or hosts
+        self.handover: Callable[[str], None] = lambda _: None
+        self.finished: dict[int, Any] = {}  # the results of threads that no task has received yet
         self.open_files: list[Any] = []  # the LMDB environments that this loop's process has opened
         self._base = 1000.0 - world.now * rate
         self._offset = 0.0
@@ -141,9 +145,9 @@ class Loop(asyncio.AbstractEventLoop):
         return self._time_at(self.world.now)
 
     def world_time(self, when: float) -> float:
-        """The first moment at which its clock says `when`, or the next figure that a clock can say."""
+        """Returns the world's time at which this loop's clock reaches `when`."""
         at = (when - self._base - self._offset) / self.rate
-        while self._time_at(at) < when:  # rounded down; a timer must not find itself too early
+        while self._time_at(at) < when:  # Rounding must not make a timer fire early.
             at += math.ulp(when)
         return at
 
@@ -151,13 +155,13 @@ class Loop(asyncio.AbstractEventLoop):
         return self._base + self._offset + at * self.rate
 
     def jump(self, seconds: float) -> None:
-        """Its clock leaps forward."""
+        """Moves this loop's clock forward."""
         self._offset += seconds
         self.world.leapt += seconds
         self.world.reschedule(self)
 
     def pause(self) -> None:
-        """As by SIGSTOP: time goes on, nothing here runs."""
+        """Stops running callbacks while the clock continues, as SIGSTOP does."""
         self.paused = True
 
     def resume(self) -> None:
@@ -174,7 +178,7 @@ class Loop(asyncio.AbstractEventLoop):
                 work.close()
         for result in self.finished.values():
             if hasattr(result, "close"):
-                result.close()  # what a thread opened for a task that will never take it
+                result.close()  # The task that would have closed this result will never run.
         self.finished.clear()
 
     # -- what asyncio calls
@@ -208,7 +212,7 @@ class Loop(asyncio.AbstractEventLoop):
         return handle
 
     def after(self, world_seconds: float, callback: Callable[..., object], *args: Any) -> None:
-        """In so many seconds of the world's, whatever this loop's clock says: for networks and disks."""
+        """Schedules a callback in the world's time, which is independent of this loop's clock."""
         self.world.push(self.world.now + world_seconds, self, asyncio.Handle(callback, args, self, None))
 
     def create_future(self) -> asyncio.Future[Any]:
@@ -235,7 +239,7 @@ class Loop(asyncio.AbstractEventLoop):
                 self.handover("a thread has failed")
                 if not self.dead:
                     future.set_exception(error)
-            except BaseException:  # the machine has stopped
+            except BaseException:  # The simulated disk has injected a crash.
                 self.handover("a thread stands still")
             else:
                 self.finished[id(future)] = result

@@ -1,9 +1,10 @@
-"""Runs of clusters whose clients coordinate: they move amounts between keys, keep leases alive or let them go, hold
-locks, and watch it all.
+"""Runs in which clients transfer amounts between keys, renew or abandon leases, hold locks, and watch the changes.
 
-Four oracles, each with the ledger on its side: [sum] no list shows half of a transfer; [lease] no lease ends before its
-time, by any clock; [lock] no two hold a lock at once; [watch] a watcher hears every revision, whole, in order and once,
-whichever members it has heard it from.
+These runs have four more oracles:
+* [sum]: no list shows only a part of a transfer.
+* [lease]: no lease expires early, even by the fastest clock.
+* [lock]: no two clients hold a lock at the same time, and fencing tokens never decrease.
+* [watch]: a watcher receives every revision completely, in order and once, even if it switches members.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ LOCKS = ["l", "m"]
 
 @dataclass
 class Leases(Ledger):
-    """Remembers when a leader has ended a lease, by the clock that no clock outruns."""
+    """A ledger that also records when a leader expired each lease, in the time of `World.most_ms`."""
 
     ended_ms: dict[int, float] = field(default_factory=dict)
     _appended_ms: float = 0.0
@@ -50,7 +51,7 @@ class Leases(Ledger):
 
 
 class Actor:
-    """One thing after the other; `steps` yields requests, and is sent the answers, None for none."""
+    """A sequential client. `steps` yields a request or a delay in seconds, and receives the response or None."""
 
     def __init__(self, clients: Coordinators, number: int) -> None:
         self.clients, self.world, self.number = clients, clients.world, number
@@ -95,13 +96,13 @@ def post(path: str, body: Any, *headers: tuple[bytes, bytes]) -> Request:
 
 
 def body_of(response: Response | None, *statuses: int) -> Any:
-    """The body, if it has one of these statuses."""
+    """Returns the decoded body if the response has one of these statuses, and otherwise None."""
     return msgspec.json.decode(response.body or b"{}") if response and response.status in statuses else None
 
 
 class Mover(Actor):
     def steps(self) -> Any:
-        """Reads all accounts at one revision, and moves an amount if nobody else did."""
+        """Reads all accounts at one revision, and transfers an amount between two of them unless they have changed."""
         rng = self.world.rng
         listed = body_of((yield Request("GET", "/v1/kv?prefix=acc/")), 200)
         if listed is None:
@@ -131,7 +132,7 @@ class Mover(Actor):
 
 class Session(Actor):
     def steps(self) -> Any:
-        """A service that announces itself, and dies without a word."""
+        """Registers a key with a lease, renews the lease for a while, and then usually lets it expire."""
         rng, world = self.world.rng, self.world
         ttl = rng.choice((1.0, 2.0, 4.0))
         granted = body_of((yield post("/v1/leases", {"ttl_seconds": ttl})), 201)
@@ -142,7 +143,7 @@ class Session(Actor):
         if body_of((yield Request("PUT", key, (), (b"here",))), 200, 201) is None:
             return
         kept_ms = 0.0
-        self.home = rng.choice((None, rng.choice(self.clients.processes)))  # some know one member only
+        self.home = rng.choice((None, rng.choice(self.clients.processes)))  # Some clients use only one member.
         for _ in range(rng.randrange(8)):
             yield rng.choice((rng.uniform(0.1, ttl / 2), ttl * rng.uniform(0.95, 1.1)))
             sent_ms = world.most_ms()
@@ -175,7 +176,7 @@ class Holder(Actor):
             kept = body_of((yield post(f"/v1/locks/{name}/keepalive", {"token": token})), 200)
             if kept is None:
                 return
-            # No clock of a member has counted more since: so it holds at least until then.
+            # No member's clock is faster, so the lock is held at least until this time.
             until_ms = sent_ms + ttl * 1000 - ROUNDED_MS
             if world.most_ms() < until_ms:
                 self.clients.holds(name, self.number, token, until_ms)
@@ -188,7 +189,7 @@ class Holder(Actor):
 
 
 class Watcher:
-    """Reads a stream, sometimes slowly, and goes on with another member's when it ends. It is a client's end of one."""
+    """Reads a watch stream, sometimes slowly, and resumes on a random member when the stream ends."""
 
     def __init__(self, clients: Coordinators, prefix: bytes, since: int) -> None:
         self.clients, self.world, self.prefix = clients, clients.world, prefix
@@ -221,7 +222,7 @@ class Watcher:
         self.clients.loop.after(rng.uniform(0.5, 20.0), self._leave, connection)
 
     def _leave(self, connection: int) -> None:
-        """A client that moves on by itself."""
+        """Closes the connection from the client's side, and reconnects."""
         if connection == self._connection and self._exchange is not None:
             self._exchange.leave()
             self._broken(connection)
@@ -291,7 +292,7 @@ def _event(event: dict[str, Any]) -> tuple[Any, ...]:
 
 
 class _End:
-    """What a member writes to: the client's end of one connection."""
+    """The client's end of one watch connection, to which the member writes."""
 
     def __init__(self, watcher: Watcher, connection: int) -> None:
         self._watcher, self._connection = watcher, connection
@@ -300,14 +301,14 @@ class _End:
         self.paused = False
 
     def begin(self, headers: Any) -> None:
-        """The watcher knows what it has asked for."""
+        """Ignores the response headers."""
 
     def write(self, data: bytes) -> None:
         watcher, rng = self._watcher, self._watcher.world.rng
         *lines, self._rest = (self._rest + data).split(b"\n")
         if lines:
             watcher.clients.loop.after(0.001, watcher.read, self._connection, b"\n".join(lines))
-        if rng.random() < 0.05 and not self.paused:  # its buffer is full
+        if rng.random() < 0.05 and not self.paused:  # The client's buffer is full.
             self.paused = True
             watcher.world.reach("watch: a slow reader")
             watcher.clients.resume_later(self, rng.choice((0.01, 0.5, 15.0)))
@@ -324,8 +325,8 @@ class Coordinators:
         self.open: set[int] = set()
         self.acknowledged = 0
         self.numbers = itertools.count()
-        self.kept: dict[int, float] = {}  # lease -> until when it was kept alive, at least
-        self._held: dict[str, tuple[int, int, float]] = {}  # lock -> client, token, until when at least
+        self.kept: dict[int, float] = {}  # lease -> earliest permitted expiry
+        self._held: dict[str, tuple[int, int, float]] = {}  # lock -> (client, token, earliest permitted expiry)
         self._stopped = False
         kinds = [Mover, Mover, Session, Session, Holder, Holder, Holder]
         for number in range(max(count, len(kinds))):
@@ -340,7 +341,7 @@ class Coordinators:
 
     @stopped.setter
     def stopped(self, value: bool) -> None:
-        """From then on, every lease has to end, and every watcher to hear of it."""
+        """Stops the clients. The run then waits until all leases have expired and all watchers have caught up."""
         self._stopped = value
         self.open.add(-1)
         self.loop.after(0.1, self._settle)
@@ -380,7 +381,7 @@ class Coordinators:
 
         self.loop.after(seconds, resume)
 
-    # -- judging
+    # -- checks
 
     def holds(self, name: str, client: int, token: int, until_ms: float) -> None:
         before, old, old_until_ms = self._held.get(name, (client, token, 0.0))

@@ -1,7 +1,7 @@
-"""Scenarios of clusters that run a user's machine: clients move money between accounts, while the class is upgraded.
+"""Runs a custom state machine in which clients move money between accounts, while its class is upgraded.
 
-Each move says its own mark, takes the money first, and then may fail: so a command that was half applied, applied twice
-or lost is seen in the sum, in the log's own account of it, or in what its client was told.
+Each move has a unique mark, and can fail after it has debited the source. A command that is partly applied, applied
+twice or lost therefore shows in the balances, in the ledger or in its client's result.
 
 Every member starts with a release that supports only cluster version 2, in which each member executes the logged calls.
 In half of the runs, the upgrade also brings cluster version 3, so execution on the leader starts under load.
@@ -39,7 +39,7 @@ PATIENCE_SECONDS = 4.0
 
 
 def move(accounts: Any, source: str, target: str, amount: int) -> int:
-    """On the machine's table and on the ledger's dict alike."""
+    """Moves an amount in the state machine's table or in the ledger's dict, and returns the source's balance."""
     accounts[source] = accounts.get(source, START) - amount
     if amount % 7 == 0:
         raise ZeroDivisionError
@@ -58,7 +58,7 @@ class Savings(UserMachine):
 
 
 class Newer:
-    class Savings(Savings):  # type: ignore[misc]  # the same, a version later
+    class Savings(Savings):  # type: ignore[misc]  # the next version of the same class
         version = 2
         moves: Table[str, int]
 
@@ -85,7 +85,7 @@ class OlderRelease(TypedMachine):
 
 @dataclass
 class Account:
-    """What the committed log makes of it all. A `Ledger` for the oracles."""
+    """Computes the expected balances from the committed log. It replaces the oracles' `Ledger`."""
 
     index: int = 0
     time_ms: int = 0
@@ -150,7 +150,7 @@ class Movers:
         self.loop = Loop(self.world, "cli")
         self.open: set[int] = set()
         self.stopped = False
-        self.outcomes: dict[str, int | str] = {}  # mark -> what it returned, or why not
+        self.outcomes: dict[str, int | str] = {}  # mark -> returned value, or the outcome of a failed request
         self._asked: dict[int, str] = {}  # client -> the mark that it waits for
         self._marks = itertools.count()
         for number in range(count):
@@ -193,7 +193,7 @@ class Movers:
 
     def _end(self, client: int, mark: str, outcome: int | str) -> None:
         if client not in self.open or self._asked[client] != mark:
-            return  # it had given up
+            return  # The request has already finished or timed out.
         self.outcomes[mark] = outcome
         self.open.discard(client)
         self.loop.after(self.world.rng.uniform(0.02, 0.3), self._next, client)
@@ -212,7 +212,7 @@ class Movers:
 
 
 def _returned_value(result: Result) -> int:
-    """-1 for a command that changed nothing."""
+    """Returns the command's result, or -1 if the command failed."""
     return MOVE.signature.decode_result(result.body) if result.status == Status.OK else -1
 
 
@@ -220,7 +220,7 @@ class SavingsScenario(Scenario):
     clients: Movers  # type: ignore[assignment]
 
     def __init__(self, seed: int, root: Path, without: Collection[str] = ()) -> None:
-        super().__init__(seed, root, (*without, "go_astray"))  # which is done to the store's own head
+        super().__init__(seed, root, (*without, "go_astray"))  # That fault damages the key-value store's metadata.
         for process in self.processes:
             process.command_delay = lambda: 0.0 if self.healing else draw_delay(self.world.rng)
         if self.upgrades_release:
@@ -261,7 +261,7 @@ class SavingsScenario(Scenario):
 
 
 def drifting(salt: int, *, newer: bool) -> type[UserMachine]:
-    """The same with a mistake, which version 2 corrects: each member adds a number of its own."""
+    """Returns a Savings class with a bug that version 2 fixes: each member adds its own `salt` to the state."""
     before: Any = Newer.Savings if newer else Savings
 
     class Drifting(before):  # type: ignore[misc]
@@ -296,7 +296,7 @@ class UnlikeStates(ExecutionOracles):
 
 
 class DriftingScenario(SavingsScenario):
-    """Every member's state is another one until the corrected class is in force: then all take their leader's."""
+    """The members' states diverge until the fixed class is active. All members then install the leader's state."""
 
     def _oracles(self) -> Oracles:
         salts = {process.name: number for number, process in enumerate(self.processes, 1)}

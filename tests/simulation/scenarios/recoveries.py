@@ -1,9 +1,10 @@
-"""Clusters that lose their quorum, and people who recover them: at the wrong time too, two of them at once, and broken
-off between any two calls (rule 37).
+"""Runs in which clusters lose their quorum, and administrators recover them. See rule 37 (quorum recovery).
 
-Rules of this module: people know what they can see. They give the addresses of all members, and call an id gone only if
-it is on no disk any more and whoever is in its place answers; they begin anew only if no other cluster is left. All
-else, and that is the steps of `oarlock.quorum_recovery.steps`, is the product's.
+A recovery can be unnecessary, concurrent with another, or interrupted between any two calls. Its steps are the
+production code in `oarlock.quorum_recovery.steps`.
+
+The administrators give truthful input. They list the addresses of all members. They declare an ID gone only if no disk
+has it, and its host responds or has an empty disk. They start over only if no other cluster is left.
 """
 
 from __future__ import annotations
@@ -51,15 +52,15 @@ def violated(oracle: str, why: str) -> Violated:
 
 
 class Acknowledged:
-    """Who has accepted writes: the oracle of these scenarios."""
+    """Checks that only one cluster accepts writes at a time, and that no cluster reuses an earlier one's revisions."""
 
     def __init__(self) -> None:
-        self.keys: dict[bytes, str] = {}  # acknowledged, by which cluster
-        self._first: dict[str, float] = {}  # of each cluster, in order
+        self.keys: dict[bytes, str] = {}  # key -> the cluster that acknowledged it
+        self._first: dict[str, float] = {}  # cluster -> time of its first acknowledgment, in that order
         self._revision: dict[str, int] = {}
 
     def add(self, key: bytes, cluster: str, revision: int, started_at: float, now: float) -> None:
-        """`started_at`: when the client asked. One cluster at a time, and no revision twice."""
+        """Records and checks an acknowledged write, which the client sent at `started_at`."""
         self.keys[key] = cluster
         self._first.setdefault(cluster, now)
         order = list(self._first)
@@ -81,14 +82,14 @@ class Acknowledged:
 
 
 class Owner(Admin):
-    """Leaves frozen members to those who froze them."""
+    """An administrator who does not reset members that a recovery has frozen."""
 
     def _is_lost(self, node: Node) -> bool:
         return node.directory.identity.frozen is None and super()._is_lost(node)
 
 
 class Recoveries:
-    """A kind of scenario."""
+    """A replacement for `Scenario`, whose faults can destroy the disks of a majority."""
 
     def __init__(self, seed: int, root: Path, without: Collection[str] = ()) -> None:
         self.world = world = World(seed)
@@ -101,8 +102,8 @@ class Recoveries:
         self.admin.min_voters = 1
         self.keeper = Loop(world, "sim")
         self.oracle = Acknowledged()
-        self.parents: dict[str, str] = {}  # of clusters
-        self._ids: set[str] = set()  # of members that people have seen, or read of
+        self.parents: dict[str, str] = {}  # recovered cluster -> the cluster that it replaced
+        self._ids: set[str] = set()  # the member IDs that the administrators have seen in responses
         self.ended = False
         self._runs = self._keys = 0
         for process in self.processes:
@@ -178,13 +179,13 @@ class Recoveries:
         self._check(lambda: self.oracle.add(key, cluster, done.revision, started_at, self.world.now))
 
     def _check(self, oracle: Callable[[], None]) -> None:
-        """In a task of a member, where nobody would hear of what is raised."""
+        """Passes a violation to the scheduler, because an exception in a member's task would go unnoticed."""
         try:
             oracle()
         except Violated as found:
             self.world.found = found
 
-    # -- what happens to them
+    # -- faults
 
     def _strike(self) -> None:
         if self.ended:
@@ -194,7 +195,7 @@ class Recoveries:
         self.keeper.after(rng.expovariate(1 / 4.0), self._strike)
 
     def _kill(self) -> None:
-        """Some of them come back late."""
+        """Kills a member, and restarts it after a short or a long delay."""
         process = self.world.rng.choice(self.processes)
         if process.up:
             process.kill(power=self.world.rng.random() < 0.5)
@@ -221,7 +222,7 @@ class Recoveries:
             self._destroy_disk_of(process)
 
     def _destroy_disk_of(self, process: Process) -> None:
-        """Never the last one with what the newest cluster holds."""
+        """Wipes the disk, unless no other running member has the newest cluster's data."""
         newest = self.newest_cluster()
         others = [p for p in self.processes if p is not process and self._holds(p, newest)]
         if newest is None or not others:
@@ -237,20 +238,20 @@ class Recoveries:
         return next((one for one in found if one not in self.parents.values()), None)
 
     def _holds(self, process: Process, cluster: str | None) -> bool:
-        """What was committed when it was founded, at least: a newcomer may have nothing yet."""
+        """Returns whether the member runs and has the cluster's first entries. A new member may have none yet."""
         identity, node = self.identity_of(process), process.node
         known = identity is not None and identity.cluster_id == cluster
         return known and process.up and node is not None and node.status().last_index > 3
 
     def identity_of(self, process: Process) -> Identity | None:
-        """What stands on its disk."""
+        """Returns the identity on the member's disk, and records its cluster's predecessor."""
         path = process.disk.root / "identity"
         identity = decode_identity(process.disk.contents(path)) if process.disk.exists(path) else None
         if identity is not None and identity.succession is not None and identity.cluster_id is not None:
             self.parents[identity.cluster_id] = identity.succession.old_cluster_id
         return identity
 
-    # -- those who recover them
+    # -- recoveries
 
     def _rescue_at_times(self) -> None:
         self._runs += 1
@@ -260,10 +261,10 @@ class Recoveries:
 
     async def _rescue(self, request_id: str) -> None:
         rng = self.world.rng
-        left = 1000 if self.ended or rng.random() < 0.5 else rng.randrange(40)  # calls until the command is broken off
+        left = 1000 if self.ended or rng.random() < 0.5 else rng.randrange(40)  # the number of calls before Ctrl-C
         careless = not self.ended and rng.random() < 0.4
         urls = [p.peer_url for p in self.processes]
-        here = rng.choice(self.processes)  # from whose machine the others can be reached, or not
+        here = rng.choice(self.processes)  # The command runs on this host, so its partitions apply.
 
         async def drive(steps: RecoverySteps[Any]) -> Any:
             nonlocal left
@@ -292,7 +293,7 @@ class Recoveries:
                 return
             if lost[0] not in successors:
                 if not careless and await drive(confirmed_leader(found)) is not None:
-                    if self.ended:  # a recovery that was broken off may have left members frozen beside the leader
+                    if self.ended:  # An interrupted recovery may have left some members frozen.
                         await drive(cancel(request_id, lost[0], urls, self._gone(here)))
                     return
                 everybody = await drive(freeze(request_id, lost[0], urls))
@@ -312,7 +313,7 @@ class Recoveries:
             self.world.reach("a recovery was broken off")
 
     def _give_up_frozen(self, found: dict[str, StatusResponse | AdminFailure]) -> None:
-        """Of a cluster that was recovered more than once, the last members of the first may still be frozen."""
+        """Wipes the members of replaced clusters, which can remain frozen after repeated recoveries."""
         for process in self.processes:
             status = found.get(process.peer_url)
             if isinstance(status, StatusResponse) and status.cluster_id in self.parents.values() and process.up:
@@ -321,7 +322,7 @@ class Recoveries:
                 process.start()
 
     def _gone(self, person: Process) -> set[str]:
-        """Ids that are on no disk, if whoever is in their place answers or has an empty disk."""
+        """Returns the IDs that are on no disk, and whose host is reachable or has an empty disk."""
         here = {p.name: self.identity_of(p) for p in self.processes}
         current = {one.node_id for one in here.values() if one is not None}
         seen = {p.name for p in self.processes if self._reaches(person, p)}
@@ -336,7 +337,7 @@ class Recoveries:
         return process.up and process.node is not None and (person.name, process.name) not in self.network.cut
 
     async def _ask(self, call: AdminCall, person: Process) -> AdminReply:
-        """Over a network that loses an answer now and then, from a member that may die."""
+        """Sends an admin request. The response is sometimes lost, and the member can die before it responds."""
         await asyncio.sleep(self.world.rng.uniform(0.001, 0.3))
         process = next((p for p in self.processes if p.peer_url == call.url), None)
         if process is None or process.node is None or not self._reaches(person, process):
@@ -386,7 +387,7 @@ class Recoveries:
         raise AssertionError(call)
 
     async def _recover(self, process: Process, node: Node, body: Any) -> RecoverResponse:
-        """What any disk of the lost cluster holds of what it has acknowledged, the new cluster begins with."""
+        """Recovers the cluster, and checks that it keeps every acknowledged key that any surviving disk has."""
         lost = node.cluster_id
         disks = [p for p in self.processes if (one := self.identity_of(p)) is not None and one.cluster_id == lost]
         held = {key for p in disks for key in keys_on(p)}.intersection(self.oracle.keys)
@@ -408,7 +409,7 @@ def check_kept(missing: list[bytes], where: str) -> None:
 
 
 def keys_on(process: Process) -> set[bytes]:
-    """In its log, and in its snapshots."""
+    """Returns the keys in the member's log and snapshots."""
     disk = process.disk
     entries = scan(disk.root / "wal", disk).recovered.entries if disk.exists(disk.root / "wal") else ()
     data = [entry.data for entry in entries] + disk.snapshot_states()
@@ -416,4 +417,4 @@ def keys_on(process: Process) -> set[bytes]:
 
 
 class BrokenOffError(Exception):
-    """Somebody pressed Ctrl-C."""
+    """The administrator has interrupted the recovery with Ctrl-C."""
