@@ -58,10 +58,10 @@ def main() -> int:
     arguments = parser.parse_args()
     without = [name for name in arguments.without.split(",") if name]
     started_at = time.monotonic()
-    together: Counter[str] = Counter()
+    reached: Counter[str] = Counter()
     failed = acknowledged = events = 0
     for result in run_all(range(arguments.first, arguments.first + arguments.seeds), arguments.events, without):
-        together.update(result.reached)
+        reached.update(result.reached)
         acknowledged += result.acknowledged
         events += result.events
         if arguments.trace:
@@ -70,7 +70,7 @@ def main() -> int:
             failed += 1
             report_failure(result, arguments.events, without, arguments.golden)
     print("Coverage points (times reached in all runs):")
-    for point, count in sorted(together.items()):
+    for point, count in sorted(reached.items()):
         print(f"{count:>9}  {point}")
     took = f"{events} events, {acknowledged} acknowledged writes in {time.monotonic() - started_at:.0f} s"
     print(f"{arguments.seeds} seeds, {took}; failed: {failed}")

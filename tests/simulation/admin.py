@@ -25,14 +25,14 @@ ALARM_SECONDS = 5.0  # how long the members get to identify a diverged member be
 
 
 class Admin:
-    def __init__(self, world: World, processes: list[Process], wanted: int, restless: float) -> None:
+    def __init__(self, world: World, processes: list[Process], wanted: int, change_probability: float) -> None:
         self.world, self.processes = world, processes
         self.wanted = {p.name for p in processes[:wanted]}
-        self.restless = restless  # the probability that a round makes a random, unneeded change
+        self.change_probability = change_probability  # the probability that a round makes a random, unneeded change
         self.min_voters = world.rng.choice((1, 1, wanted))
         self.bootstrapped = False
         self.busy = False
-        self.given_up: set[str] = set()  # the IDs of diverged members that the administrator will replace
+        self.to_replace: set[str] = set()  # the IDs of diverged members that the administrator will replace
         self._alarmed_at: float | None = None
         self._requests = itertools.count()
 
@@ -61,7 +61,7 @@ class Admin:
             return None
         return Member(node.node_id, process.peer_url, f"http://{process.name}:2379", promote)
 
-    def every_voter_is_here(self) -> bool:
+    def all_voters_are_running(self) -> bool:
         """Returns whether every voter runs under its configured ID and has finished the startup that finds damage."""
         configuration = self.configuration()
         here = {m.id for p in self.processes if (m := self.member(p)) is not None and p.node and p.node.driver}
@@ -74,7 +74,7 @@ class Admin:
         if self.busy:
             return
         if not self.bootstrapped:
-            self._found()
+            self._start_bootstrap()
             return
         for process in self.processes:
             node = process.node
@@ -92,17 +92,17 @@ class Admin:
         leader = self.leader()
         if leader is None:
             return
-        self._look_into_alarm(leader)
-        if self._reconcile(leader) or self._find(leader):
+        self._handle_divergence_alarm(leader)
+        if self._reconcile(leader) or self._update_moved_learners(leader):
             return
         rng = self.world.rng
         if self._alarmed_at is not None:
             return  # A random change could remove the only member with a correct state.
-        if rng.random() < self.restless:
+        if rng.random() < self.change_probability:
             acts = (self._scale, self._transfer, self._snapshot, self._stale_change, self._demote, self._move)
             rng.choice(acts)(leader)
 
-    def _look_into_alarm(self, leader: Process) -> None:
+    def _handle_divergence_alarm(self, leader: Process) -> None:
         """Marks the diverged members for replacement if a divergence alarm lasts longer than ALARM_SECONDS."""
         assert leader.node is not None
         if not leader.node.housekeeping.reported.divergence:
@@ -110,9 +110,9 @@ class Admin:
         elif self._alarmed_at is None:
             self._alarmed_at = self.world.now
         elif self.world.now - self._alarmed_at > ALARM_SECONDS:
-            if self.world.diverged.keys() - self.given_up:
+            if self.world.diverged.keys() - self.to_replace:
                 self.world.reach("admin: a person told who went astray")
-            self.given_up |= self.world.diverged.keys()
+            self.to_replace |= self.world.diverged.keys()
             # Keep the current members if no wanted member has a correct state.
             if self.wanted <= {one.rpartition("-")[0] for one in self.world.diverged}:
                 self.wanted |= self.names_in(self.configuration() or Configuration())
@@ -129,8 +129,10 @@ class Admin:
         if not gone or driver is None or driver.replica.participant(node.node_id) is not None:
             return False
         # The member must reject such an early reset if its vote may still be needed.
-        hasty = self.configuration(committed=True) is None
-        return hasty or node.node_id.rpartition("-")[0] not in self.names_in(driver.core.committed_placed.configuration)
+        is_early = self.configuration(committed=True) is None
+        return is_early or node.node_id.rpartition("-")[0] not in self.names_in(
+            driver.core.committed_placed.configuration
+        )
 
     def _is_unaware_of_removal(self, process: Process) -> bool:
         """Returns whether the member was removed during a partition, and has no way to learn that.
@@ -152,7 +154,7 @@ class Admin:
         everybody = (*configuration.voters, *configuration.learners, *configuration.outgoing)
         return {m.id.rpartition("-")[0] for m in everybody}
 
-    def _found(self) -> None:
+    def _start_bootstrap(self) -> None:
         first = self.processes[0]
         node = first.node
         if first.up and node is not None and node.driver is not None:
@@ -177,7 +179,7 @@ class Admin:
         voters, learners = [], []
         for one in (*now.voters, *now.learners):
             name = one.id.rpartition("-")[0]
-            lost = one.id in self.given_up or (name in current and current[name].id != one.id)
+            lost = one.id in self.to_replace or (name in current and current[name].id != one.id)
             if name not in self.wanted or lost:
                 continue
             if one in now.voters:
@@ -188,16 +190,16 @@ class Admin:
                 voters.append(one)
         here = {m.id.rpartition("-")[0] for m in (*voters, *learners)}
         for name in sorted(self.wanted - here):
-            if name in current and current[name].id not in {*now.tombstones, *self.given_up}:
+            if name in current and current[name].id not in {*now.tombstones, *self.to_replace}:
                 learners.append(current[name])
         if not voters:  # The current voters stay until a wanted member is a voter.
             voters = [m for m in now.voters if current.get(m.id.rpartition("-")[0], m).id == m.id]
         if self._too_few(voters):  # No voter may be removed yet.
             voters = [*now.voters, *(m for m in voters if m not in now.voters)]
-        as_it_is = set(voters) == set(now.voters) and set(learners) == set(now.learners)
+        is_unchanged = set(voters) == set(now.voters) and set(learners) == set(now.learners)
         taken = {one.peer_url for one in voters}
         learners = [replace(one, promote=one.promote and one.peer_url not in taken) for one in learners]
-        if not voters or as_it_is:
+        if not voters or is_unchanged:
             return False
         answering = {m.id for m in current.values()}
         if 2 * sum(m.id in answering for m in voters) <= len(voters):
@@ -205,7 +207,7 @@ class Admin:
         self._do(leader, "configuration", self._change(leader.node, voters, learners, core.placed.id))
         return True
 
-    def _find(self, leader: Process) -> bool:
+    def _update_moved_learners(self, leader: Process) -> bool:
         """Updates the URL of a learner that moved before it received a configuration, as `member move` would.
 
         Neither the learner nor its peers know where to dial. Returns whether there is such a learner.
@@ -265,7 +267,7 @@ class Admin:
     def change_at(self, leader: Process) -> None:
         """Asks a possibly deposed leader for a random change, which can remove a voter and add a learner."""
         node, rng = leader.node, self.world.rng
-        if self.busy or node is None or node.driver is None or not self.every_voter_is_here():
+        if self.busy or node is None or node.driver is None or not self.all_voters_are_running():
             return
         placed = node.driver.core.placed
         now = placed.configuration
@@ -312,7 +314,7 @@ class Admin:
         Does nothing while a voter is missing, because all other voters may be needed to replace it.
         """
         node = leader.node
-        if not self.every_voter_is_here():
+        if not self.all_voters_are_running():
             return
         assert node is not None
         assert node.driver is not None
@@ -349,8 +351,8 @@ class Admin:
                 self.world.reach(f"admin: refused, {refused.code}")
                 self.world.note("adm", f"{what} refused: {refused.code} {refused.message}")
             except Exception as error:
-                self.world.found = Violated(f"[uncaught] {what} on {process.name} raised {error!r}")
+                self.world.violation = Violated(f"[uncaught] {what} on {process.name} raised {error!r}")
             self.busy = False
 
         process.loop.create_task(run())
-        process.deaths.append(lambda: setattr(self, "busy", False))
+        process.exit_callbacks.append(lambda: setattr(self, "busy", False))

@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING
 from tests.simulation import large_stores
 from tests.simulation.checks import coverage, linearizability
 from tests.simulation.checks.ledger import Ledger
-from tests.simulation.checks.oracles import ROUNDED_MS, violated
+from tests.simulation.checks.oracles import ROUNDING_MS, violated
 from tests.simulation.infrastructure.http_exchange import Exchange, Response
 from tests.simulation.infrastructure.scheduler import Loop, World
-from tests.simulation.operations import LISTS, WRITES, Operation, Refusal, record_response, request_of
-from tests.support.load.linearizability import Decision as Found
+from tests.simulation.operations import LISTS, WRITES, Operation, Rejection, record_response, request_of
+from tests.support.load.linearizability import Decision
 
 from oarlock.kv.commands import encode_delete, encode_put
 from oarlock.kv.reads.query import KeyValue
@@ -28,11 +28,11 @@ from oarlock.machine.records import PAGE_CONTENT_BYTES
 if TYPE_CHECKING:
     from tests.simulation.infrastructure.process import Process
 
-PATIENCE_SECONDS = (0.3, 4.0, 4.0, 4.0, 4.0)  # The members' own request timeout is between these values.
+TIMEOUT_SECONDS = (0.3, 4.0, 4.0, 4.0, 4.0)  # The members' own request timeout is between these values.
 SHARES = {"put": 58, "delete": 8, "read": 26, "list": 3, "stream": 2, "count": 3}
 MAX_TRIES = 6
 EXPIRED, COMPACTED = "idempotency_expired", "compacted"
-SERVES_NOBODY = ("idle", "removed", "unreachable")
+OUT_OF_SERVICE = ("idle", "removed", "unreachable")
 
 
 class Clients:
@@ -40,7 +40,7 @@ class Clients:
         self.world, self.ledger, self.processes = world, ledger, processes
         self.loop = Loop(world, "cli")
         self.keys = [b"key-%d" % number for number in range(keys)]
-        self.floor = 0  # the highest revision that any client has seen, except in stale reads
+        self.seen_revision = 0  # the highest revision that any client has seen, except in stale reads
         self.done: list[Operation] = []
         self.open: set[int] = set()  # the clients that have an operation in flight
         self.stopped = False
@@ -64,20 +64,20 @@ class Clients:
         if self.stopped:
             return
         op = self._repeat() or self._new()
-        op.begin, op.patience_seconds = self.world.now, self.world.rng.choice(PATIENCE_SECONDS)
+        op.begin, op.timeout_seconds = self.world.now, self.world.rng.choice(TIMEOUT_SECONDS)
         self.open.add(client)
         self._send(client, op)
 
     def _new(self) -> Operation:
         rng = self.world.rng
         (kind,) = rng.choices(list(SHARES), list(SHARES.values()))
-        op = Operation(b"m%015d" % next(self._marks), kind, rng.choice(self.keys), self.floor)
+        op = Operation(b"m%015d" % next(self._marks), kind, rng.choice(self.keys), self.seen_revision)
         if kind in WRITES:
             self._draw_write(op)
             return op
         op.stale = rng.random() < 0.2
         if rng.random() < 0.1:
-            op.pinned = max(0, self.floor - rng.choice((0, 10, 100)))
+            op.pinned = max(0, self.seen_revision - rng.choice((0, 10, 100)))
         if kind == "read":
             op.cached = self._known.get(op.key) if rng.random() < 0.1 else None
         else:
@@ -118,7 +118,7 @@ class Clients:
         asked = [one for one in self.processes if self._avoided.get(one.name, 0.0) <= world.now]
         process = world.rng.choice(asked or self.processes)
         op.member = process.name
-        self.loop.after(op.patience_seconds, self._late, client, op, attempt)
+        self.loop.after(op.timeout_seconds, self._on_timeout, client, op, attempt)
         if process.up:
             process.loop.after(world.rng.uniform(0.0002, 0.002), self._arrive, process, client, op, attempt)
         else:
@@ -135,14 +135,14 @@ class Clients:
             on_response(None)
             return
         exchange = Exchange(process, request_of(op), coverage.observe_response(process, on_response))
-        process.loop.after(op.patience_seconds, exchange.leave)
+        process.loop.after(op.timeout_seconds, exchange.leave)
         exchange.begin(app)
 
-    def _late(self, client: int, op: Operation, attempt: int) -> None:
+    def _on_timeout(self, client: int, op: Operation, attempt: int) -> None:
         if op.tries == attempt and not op.has_response:
             self.world.reach("client: no answer in time")
             if op.unfinished and op.outcome != "unsettled":
-                self._refused(client, op, Refusal("unfinished", "not_applied"))
+                self._on_rejection(client, op, Rejection("unfinished", "not_applied"))
             else:
                 self._retry(client, op, "late")
 
@@ -150,9 +150,9 @@ class Clients:
         """Handles the end of an attempt. `response` is None if the client could not connect."""
         if op.has_response or op.tries != attempt:
             return
-        rejection = record_response(op, response) if response is not None else Refusal("unreachable", "not_applied")
+        rejection = record_response(op, response) if response is not None else Rejection("unreachable", "not_applied")
         if rejection is not None:
-            self._refused(client, op, rejection)
+            self._on_rejection(client, op, rejection)
         elif op.next:
             self.world.reach("client: asked for the next page")
             self._send(client, op)
@@ -160,9 +160,9 @@ class Clients:
             op.outcome = "acknowledged"
             self._finish(client, op)
 
-    def _refused(self, client: int, op: Operation, rejection: Refusal) -> None:
+    def _on_rejection(self, client: int, op: Operation, rejection: Rejection) -> None:
         self.world.reach(f"client: refused, {rejection.code}")
-        if rejection.code in SERVES_NOBODY:
+        if rejection.code in OUT_OF_SERVICE:
             self._avoided[op.member] = self.world.now + self.world.rng.uniform(0.0, 1.0)
         if rejection.code == COMPACTED and (op.revision or op.pinned) >= self.ledger.floor:
             raise violated(
@@ -198,7 +198,7 @@ class Clients:
 
     def _learn(self, op: Operation) -> None:
         if not op.stale:
-            self.floor = max(self.floor, op.revision)
+            self.seen_revision = max(self.seen_revision, op.revision)
         if op.item is not None:
             self._last_seen[op.key], self._known[op.key] = op.item.mod_revision, op.item
             if len(op.item.value) > PAGE_CONTENT_BYTES:
@@ -214,10 +214,10 @@ class Clients:
         if op.kind in WRITES:
             self._check_write(op)
             return
-        if not op.stale and not op.pinned and op.revision < op.floor:
+        if not op.stale and not op.pinned and op.revision < op.seen_revision:
             raise violated(
                 "linearizable",
-                f"{op.member} served a read at revision {op.revision}, but a client had seen revision {op.floor} "
+                f"{op.member} read at revision {op.revision}, but a client had seen revision {op.seen_revision} "
                 f"before the read started: {op}",
             )
         if op.kind in LISTS:
@@ -226,35 +226,39 @@ class Clients:
         wanted = self.ledger.at(op.key, op.revision)
         found = op.item
         actual = None if found is None else (found.value, found.create_revision, found.mod_revision, found.version)
-        right = None if wanted is None else (wanted.value, wanted.create_revision, wanted.mod_revision, wanted.version)
-        if actual != right:
+        expected = (
+            None if wanted is None else (wanted.value, wanted.create_revision, wanted.mod_revision, wanted.version)
+        )
+        if actual != expected:
             raise violated(
                 "read",
-                f"{op.member} returned {actual} at revision {op.revision}, but the committed log yields {right}: {op}",
+                f"{op.member} returned {actual} at revision {op.revision}, but the committed log has {expected}: {op}",
             )
 
     def _check_write(self, op: Operation) -> None:
         result = op.result
         assert result is not None
         exact = op.kind == "put" and op.changes
-        fates = self.ledger.fates.get(op.mark, [])
+        occurrences = self.ledger.occurrences.get(op.mark, [])
         matches = [
             f
-            for f in fates
+            for f in occurrences
             if (f.status, f.body) == (result.status, result.body)
             and (f.revision == result.revision if exact else f.revision <= result.revision)
         ]
         if not matches:
-            raise violated("acknowledged", f"{op.member} returned {result}, but the committed log yields {fates}: {op}")
+            raise violated(
+                "acknowledged", f"{op.member} returned {result}, but the committed log yields {occurrences}: {op}"
+            )
         if op.again and not matches[-1].newly_applied:
             self.world.reach("client: a repeat got the first answer")
         self.ledger.acknowledged = max(self.ledger.acknowledged, matches[0].index)
         op.revision = matches[0].revision
-        if op.revision < op.floor or (op.changes and op.tries == 1 and op.revision <= op.floor):
+        if op.revision < op.seen_revision or (op.changes and op.tries == 1 and op.revision <= op.seen_revision):
             raise violated(
                 "linearizable",
                 f"{op.member} acknowledged a write at revision {op.revision}, but a client had seen revision "
-                f"{op.floor} before the write started: {op}",
+                f"{op.seen_revision} before the write started: {op}",
             )
 
     def _check_list(self, op: Operation) -> None:
@@ -270,39 +274,42 @@ class Clients:
         if op.kind == "stream" and op.limit:
             wanted = wanted[: op.limit]
         actual = [(i.key, i.value, i.create_revision, i.mod_revision, i.version) for i in op.items]
-        right = [(key, i.value, i.create_revision, i.mod_revision, i.version) for key, i in wanted]
-        if actual != right:
+        expected = [(key, i.value, i.create_revision, i.mod_revision, i.version) for key, i in wanted]
+        if actual != expected:
             raise violated(
                 "list",
-                f"{op.member} listed {actual} at revision {op.revision}, but the committed log yields {right}: {op}",
+                f"{op.member} listed {actual} at revision {op.revision}, but the committed log has {expected}: {op}",
             )
 
     def check_at_end(self) -> None:
         """Checks the whole history. Call this only when no further write can be committed."""
         outlived = set()  # keys with a write that was applied again after its idempotency record expired
         for op in self.done:
-            fates = self.ledger.fates.get(op.mark, [])
-            if op.outcome == "not_applied" and fates and op.tries == 1:
+            occurrences = self.ledger.occurrences.get(op.mark, [])
+            if op.outcome == "not_applied" and occurrences and op.tries == 1:
                 raise violated(
-                    "outcome", f"{op.member} reported a write as not applied, but it was committed as {fates}: {op}"
+                    "outcome",
+                    f"{op.member} reported a write as not applied, but it was committed as {occurrences}: {op}",
                 )
-            if len(fates) > 1 and not op.idempotency:
-                raise violated("doubled", f"a write to {op.member} was committed {len(fates)} times, as {fates}: {op}")
-            fresh = [fate for fate in fates if fate.newly_applied]
+            if len(occurrences) > 1 and not op.idempotency:
+                raise violated(
+                    "doubled", f"a write to {op.member} was committed {len(occurrences)} times, as {occurrences}: {op}"
+                )
+            fresh = [occurrence for occurrence in occurrences if occurrence.newly_applied]
             for first, second in itertools.pairwise(fresh):
                 outlived.add(op.key)
                 self.world.reach("client: a repeat came after its record's end")
-                if second.at_ms - first.at_ms < self.ledger.lifetime_ms - ROUNDED_MS:
+                if second.at_ms - first.at_ms < self.ledger.lifetime_ms - ROUNDING_MS:
                     raise violated(
                         "doubled",
                         f"a write was applied at index {first.index} and again at index {second.index}, "
                         f"{second.at_ms - first.at_ms:.0f} ms later, but its idempotency record must last "
                         f"{self.ledger.lifetime_ms} ms: {op}",
                     )
-            if op.outcome == "acknowledged" and op.kind in WRITES and not fates:
+            if op.outcome == "acknowledged" and op.kind in WRITES and not occurrences:
                 raise violated("lost", f"{op.member} acknowledged a write that is not in the committed log: {op}")
         for key, response in linearizability.check_keys(op for op in self.done if op.key not in outlived).items():
-            if response is not Found.YES:
+            if response is not Decision.YES:
                 history = "\n".join(str(op) for op in self.done if op.key == key)
                 raise violated("search", f"found no linearization for {key!r} (search result: {response}):\n{history}")
             self.world.reach("end: a short history was searched")

@@ -27,7 +27,7 @@ from oarlock.machine.interface import Trees
 from oarlock.runtime.errors import RequestError
 from oarlock.storage.segment import SEGMENT_HEADER_BYTES
 
-CALM = (0.0002, 0.002)  # seconds of latency
+NORMAL_LATENCY = (0.0002, 0.002)  # seconds of latency
 BY_THE_MEMBER = ("a write begins", "a message is sent", "a message has come", "the machine works")
 """These handovers happen inside the member's own code, which must not continue after its process has died. The kill is
 therefore scheduled as a separate event at the same virtual time.
@@ -42,7 +42,7 @@ class Faults:
         """`without` names the faults that are disabled even if the seed selects them."""
         rng = world.rng
         self.world, self.network, self.processes, self.admin = world, network, processes, admin
-        self.keeper = Loop(world, "sim")  # Faults have their own loop, which no pause or clock jump affects.
+        self.control_loop = Loop(world, "sim")  # Faults have their own loop, which no pause or clock jump affects.
         self.ended = False
         self.damage = Damage(world, processes)
         self._cuts = 0
@@ -69,25 +69,25 @@ class Faults:
             own = random.Random(f"faults {world.seed}")
             further = (*[self.flip_state] * 4, *[self.defragment] * 2, self.power_loss_in_recovery)
             drawn += [fault for fault in further if own.random() < 0.6]
-        self.known = [fault for fault in drawn if fault.__name__ not in without]
-        self.every = rng.choice((0.2, 0.7, 2.0))
-        self.keeper.after(2.0, self.strike)
+        self.enabled = [fault for fault in drawn if fault.__name__ not in without]
+        self.mean_interval_seconds = rng.choice((0.2, 0.7, 2.0))
+        self.control_loop.after(2.0, self.inject)
 
     @property
     def names(self) -> list[str]:
-        return sorted({fault.__name__ for fault in self.known})
+        return sorted({fault.__name__ for fault in self.enabled})
 
-    def strike(self) -> None:
+    def inject(self) -> None:
         """Injects one of the enabled faults, and schedules the next injection."""
-        if self.ended or not self.known:
+        if self.ended or not self.enabled:
             return
-        self.world.rng.choice(self.known)()
-        self.keeper.after(self.world.rng.expovariate(1 / self.every), self.strike)
+        self.world.rng.choice(self.enabled)()
+        self.control_loop.after(self.world.rng.expovariate(1 / self.mean_interval_seconds), self.inject)
 
     def heal(self) -> None:
         self.ended = True
         self.network.heal()
-        self.network.latency = CALM
+        self.network.latency = NORMAL_LATENCY
         for process in self.processes:
             process.disk.fail, process.disk.capacity_bytes, process.disk.slow = healthy, None, False
             process.disk.unhang()
@@ -97,9 +97,9 @@ class Faults:
                 process.start()
 
     def _later(self, heal: Callable[[], None], mean: float = 2.0) -> None:
-        self.keeper.after(self.world.rng.expovariate(1 / mean), heal)
+        self.control_loop.after(self.world.rng.expovariate(1 / mean), heal)
 
-    def did(self, what: str) -> None:
+    def record_fault(self, what: str) -> None:
         self.world.reach(f"fault: {what}")
         self.world.note("sim", what)
 
@@ -119,19 +119,19 @@ class Faults:
 
     def kill(self) -> None:
         if process := self._one():
-            self.did("kill -9")
+            self.record_fault("kill -9")
             process.kill()
             self._restart_later(process)
 
     def kill_leader(self) -> None:
         leader = self.admin.leader()
         if leader is not None:
-            self.did("the leader killed")
+            self.record_fault("the leader killed")
             leader.kill()
             self._restart_later(leader)
 
     def kill_several(self) -> None:
-        self.did("several killed at once")
+        self.record_fault("several killed at once")
         for process in self._running():
             if self.world.rng.random() < 0.5:
                 process.kill()
@@ -145,10 +145,10 @@ class Faults:
         wanted = self.world.rng.choice(HANDOVERS)
         loop, disk, power = process.loop, process.disk, self.world.rng.random() < 0.3
 
-        def strike() -> None:
+        def inject() -> None:
             if not loop.dead:
                 process.kill(power=power)
-                self.did(f"killed as {wanted}" if wanted != "in a thread" else "killed in a thread")
+                self.record_fault(f"killed as {wanted}" if wanted != "in a thread" else "killed in a thread")
                 self._restart_later(process)
 
         def handover(moment: str) -> None:
@@ -160,20 +160,20 @@ class Faults:
                 if wanted == "in a thread":
                     disk.fail = healthy
                 if moment in BY_THE_MEMBER:
-                    self.keeper.after(0.0, strike)
+                    self.control_loop.after(0.0, inject)
                 else:
-                    strike()
+                    inject()
 
         loop.handover = handover
 
     def power_loss(self) -> None:
         if process := self._one():
-            self.did("power loss")
+            self.record_fault("power loss")
             process.kill(power=True)
             self._restart_later(process)
 
     def power_loss_of_all(self) -> None:
-        self.did("power loss of all at once")
+        self.record_fault("power loss of all at once")
         for process in self._running():
             process.kill(power=True)
             self._restart_later(process)
@@ -191,7 +191,7 @@ class Faults:
             process.disk.fail = crash if moment == "a thread begins" else healthy
             if moment == "a thread stands still":
                 process.kill(power=True)
-                self.did("power loss during a recovery")
+                self.record_fault("power loss during a recovery")
                 self._restart_later(process)
             elif process.state is not None:
                 process.disk.fail, process.loop.handover = healthy, lambda _: None
@@ -208,14 +208,14 @@ class Faults:
             with suppress(RequestError):
                 await node.defragment()
 
-        self.did("defragmentation")
+        self.record_fault("defragmentation")
         process.loop.create_task(request())
 
     def clean_stop(self) -> None:
         process = self._one()
         if process is None or process.node is None:
             return
-        self.did("clean stop")
+        self.record_fault("clean stop")
         node = process.node
 
         async def stop() -> None:
@@ -227,7 +227,7 @@ class Faults:
 
     def pause(self) -> None:
         if process := self._one():
-            self.did("SIGSTOP")
+            self.record_fault("SIGSTOP")
             process.loop.pause()
             loop = process.loop
             self._later(loop.resume, self.world.rng.choice((0.3, 2.5)))
@@ -288,12 +288,12 @@ class Faults:
         self._cut("the leader frozen and cut off", pairs)
         loop = leader.loop
         loop.pause()
-        self.keeper.after(self.world.rng.uniform(1.5, 4.0), loop.resume)
+        self.control_loop.after(self.world.rng.uniform(1.5, 4.0), loop.resume)
 
     def _cut(self, what: str, pairs: set[tuple[str, str]]) -> None:
         if not pairs:
             return
-        self.did(what)
+        self.record_fault(what)
         self.network.heal_cuts()
         self.network.cut = pairs
         self._cuts += 1
@@ -306,14 +306,14 @@ class Faults:
         self._later(heal, 3.0)
 
     def break_connections(self) -> None:
-        self.did("connections broken")
+        self.record_fault("connections broken")
         for _ in range(self.world.rng.randint(1, 4)):
             self.network.break_one()
 
     def swallow(self) -> None:
         """Silently drops the traffic of some open connections, or of the next new ones."""
         rng, network = self.world.rng, self.network
-        self.did("connections swallowed")
+        self.record_fault("connections swallowed")
         if network.connections and rng.random() < 0.5:
             for connection in rng.sample(network.connections, min(3, len(network.connections))):
                 network.swallow(connection)
@@ -328,13 +328,13 @@ class Faults:
             nonlocal left
             if left and not self.ended:
                 left -= 1
-                self.did("a snapshot broken off")
-                self.keeper.after(self.world.rng.uniform(0.0, 0.001), lambda: connection.lost(""))
+                self.record_fault("a snapshot broken off")
+                self.control_loop.after(self.world.rng.uniform(0.0, 0.001), lambda: connection.lost(""))
 
         self.network.on_range = started
 
     def noisy(self) -> None:
-        self.did("messages lost, doubled, swapped")
+        self.record_fault("messages lost, doubled, swapped")
         rng, network = self.world.rng, self.network
         network.loss, network.doubling, network.swapping = (rng.choice((0.0, 0.02, 0.2)) for _ in range(3))
 
@@ -344,30 +344,30 @@ class Faults:
         self._later(quiet, 4.0)
 
     def slow_network(self) -> None:
-        self.did("slow network")
+        self.record_fault("slow network")
         self.network.latency = self.world.rng.choice(((0.0002, 0.002), (0.01, 0.06), (0.0, 0.4)))
 
         def fast() -> None:
-            self.network.latency = CALM
+            self.network.latency = NORMAL_LATENCY
 
         self._later(fast)
 
     def slow_disk(self) -> None:
         if process := self._one():
-            self.did("slow disk")
+            self.record_fault("slow disk")
             disk = process.disk
             disk.slow = True
             self._later(lambda: setattr(disk, "slow", False), 4.0)
 
     def hung_disk(self) -> None:
         if process := self._one():
-            self.did("hung disk")
+            self.record_fault("hung disk")
             process.disk.hung = True
             self._later(process.disk.unhang, 3.0)
 
     def failing_disk(self) -> None:
         if process := self._one():
-            self.did("failing disk")
+            self.record_fault("failing disk")
             disk = process.disk
             disk.fail = failing(self.world.rng.choice(("sync", "write", "read")))
 
@@ -380,7 +380,7 @@ class Faults:
 
     def full_disk(self) -> None:
         if process := self._one():
-            self.did("full disk")
+            self.record_fault("full disk")
             disk = process.disk
             disk.capacity_bytes = disk.used_bytes() + self.world.rng.choice((0, 3000, 40_000))
             self._later(lambda: setattr(disk, "capacity_bytes", None), 3.0)
@@ -403,12 +403,12 @@ class Faults:
         ]
         if max(placed, key=lambda one: (one.term, one.index)).configuration != configuration:
             return False
-        return process.node is not None and self.admin.every_voter_is_here()
+        return process.node is not None and self.admin.all_voters_are_running()
 
     def wipe(self) -> None:
         process = self._one()
         if process is not None and self._may_destroy(process):
-            self.did("disk wiped")
+            self.record_fault("disk wiped")
             process.kill(power=True)
             self.old_disks.setdefault(process.name, []).append(process.swap_disk(None))
             self._restart_later(process)
@@ -425,7 +425,7 @@ class Faults:
             self.admin.wanted.discard(process.name)  # The administrator will remove it, so a later call can proceed.
         if process.name in self.admin.names_in(configuration):
             return
-        self.did("an old disk comes back")
+        self.record_fault("an old disk comes back")
         process.kill(power=True)
         process.swap_disk(self.old_disks[process.name].pop())
         process.start()
@@ -444,7 +444,7 @@ class Faults:
         process.kill()
         offset = self.world.rng.randrange(SEGMENT_HEADER_BYTES, segment.end)
         process.disk.flip(segment.path, offset, self.world.rng.randrange(8))
-        self.did("a bit of the log flipped")
+        self.record_fault("a bit of the log flipped")
         self._restart_later(process)
 
     def flip_snapshot(self) -> None:
@@ -458,7 +458,7 @@ class Faults:
             if path in process.disk.snapshot_files():
                 size = len(process.disk.contents(path))
                 process.disk.flip(path, self.world.rng.randrange(max(1, size)), self.world.rng.randrange(8))
-                self.did("a bit of a snapshot flipped")
+                self.record_fault("a bit of a snapshot flipped")
             self._restart_later(process)
 
     def rot(self) -> None:
@@ -468,7 +468,7 @@ class Faults:
             return
         for path in process.disk.snapshot_files():
             process.disk.rot(path)
-            self.did("a snapshot rots")
+            self.record_fault("a snapshot rots")
 
     def _flushed(self, process: Process) -> bool:
         """Commits the shared transaction of a participating member, unless the member is applying or has no space."""
@@ -486,7 +486,7 @@ class Faults:
     def flip_state(self) -> None:
         process = self._one()
         if process is not None and self._may_destroy(process) and self._flushed(process) and self.damage.flip(process):
-            self.did("a bit of the state flipped")
+            self.record_fault("a bit of the state flipped")
 
     def go_astray(self) -> None:
         """Changes a member's state hash, as if it had applied a command differently. See rule 26 (state hash
@@ -507,19 +507,19 @@ class Faults:
             table.pop(environment.applied.index, None)
         self.world.diverged[process.node.node_id] = environment
         self.world.ever_diverged.add(process.node.node_id)
-        self.world.wrong.add((environment.applied.index, environment.state_hash))
-        self.did("a state gone astray")
+        self.world.diverged_hashes.add((environment.applied.index, environment.state_hash))
+        self.record_fault("a state gone astray")
 
     # Time and versions.
 
     def clock_jump(self) -> None:
         if process := self._one():
-            self.did("clock jump")
+            self.record_fault("clock jump")
             process.loop.jump(self.world.rng.choice((0.05, 0.5, 3.0, 60.0)))
 
     def wall_clock_jump(self) -> None:
         if process := self._one():
-            self.did("wall clock jump")
+            self.record_fault("wall clock jump")
             process.wall_offset_ms = self.world.rng.choice((-86_400_000, -1000, 0, 5000, 86_400_000))
 
     def upgrade(self) -> None:
@@ -527,7 +527,7 @@ class Faults:
         older = [p for p in self._running() if not p.newer]
         if older:
             process = self.world.rng.choice(older)
-            self.did("upgrade")
+            self.record_fault("upgrade")
             process.newer = True
             process.kill()
             self._restart_later(process, 0.3)
@@ -535,7 +535,7 @@ class Faults:
     def readdress(self) -> None:
         """Restarts a member on a different peer port, while the configuration still has the old one."""
         if process := self._one():
-            self.did("a member at another address")
+            self.record_fault("a member at another address")
             process.kill()
             process.port = self.world.rng.randrange(1024, 65536)
             self._restart_later(process, 0.5)

@@ -20,7 +20,7 @@ from oarlock.machine.command import Result, Status
 
 WRITES = ("put", "delete")
 LISTS = ("list", "stream", "count")
-UNDESERVED = (400, 405, 413, 415, 422, 431, 500)
+UNEXPECTED_STATUSES = (400, 405, 413, 415, 422, 431, 500)
 FUTURE = "future_revision"
 
 
@@ -29,7 +29,7 @@ class Operation:
     mark: bytes  # identifies a write in the ledger; equals its Idempotency-Key, if it has one
     kind: str  # put | delete | read | list | stream | count
     key: bytes  # the key, or the prefix of a list
-    floor: int  # the highest revision that any client had seen when it began
+    seen_revision: int  # the highest revision that any client had seen when it began
     payload: bytes = b""  # the command of a write, encoded as in the log
     idempotency: str = ""
     again: bool = False  # whether this operation repeats a finished one
@@ -39,7 +39,7 @@ class Operation:
     pinned: int = 0  # the requested revision, or 0 for the latest
     limit: int = 0
     cached: KeyValue | None = None  # the client's cached copy, whose revision is sent in If-None-Match
-    patience_seconds: float = 0.0
+    timeout_seconds: float = 0.0
     member: str = ""  # the member that received the latest attempt
     begin: float = 0.0
     end: float = 0.0
@@ -60,7 +60,7 @@ class Operation:
         return self.result is not None and self.result.status in (Status.OK, Status.CREATED)
 
 
-class Refusal(NamedTuple):
+class Rejection(NamedTuple):
     code: str
     outcome: str
 
@@ -107,14 +107,14 @@ def _write(op: Operation) -> Request:
     return Request("PUT", _target(op.key, {}), tuple(headers), parts, op.unfinished, op.mark)
 
 
-def record_response(op: Operation, response: Response) -> Refusal | None:
+def record_response(op: Operation, response: Response) -> Rejection | None:
     """Records the response in `op`, or returns the rejection. Sets `op.next` if a list has another page."""
     status, headers = response.status, response.headers
     revision = int(headers[b"oarlock-revision"])
     if op.kind in WRITES:
         result = _result(op, response, revision)
         if result is None:
-            return _refusal(op, response)
+            return _rejection(op, response)
         op.result, op.revision = result, result.revision
     elif status == 200 and op.kind == "read":
         numbers = (headers[b"oarlock-create-revision"], headers[b"etag"].strip(b'"'), headers[b"oarlock-version"])
@@ -128,15 +128,15 @@ def record_response(op: Operation, response: Response) -> Refusal | None:
     elif status == 200:
         return _record_list(op, response, revision)
     else:
-        return _refusal(op, response)
+        return _rejection(op, response)
     return None
 
 
-def _record_list(op: Operation, response: Response, revision: int) -> Refusal | None:
+def _record_list(op: Operation, response: Response, revision: int) -> Rejection | None:
     if op.kind == "stream":
         lines = [msgspec.json.decode(line) for line in response.body.splitlines()]
         if lines and "code" in lines[-1]:
-            return Refusal(lines[-1]["code"], lines[-1]["outcome"])
+            return Rejection(lines[-1]["code"], lines[-1]["outcome"])
         op.items, op.revision = tuple(map(_item, lines)), op.pinned or revision
         return None
     body = msgspec.json.decode(response.body)
@@ -175,10 +175,10 @@ def _result(op: Operation, response: Response, revision: int) -> Result | None:
     return None
 
 
-def _refusal(op: Operation, response: Response) -> Refusal:
+def _rejection(op: Operation, response: Response) -> Rejection:
     problem = msgspec.json.decode(response.body)
-    _check(op, response, response.status not in UNDESERVED or (op.stale and problem["code"] == FUTURE))
-    return Refusal(problem["code"], problem["outcome"])
+    _check(op, response, response.status not in UNEXPECTED_STATUSES or (op.stale and problem["code"] == FUTURE))
+    return Rejection(problem["code"], problem["outcome"])
 
 
 def _check(op: Operation, response: Response, right: bool) -> None:

@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from tests.simulation.scenario import MEMORY, Scenario, run_scenario
 
-SHORTEST = 500  # Shrinking stops once a run has at most this many events.
+MIN_EVENTS = 500  # Shrinking stops once a run has at most this many events.
 _ORACLE = re.compile(r"Violated: \[([a-z ]+)\]")
 
 
@@ -66,7 +66,7 @@ def run(seed: int, events: int, without: Collection[str] = (), within: str | Non
     )
 
 
-def _begin_process() -> None:
+def _init_worker() -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     gc.freeze()  # The collection before each run would otherwise traverse all modules.
 
@@ -79,7 +79,7 @@ def run_all(seeds: Iterable[int], events: int, without: Collection[str] = ()) ->
     """
     with (
         tempfile.TemporaryDirectory(prefix="oarlock-simulation-", dir=MEMORY) as directory,
-        ProcessPoolExecutor(os.cpu_count(), get_context("spawn"), _begin_process) as pool,
+        ProcessPoolExecutor(os.cpu_count(), get_context("spawn"), _init_worker) as pool,
     ):
         further = (itertools.repeat(one) for one in (events, without, directory))
         yield from pool.map(run, seeds, *further)
@@ -106,7 +106,7 @@ def shrink(result: RunResult, events: int, without: Collection[str] = ()) -> Shr
         again = run(result.seed, best.events, less)
         if again.failure and again.oracle == result.oracle:
             best = Shrunk(again, best.events, less)
-    while best.events > SHORTEST:
+    while best.events > MIN_EVENTS:
         again = run(result.seed, best.events // 2, best.without)
         if not again.failure or again.oracle != result.oracle:
             break

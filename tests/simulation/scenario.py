@@ -39,26 +39,26 @@ MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None  # None selects the d
 class Scenario:
     def __init__(self, seed: int, root: Path, without: Collection[str] = ()) -> None:
         self.world = World(seed)
-        self.world.hidden = f"{root}/"
+        self.world.root_prefix = f"{root}/"
         rng = self.world.rng
         self.network = Network(self.world)
         size = rng.choice((1, 3, 3, 3, 5))
         names = [f"m{number}" for number in range(max(size, rng.choice((3, 4, 5))))]
         self.processes = [Process(self.world, self.network, name, root) for name in names]
         self.oracles = self._oracles()
-        self.admin = Admin(self.world, self.processes, size, restless=rng.choice((0.0, 0.1, 0.5)))
+        self.admin = Admin(self.world, self.processes, size, change_probability=rng.choice((0.0, 0.1, 0.5)))
         clients, keys = rng.choice((2, 5, 12)), rng.choice((1, 3, 20))
         self.clients = self._clients(clients, keys)
         self.faults = Faults(self.world, self.network, self.processes, self.admin, without)
-        self.keeper = self.faults.keeper
+        self.control_loop = self.faults.control_loop
         self.healing = False
         self.world.after_event = self._observe
         self.world.on_log = self.faults.damage.on_log
         for process in self.processes:
             process.settings.update(large_stores.draw_settings(seed, process.name))
             process.start()
-        self.keeper.after(0.2, self._administer)
-        self.keeper.after(1.0, self._watch)
+        self.control_loop.after(0.2, self._administer)
+        self.control_loop.after(1.0, self._supervise)
 
     # -- hooks for the variants in scenarios/
 
@@ -79,7 +79,7 @@ class Scenario:
         if not world.run(HEALING_EVENTS, HEALING_SECONDS, lambda: self.clients.acknowledged > before):
             raise violated("liveness", f"no write was acknowledged after the faults ended; members: {self.states()}")
         self.clients.stopped = True
-        if not world.run(HEALING_EVENTS, HEALING_SECONDS, self._is_healthy_at_times):
+        if not world.run(HEALING_EVENTS, HEALING_SECONDS, self._poll_convergence):
             raise violated(
                 "convergence",
                 f"the cluster did not converge after the faults ended; expected voters: {sorted(self.admin.wanted)}; "
@@ -105,38 +105,38 @@ class Scenario:
 
     # -- keeping the members alive
 
-    def _watch(self) -> None:
+    def _supervise(self) -> None:
         """Runs the periodic checks, and restarts the members that have exited, are outdated or could not start."""
-        self.oracles.look_at_leaders(self.processes, self.network.cut)
-        self.oracles.look_for_false_alarms(self.processes)
-        self.oracles.look_at_guests(self.processes)
+        self.oracles.check_isolated_leaders(self.processes, self.network.cut)
+        self.oracles.check_no_false_alarms(self.processes)
+        self.oracles.check_no_leaked_peers(self.processes)
         for process in self.processes:
-            if not process.up and process.died_of is not None and process.disk.fail is healthy:
+            if not process.up and process.exit_reason is not None and process.disk.fail is healthy:
                 process.start()
             elif process.up and process.node is not None and process.node.status().state == "Outdated":
-                self.faults.did("an outdated member upgraded")
+                self.faults.record_fault("an outdated member upgraded")
                 process.newer = True
                 process.kill()
                 process.start()
-            elif process.up and process.refused_start is not None:
+            elif process.up and process.start_error is not None:
                 process.loop.kill()
                 process.disk.kill()
                 self.faults.old_disks.setdefault(process.name, [])
                 process.swap_disk(None)
                 process.start()
-        self.keeper.after(1.0, self._watch)
+        self.control_loop.after(1.0, self._supervise)
 
     def _administer(self) -> None:
         self.admin.round()
         pace = 0.3 if self.healing else 1.0
-        self.keeper.after(self.world.rng.uniform(0.3, 1.5) * pace, self._administer)
+        self.control_loop.after(self.world.rng.uniform(0.3, 1.5) * pace, self._administer)
 
     # -- the end
 
     def heal(self) -> None:
         self.world.note("sim", "everything heals")
         self.healing = True
-        self.admin.restless = 0.0
+        self.admin.change_probability = 0.0
         wanted = self.admin.wanted
         if len(wanted) == 2 or any(p.disk.rotten for p in self.processes):
             for process in self.processes:  # It takes three members to identify a diverged one by majority.
@@ -144,7 +144,7 @@ class Scenario:
                     wanted.add(process.name)
         self.faults.heal()
 
-    def _is_healthy_at_times(self) -> bool:
+    def _poll_convergence(self) -> bool:
         return self.world.events % 20 == 0 and not self.clients.open and self.is_healthy()
 
     def is_healthy(self) -> bool:
@@ -207,7 +207,7 @@ class Scenario:
     def state_of(self, process: Process) -> str:
         node = process.node
         if not process.up or node is None:
-            return f"{process.name} down ({process.died_of or process.refused_start or 'killed'})"
+            return f"{process.name} down ({process.exit_reason or process.start_error or 'killed'})"
         status = node.status()
         return (
             f"{status.node_id} {status.state} ({status.reason}), {status.role} in term {status.term}"

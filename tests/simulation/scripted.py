@@ -75,7 +75,7 @@ class ScriptedCluster:
         self.network = Network(self.world)
         self.members = [Process(self.world, self.network, f"m{number}", root) for number in range(size)]
         self.lagging: set[Process] = set()  # these members replicate entries but do not apply them
-        self._admin = Admin(self.world, self.members, size, restless=0.0)
+        self._admin = Admin(self.world, self.members, size, change_probability=0.0)
         for member in self.members:
             member.machine = machine or (lambda one: ForgetfulKv(lambda: one in self.lagging))
 

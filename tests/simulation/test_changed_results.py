@@ -160,7 +160,7 @@ def test_rebuild_at_startup_jumps_despite_a_power_loss_at_any_sync() -> None:
                 member.disk.flip(damaged, found.start(), 3)
             member.disk.fail = fail_at(step)
             member.start()
-            cluster.until(lambda: member.state is not None or member.died_of)
+            cluster.until(lambda: member.state is not None or member.exit_reason)
             member.disk.fail, was_finished = healthy, member.state is not None
             member.kill(power=True)
             restart(cluster, member)

@@ -47,19 +47,19 @@ def test_oracle_detects_a_partially_applied_transfer(scenario: CoordinationScena
 
 
 def test_oracle_detects_a_lease_that_expired_early(scenario: CoordinationScenario) -> None:
-    scenario.clients.kept[7] = scenario.world.most_ms()
-    scenario.clients.ledger.ended_ms[7] = scenario.world.most_ms() - 100
+    scenario.clients.kept[7] = scenario.world.fastest_clock_ms()
+    scenario.clients.ledger.ended_ms[7] = scenario.world.fastest_clock_ms() - 100
     with pytest.raises(Violated, match=r"^\[lease\]"):
         scenario.clients.check_at_end()
     del scenario.clients.kept[7]
 
 
 def test_oracle_detects_two_holders_of_one_lock(scenario: CoordinationScenario) -> None:
-    until_ms = scenario.world.most_ms() + 1000
+    until_ms = scenario.world.fastest_clock_ms() + 1000
     scenario.clients.holds("one", 1, 10, until_ms)
     with pytest.raises(Violated, match=r"^\[lock\]"):
         scenario.clients.holds("one", 2, 11, until_ms)
-    scenario.clients.lets_go("one", 10)
+    scenario.clients.record_release("one", 10)
     scenario.clients.holds("one", 2, 11, until_ms)
     with pytest.raises(Violated, match=r"^\[lock\]"):
         scenario.clients.holds("one", 3, 10, until_ms)

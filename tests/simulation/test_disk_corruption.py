@@ -14,7 +14,7 @@ from tests.simulation.scenario import Scenario, opened
 def scenario() -> Iterator[Scenario]:
     """Three members without faults, whose logs are compacted, and which schedule no further snapshots."""
     with opened(3) as scenario:
-        scenario.faults.known, scenario.admin.restless = [], 0.0
+        scenario.faults.enabled, scenario.admin.change_probability = [], 0.0
         scenario.admin.wanted = {process.name for process in scenario.processes[:3]}
         assert scenario.world.run(200_000, until=lambda: cut(scenario))
         scenario.clients.stopped = True

@@ -142,7 +142,7 @@ def test_oracle_detects_a_wrong_response(oracle: str, kind: str, mark: str, atte
 def finished() -> Iterator[ChainScenario]:
     with opened(0, kind=ChainScenario) as scenario:
         assert isinstance(scenario, ChainScenario)
-        scenario.faults.known = []
+        scenario.faults.enabled = []
         scenario.run(1_000)
         yield scenario
 
@@ -174,4 +174,4 @@ def test_oracle_detects_a_new_leader_whose_time_jumps(finished: ChainScenario) -
     later = msgspec.structs.replace(last, kind=EntryKind.COMMANDS, term=last.term + 1, time_ms=last.time_ms + 5_000)
     oracles.appended[later.index, later.term] = oracles.appended[last.index, last.term]
     with reported_by("cluster time"):
-        oracles._timed(later)
+        oracles._check_cluster_time(later)

@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 from tests.simulation.infrastructure.scheduler import Violated
 from tests.simulation.scenario import opened, run_scenario
-from tests.simulation.scenarios.machines import Account, DriftingScenario, Movers, SavingsScenario
+from tests.simulation.scenarios.machines import DriftingScenario, Movers, SavingsLedger, SavingsScenario
 
 from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.runtime.replica.replica import Replica
@@ -44,11 +44,11 @@ def test_execution_on_the_leader_starts_in_the_middle_of_a_run() -> None:
     """Safety rule 34 (mixed versions): the ledger accounts for the calls before the switch and the executions after."""
     for seed in range(1, 16, 2):
         with opened(seed, kind=SavingsScenario) as scenario:
-            ledger: Account = scenario.oracles.ledger  # type: ignore[assignment]
+            ledger: SavingsLedger = scenario.oracles.ledger  # type: ignore[assignment]
             scenario.world.run(EVENTS, until=lambda ledger=ledger: ledger.cluster_version == LATEST_VERSION)
-            calls = len(ledger.fates)
+            calls = len(ledger.occurrences)
             scenario.run(1_000)
-            if 20 < calls < len(ledger.fates) - 5 and ledger.execution > (0, 0):
+            if 20 < calls < len(ledger.occurrences) - 5 and ledger.execution > (0, 0):
                 return
     pytest.fail("no run had commands both before and after cluster version 3")
 
@@ -64,8 +64,8 @@ def test_oracle_detects_a_wrong_result_reported_to_a_client(outcome: int | str) 
     with opened(1, kind=SavingsScenario) as scenario:
         scenario.run(2_000)
         movers: Movers = scenario.clients  # type: ignore[assignment]
-        ledger: Account = scenario.oracles.ledger  # type: ignore[assignment]
-        mark = next(mark for mark, fates in ledger.fates.items() if fates[0][1] >= 0)
+        ledger: SavingsLedger = scenario.oracles.ledger  # type: ignore[assignment]
+        mark = next(mark for mark, occurrences in ledger.occurrences.items() if occurrences[0][1] >= 0)
         movers.outcomes[mark] = outcome
         with pytest.raises(Violated):
             movers.check_at_end()

@@ -9,12 +9,12 @@ import msgspec
 import pytest
 from tests.simulation import clients, runs
 from tests.simulation.checks import linearizability
-from tests.simulation.checks.ledger import Fate
+from tests.simulation.checks.ledger import Occurrence
 from tests.simulation.checks.oracles import participants
 from tests.simulation.infrastructure.http_exchange import Response
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop, Violated, World
-from tests.simulation.operations import Operation, Refusal, record_response
+from tests.simulation.operations import Operation, Rejection, record_response
 from tests.simulation.scenario import Scenario, opened
 
 from oarlock.kv import KeyValue
@@ -31,8 +31,8 @@ SEED = 3
 def quiet() -> Iterator[Scenario]:
     """A healthy cluster under load, without faults."""
     with opened(SEED) as one:
-        one.faults.known = []
-        one.admin.restless = 0.0
+        one.faults.enabled = []
+        one.admin.change_probability = 0.0
         assert one.world.run(60_000, until=lambda: one.clients.acknowledged > 40 and one.is_healthy())
         yield one
 
@@ -65,9 +65,9 @@ def acknowledged(one: Scenario, kind: str = "put") -> Operation:
 def test_oracle_detects_a_commit_without_a_majority(quiet: Scenario) -> None:
     _, core = leader_of(quiet)
     quiet.oracles.durable.clear()
-    quiet.oracles.floors.clear()
+    quiet.oracles.compacted.clear()
     with found_by("commit quorum"):
-        quiet.oracles._committed(core, core.placed)
+        quiet.oracles._check_commit_quorum(core, core.placed)
 
 
 def test_oracle_detects_a_message_that_is_ahead_of_the_disk(quiet: Scenario) -> None:
@@ -81,7 +81,7 @@ def test_oracle_detects_a_leader_without_votes(quiet: Scenario) -> None:
     _, core = leader_of(quiet)
     quiet.oracles.votes.clear()
     with found_by("election quorum"):
-        quiet.oracles._elected(core)
+        quiet.oracles._check_election_quorum(core)
 
 
 def test_oracle_detects_two_votes_in_one_term(quiet: Scenario) -> None:
@@ -96,20 +96,20 @@ def test_oracle_detects_a_restart_in_an_earlier_term(quiet: Scenario) -> None:
     quiet.oracles.terms[core.node_id] = core.term + 1
     del quiet.oracles._seen[process.name]
     with found_by("vote"):
-        quiet.oracles._core(process.name, core)
+        quiet.oracles._check_core(process.name, core)
 
 
 def test_oracle_detects_an_acknowledged_write_that_a_quorum_lacks(quiet: Scenario) -> None:
-    oracles, ids = quiet.oracles, list(participants(quiet.oracles.settled.configuration))
+    oracles, ids = quiet.oracles, list(participants(quiet.oracles.committed_placed.configuration))
     last = oracles.ledger.acknowledged
     assert last, "a write was acknowledged"
-    oracles.floors.clear()
+    oracles.compacted.clear()
     del oracles.durable[ids[0]][last]
-    oracles._kept()  # A minority may lack the entry.
+    oracles._check_acknowledged_is_durable()  # A minority may lack the entry.
     for id in ids[1:]:
         oracles.durable[id].pop(last, None)
     with found_by("lost"):
-        oracles._kept()
+        oracles._check_acknowledged_is_durable()
 
 
 def test_oracle_notices_entries_missing_from_the_disk_after_a_restart(quiet: Scenario) -> None:
@@ -124,10 +124,10 @@ def test_oracle_detects_an_isolated_leader_that_does_not_step_down(quiet: Scenar
     process, _ = leader_of(quiet)
     others = [p.name for p in quiet.processes if p is not process]
     cut = {(process.name, name) for name in others}
-    quiet.oracles.look_at_leaders(quiet.processes, cut)
+    quiet.oracles.check_isolated_leaders(quiet.processes, cut)
     quiet.world.now += 6.0
     with found_by("check quorum"):
-        quiet.oracles.look_at_leaders(quiet.processes, cut)
+        quiet.oracles.check_isolated_leaders(quiet.processes, cut)
 
 
 def test_oracle_detects_a_decreasing_commit_index(quiet: Scenario) -> None:
@@ -144,7 +144,7 @@ def test_oracle_detects_a_committed_entry_that_differs_between_members(quiet: Sc
     entry, previous = known[position]
     known[position] = (msgspec.structs.replace(entry, data=b"another"), previous)
     quiet.oracles.witness.forget(core.node_id)
-    quiet.oracles._quick.clear()
+    quiet.oracles._last_observed.clear()
     with found_by("invariant"):
         quiet.oracles.observe(process)
 
@@ -155,7 +155,7 @@ def test_oracle_detects_different_state_hashes_at_one_index(quiet: Scenario) -> 
     index = process.node.environment.applied.index
     quiet.oracles.hashes[index] = ("another", "m9")
     with found_by("state hash"):
-        quiet.oracles._applied(process.name, process.node.node_id, process.node.environment)
+        quiet.oracles._check_applied(process.name, process.node.node_id, process.node.environment)
 
 
 def test_oracle_detects_an_entry_applied_before_it_is_committed(quiet: Scenario) -> None:
@@ -163,7 +163,7 @@ def test_oracle_detects_an_entry_applied_before_it_is_committed(quiet: Scenario)
     process, _ = leader_of(quiet)
     assert process.node is not None
     with found_by("apply"):
-        quiet.oracles._applied(process.name, process.node.node_id, process.node.environment)
+        quiet.oracles._check_applied(process.name, process.node.node_id, process.node.environment)
 
 
 def test_oracle_detects_a_revision_that_differs_from_the_model(quiet: Scenario) -> None:
@@ -171,12 +171,12 @@ def test_oracle_detects_a_revision_that_differs_from_the_model(quiet: Scenario) 
     process, _ = leader_of(quiet)
     assert process.node is not None
     with found_by("revision"):
-        quiet.oracles._applied(process.name, process.node.node_id, process.node.environment)
+        quiet.oracles._check_applied(process.name, process.node.node_id, process.node.environment)
 
 
 def test_oracle_detects_an_acknowledged_write_missing_from_the_log(quiet: Scenario) -> None:
     op = acknowledged(quiet)
-    del quiet.oracles.ledger.fates[op.mark]
+    del quiet.oracles.ledger.occurrences[op.mark]
     with found_by("acknowledged"):
         quiet.clients._check_now(op)
     with found_by("lost"):
@@ -194,7 +194,7 @@ def test_oracle_detects_a_write_that_gets_the_result_of_another_write(quiet: Sce
 @pytest.mark.parametrize("kind", ["put", "read"])
 def test_oracle_detects_an_operation_that_violates_real_time_order(quiet: Scenario, kind: str) -> None:
     with found_by("linearizable"):
-        quiet.clients._check_now(replace(acknowledged(quiet, kind), stale=False, floor=10**6))
+        quiet.clients._check_now(replace(acknowledged(quiet, kind), stale=False, seen_revision=10**6))
 
 
 @pytest.mark.parametrize("stale", [False, True])
@@ -208,9 +208,9 @@ def test_oracle_detects_a_read_of_a_value_that_never_existed(quiet: Scenario, st
 
 def test_oracle_detects_an_available_revision_rejected_as_compacted(quiet: Scenario) -> None:
     op = replace(acknowledged(quiet, "read"), pinned=quiet.oracles.ledger.floor + 1, revision=0)
-    quiet.clients._refused(0, replace(op, pinned=-1), Refusal("compacted", "not_applied"))
+    quiet.clients._on_rejection(0, replace(op, pinned=-1), Rejection("compacted", "not_applied"))
     with found_by("read"):
-        quiet.clients._refused(0, op, Refusal("compacted", "not_applied"))
+        quiet.clients._on_rejection(0, op, Rejection("compacted", "not_applied"))
 
 
 @pytest.mark.parametrize("kind", ["list", "stream", "count"])
@@ -241,11 +241,11 @@ def test_oracle_detects_a_self_contradictory_response() -> None:
 def test_oracle_detects_an_idempotent_write_that_is_applied_twice(quiet: Scenario) -> None:
     """The write may be applied again only after its idempotency record has expired."""
     op = next(op for op in quiet.clients.done if op.idempotency and op.changes)
-    fates, lifetime_ms = quiet.oracles.ledger.fates[op.mark], quiet.oracles.ledger.lifetime_ms
-    (first,) = [fate for fate in fates if fate.newly_applied]
-    fates.append(replace(first, at_ms=first.at_ms + lifetime_ms))
+    occurrences, lifetime_ms = quiet.oracles.ledger.occurrences[op.mark], quiet.oracles.ledger.lifetime_ms
+    (first,) = [occurrence for occurrence in occurrences if occurrence.newly_applied]
+    occurrences.append(replace(first, at_ms=first.at_ms + lifetime_ms))
     quiet.clients.check_at_end()
-    fates.append(replace(first, at_ms=first.at_ms + 2 * lifetime_ms - 10))
+    occurrences.append(replace(first, at_ms=first.at_ms + 2 * lifetime_ms - 10))
     with found_by("doubled"):
         quiet.clients.check_at_end()
 
@@ -257,8 +257,8 @@ def test_oracle_detects_a_rejected_write_that_was_applied(quiet: Scenario) -> No
 
 
 def test_oracle_detects_a_write_that_is_in_the_log_twice(quiet: Scenario) -> None:
-    fates = quiet.oracles.ledger.fates[acknowledged(quiet).mark]
-    fates.append(Fate(fates[0].index + 1, 0, 10**6, b""))
+    occurrences = quiet.oracles.ledger.occurrences[acknowledged(quiet).mark]
+    occurrences.append(Occurrence(occurrences[0].index + 1, 0, 10**6, b""))
     with found_by("doubled"):
         quiet.clients.check_at_end()
 
@@ -267,9 +267,9 @@ def test_oracle_detects_a_write_that_is_in_the_log_twice(quiet: Scenario) -> Non
 def test_oracle_detects_an_impossible_cluster_time(quiet: Scenario, by_ms: int) -> None:
     oracles = quiet.oracles
     last = oracles.witness.entries[oracles.ledger.index, oracles.witness.committed[oracles.ledger.index]][0]
-    oracles._timed(last)
+    oracles._check_cluster_time(last)
     with found_by("cluster time"):
-        oracles._timed(msgspec.structs.replace(last, time_ms=last.time_ms + by_ms))
+        oracles._check_cluster_time(msgspec.structs.replace(last, time_ms=last.time_ms + by_ms))
 
 
 def test_oracle_detects_a_key_missing_from_a_member(quiet: Scenario) -> None:
@@ -361,25 +361,25 @@ def test_oracle_tracks_injected_divergence_by_the_content_of_the_state(quiet: Sc
     environment = process.node.driver.environment
     oracles, diverged = quiet.oracles, quiet.world.diverged
     diverged["m8-1"] = environment
-    oracles._compare("m8", "m8-1", environment)
-    oracles._compare("m9", "m9-1", environment)
+    oracles._check_state_hash("m8", "m8-1", environment)
+    oracles._check_state_hash("m9", "m9-1", environment)
     assert diverged.keys() == {"m8-1", "m9-1"}
-    quiet.world.wrong.clear()
+    quiet.world.diverged_hashes.clear()
     diverged["m8-1"] = object()  # The member has since replaced this state.
-    oracles._compare("m8", "m8-1", environment)
+    oracles._check_state_hash("m8", "m8-1", environment)
     assert diverged.keys() == {"m9-1"}
     oracles.hashes[environment.applied.index] = ("another", "m7")
     with found_by("state hash"):
-        oracles._compare("m8", "m8-1", environment)
+        oracles._check_state_hash("m8", "m8-1", environment)
 
 
 def test_oracle_detects_a_leaked_peer_outside_the_configuration(quiet: Scenario) -> None:
     process, _ = leader_of(quiet)
     assert process.node is not None
-    quiet.oracles.look_at_guests(quiet.processes)
+    quiet.oracles.check_no_leaked_peers(quiet.processes)
     process.node.transport._peers["m9-1"] = _Peer("m9-1", PeerAddresses("http://m9:2380"))
     with found_by("guests"):
-        quiet.oracles.look_at_guests(quiet.processes)
+        quiet.oracles.check_no_leaked_peers(quiet.processes)
 
 
 def test_cluster_with_a_stuck_write_does_not_count_as_converged(quiet: Scenario) -> None:
@@ -405,7 +405,7 @@ def searched(quiet: Scenario, monkeypatch: pytest.MonkeyPatch) -> Scenario:
     assert quiet.world.run(60_000, until=lambda: two_reads(quiet) is not None)
     quiet.clients.stopped = True
     assert quiet.world.run(60_000, until=lambda: not quiet.clients.open)
-    monkeypatch.setattr(linearizability, "SHORT", 10_000)
+    monkeypatch.setattr(linearizability, "MAX_OPERATIONS", 10_000)
     quiet.clients.check_at_end()
     return quiet
 
@@ -427,10 +427,10 @@ def test_undecided_linearizability_search_is_a_failure(searched: Scenario, monke
 
 def test_oracle_detects_a_removed_id_that_is_a_member_again(quiet: Scenario) -> None:
     _, core = leader_of(quiet)
-    quiet.oracles.settled = msgspec.structs.replace(quiet.oracles.settled, index=0)
-    quiet.oracles.gone.add(core.node_id)
+    quiet.oracles.committed_placed = msgspec.structs.replace(quiet.oracles.committed_placed, index=0)
+    quiet.oracles.removed_ids.add(core.node_id)
     with found_by("removed"):
-        quiet.oracles._settled(core.committed_placed)
+        quiet.oracles._check_configuration(core.committed_placed)
 
 
 def test_oracle_detects_a_false_report_of_divergence(quiet: Scenario) -> None:
@@ -438,12 +438,12 @@ def test_oracle_detects_a_false_report_of_divergence(quiet: Scenario) -> None:
     assert process.node is not None
     process.node.housekeeping.reported.divergence = frozenset({("m9-1", False)})
     with found_by("false alarm"):
-        quiet.oracles.look_for_false_alarms(quiet.processes)
+        quiet.oracles.check_no_false_alarms(quiet.processes)
     quiet.world.ever_diverged.add("m7-1")
     with found_by("false alarm"):
-        quiet.oracles.look_for_false_alarms(quiet.processes)
+        quiet.oracles.check_no_false_alarms(quiet.processes)
     quiet.world.ever_diverged.add("m9-1")
-    quiet.oracles.look_for_false_alarms(quiet.processes)
-    process.node.lifecycle.disable(disabled_by(StateDiverged(5, "x", "y")))
+    quiet.oracles.check_no_false_alarms(quiet.processes)
+    process.node.participation.disabled = disabled_by(StateDiverged(5, "x", "y"))
     with found_by("false alarm"):
-        quiet.oracles.look_for_false_alarms(quiet.processes)
+        quiet.oracles.check_no_false_alarms(quiet.processes)

@@ -31,7 +31,7 @@ def put(value: bytes) -> Command:
 def scenario() -> Iterator[Scenario]:
     """An idle, healthy cluster. Its oracles are off, because they know neither tokens nor this test's writes."""
     with opened(3) as scenario:
-        scenario.faults.known, scenario.admin.restless, scenario.clients.stopped = [], 0.0, True
+        scenario.faults.enabled, scenario.admin.change_probability, scenario.clients.stopped = [], 0.0, True
         assert scenario.world.run(60_000, until=scenario.is_healthy)
         scenario.world.run(60_000, 2.0)
         scenario.world.after_event = lambda _: None

@@ -44,13 +44,13 @@ def ledger() -> Iterator[Ledger]:
 
 
 def test_oracle_detects_a_wrong_result_and_a_repeated_command(ledger: Ledger) -> None:
-    mark, (fate,) = next(item for item in ledger.fates.items() if item[0].startswith(b"range-"))
-    check_result(ledger, mark, Result(fate.status, fate.revision, fate.body))
+    mark, (occurrence,) = next(item for item in ledger.occurrences.items() if item[0].startswith(b"range-"))
+    check_result(ledger, mark, Result(occurrence.status, occurrence.revision, occurrence.body))
     with pytest.raises(Violated, match=r"^\[range result\]"):
-        check_result(ledger, mark, Result(fate.status, fate.revision + 1, fate.body))
-    ledger.fates[mark].append(fate)
+        check_result(ledger, mark, Result(occurrence.status, occurrence.revision + 1, occurrence.body))
+    ledger.occurrences[mark].append(occurrence)
     with pytest.raises(Violated, match=r"^\[range result\]"):
-        check_result(ledger, mark, Result(fate.status, fate.revision, fate.body))
+        check_result(ledger, mark, Result(occurrence.status, occurrence.revision, occurrence.body))
 
 
 def test_oracle_detects_a_read_that_sees_a_later_change(ledger: Ledger) -> None:

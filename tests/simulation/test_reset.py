@@ -12,7 +12,7 @@ from oarlock.runtime.errors import RequestError
 def test_voter_rejects_a_reset_until_its_removal_is_committed() -> None:
     """The other members may have only the joint configuration, in which an election needs this member's vote."""
     with opened(3) as scenario:
-        scenario.faults.known, scenario.admin.restless = [], 0.0
+        scenario.faults.enabled, scenario.admin.change_probability = [], 0.0
         assert scenario.world.run(60_000, until=scenario.is_healthy)
         leader = scenario.admin.leader()
         node = leader.node

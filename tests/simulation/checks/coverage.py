@@ -140,7 +140,7 @@ class LogTap:
         self.world.on_log(name, event)
         failure = sys.exc_info()[1] if event.get("exc_info") is True else event.get("exc_info")
         if what in FAILURES and failure and not isinstance(failure, (OSError, StorageError, StateOutOfSpace)):
-            self.world.found = Violated(f"[uncaught] {name}: the member failed: {failure!r}")
+            self.world.violation = Violated(f"[uncaught] {name}: the member failed: {failure!r}")
         if event.get("cut_bytes"):
             self.world.reach("storage: a torn tail was cut")
         raise structlog.DropEvent
@@ -200,7 +200,7 @@ def _point_of(message: PeerMessage) -> str:
     return ""
 
 
-def see_configuration(world: World, name: str, core: Core, before: PlacedConfiguration | None) -> None:
+def record_configuration(world: World, name: str, core: Core, before: PlacedConfiguration | None) -> None:
     """Records a trace line and coverage points if the member's latest configuration has changed."""
     now, new = core.placed, core.placed.configuration
     if before is None or before == now:
@@ -225,7 +225,7 @@ def see_configuration(world: World, name: str, core: Core, before: PlacedConfigu
         world.reach("raft: shrunk to one voter")
 
 
-def count_up(world: World, node: Node) -> None:
+def record_counters(world: World, node: Node) -> None:
     """Records a coverage point for each nonzero counter of a process that is ending."""
     peers, counted = node.transport.counters, node.metrics
     for kind in ("dropped", "rejected", "refused"):

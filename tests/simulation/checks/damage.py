@@ -92,7 +92,7 @@ class Damage:
         if process is None or pattern is None or process.disk.has_flips or not re.search(pattern, event["why"]):
             return
         if not any(node_id.startswith(f"{name}-") for node_id in self._world.ever_diverged):
-            self._world.found = violated("false damage", f"{name} has an intact disk, but reports: {event['why']}")
+            self._world.violation = violated("false damage", f"{name} has an intact disk, but reports: {event['why']}")
 
     def check_new_snapshots(self, process: Process) -> None:
         if process.node is None or process.node.driver is None:

@@ -189,10 +189,10 @@ class ExecutionOracles(Oracles):
 
     _timed_term = 0
 
-    def _timed(self, entry: Entry) -> None:
+    def _check_cluster_time(self, entry: Entry) -> None:
         if entry.kind not in (EntryKind.COMMANDS, EntryKind.MACHINE) and entry.time_ms >= self.ledger.time_ms:
             return  # No timer and no idempotency record starts at such an entry.
         if entry.term != self._timed_term:
             self._timed_term = entry.term
-            self._ahead_ms += DRIFT_MS + min(EXTRAPOLATED_MS, self.world.leapt * 1000)
-        super()._timed(entry)
+            self._ahead_ms += DRIFT_MS + min(EXTRAPOLATED_MS, self.world.jumped_seconds * 1000)
+        super()._check_cluster_time(entry)

@@ -17,14 +17,14 @@ from oarlock.raft.types import Entry, EntryKind
 
 
 @dataclass(frozen=True)
-class Fate:
+class Occurrence:
     """The expected result of one occurrence of a command in the log."""
 
     index: int
     status: int
     revision: int
     body: bytes
-    at_ms: float = 0.0  # when its leader appended it, as `World.most_ms` counts
+    at_ms: float = 0.0  # when its leader appended it, as `World.fastest_clock_ms` counts
     newly_applied: bool = True  # False if the check of the idempotency key determined the result
 
 
@@ -37,9 +37,9 @@ class Ledger:
     acknowledged: int = 0  # the highest index of a command whose result a client has
     history: dict[bytes, list[tuple[int, KeyValue | None]]] = field(default_factory=dict)
     changes: dict[int, list[tuple[bytes, KeyValue | None]]] = field(default_factory=dict)  # by revision
-    fates: dict[bytes, list[Fate]] = field(default_factory=dict)  # by the operation's own mark
+    occurrences: dict[bytes, list[Occurrence]] = field(default_factory=dict)  # by the operation's own mark
     # idempotency key -> (expiry time, fingerprint, first occurrence)
-    keyed: dict[str, tuple[int, bytes, Fate]] = field(default_factory=dict)
+    keyed: dict[str, tuple[int, bytes, Occurrence]] = field(default_factory=dict)
 
     def apply(self, entry: Entry, at_ms: float = 0.0) -> None:
         assert entry.index == self.index + 1
@@ -49,9 +49,9 @@ class Ledger:
         elif entry.kind == EntryKind.COMMANDS:
             batch = decode_batch(entry.data)
             for command in batch.commands:
-                fate = self._command(command, entry.term, batch.wall_ms, at_ms)
+                occurrence = self._command(command, entry.term, batch.wall_ms, at_ms)
                 if mark := command.key.encode() or command.fingerprint:
-                    self.fates.setdefault(mark, []).append(fate)
+                    self.occurrences.setdefault(mark, []).append(occurrence)
 
     def at(self, key: bytes, revision: int) -> KeyValue | None:
         """Returns the key as of `revision`, or None if it did not exist."""
@@ -67,20 +67,22 @@ class Ledger:
         then = ((key, self.at(key, revision)) for key in sorted(self.history) if key.startswith(prefix))
         return [(key, item) for key, item in then if item is not None]
 
-    def _command(self, command: Command, term: int, wall_ms: int, at_ms: float) -> Fate:
+    def _command(self, command: Command, term: int, wall_ms: int, at_ms: float) -> Occurrence:
         if command.key:
             until_ms, fingerprint, first = self.keyed.get(command.key, (0, b"", None))
             if first is not None and self.time_ms < until_ms:
                 if fingerprint != command.fingerprint:
-                    return Fate(self.index, Status.KEY_REUSED, 0, b"", at_ms, newly_applied=False)
+                    return Occurrence(self.index, Status.KEY_REUSED, 0, b"", at_ms, newly_applied=False)
                 return replace(first, index=self.index, at_ms=at_ms, newly_applied=False)
-            age_ms = wall_ms - _made_ms(command.key, wall_ms)
+            age_ms = wall_ms - _created_ms(command.key, wall_ms)
             if age_ms > self.lifetime_ms:
-                return Fate(self.index, Status.KEY_EXPIRED, 0, age_ms.to_bytes(8, "big"), at_ms, newly_applied=False)
-        fate = Fate(self.index, *self._operation(command.payload, term), at_ms)
+                return Occurrence(
+                    self.index, Status.KEY_EXPIRED, 0, age_ms.to_bytes(8, "big"), at_ms, newly_applied=False
+                )
+        occurrence = Occurrence(self.index, *self._operation(command.payload, term), at_ms)
         if command.key:
-            self.keyed[command.key] = (self.time_ms + self.lifetime_ms, command.fingerprint, fate)
-        return fate
+            self.keyed[command.key] = (self.time_ms + self.lifetime_ms, command.fingerprint, occurrence)
+        return occurrence
 
     def _operation(self, payload: bytes, term: int) -> tuple[int, int, bytes]:
         result = self.model.apply(decode_operation(payload), term)
@@ -104,6 +106,6 @@ class Ledger:
         return self.model.now
 
 
-def _made_ms(key: str, now_ms: int) -> int:
+def _created_ms(key: str, now_ms: int) -> int:
     """Returns the timestamp of a UUIDv7, or `now_ms` for any other key."""
     return int(key[:8] + key[9:13], 16) if key[8:9] == "-" and key[14:15] == "7" else now_ms

@@ -24,11 +24,11 @@ if TYPE_CHECKING:
     from oarlock.kv.reads.query import KeyValue
     from oarlock.machine.command import Result
 
-SHORT = 40  # Keys with more operations are not checked.
+MAX_OPERATIONS = 40  # Keys with more operations are not checked.
 MAX_STEPS = 300_000
 
 
-class Seen(NamedTuple):
+class KeyState(NamedTuple):
     """A key's state. `revision` is None where the write's response was lost."""
 
     value: bytes | None = None
@@ -36,10 +36,10 @@ class Seen(NamedTuple):
     revision: int | None = 0
 
 
-ABSENT = Seen()
+ABSENT = KeyState()
 
 
-class Asked(NamedTuple):
+class KeyOperation(NamedTuple):
     """An operation's input and output. The search treats equal values as interchangeable."""
 
     write: Put | Delete | None  # None: a read
@@ -47,7 +47,7 @@ class Asked(NamedTuple):
     item: KeyValue | None = None  # what a read found
 
 
-def step(state: Seen, op: Asked) -> Seen | Verdict:
+def step(state: KeyState, op: KeyOperation) -> KeyState | Verdict:
     asked, known = op.write, op.known
     if asked is None:
         return _read(state, op.item)
@@ -63,10 +63,10 @@ def step(state: Seen, op: Asked) -> Seen | Verdict:
     version = state.version + 1
     if known is not None and result_number(known.body) != version:
         return ILLEGAL
-    return Seen(asked.value, version, known.revision if known is not None else None)
+    return KeyState(asked.value, version, known.revision if known is not None else None)
 
 
-def _read(state: Seen, item: KeyValue | None) -> Seen | Verdict:
+def _read(state: KeyState, item: KeyValue | None) -> KeyState | Verdict:
     if item is None:
         return ILLEGAL if state.value is not None else state
     same = (item.value, item.version) == (state.value, state.version)
@@ -75,7 +75,7 @@ def _read(state: Seen, item: KeyValue | None) -> Seen | Verdict:
     return state._replace(revision=item.mod_revision)
 
 
-def _holds(state: Seen, asked: Put | Delete) -> bool | None:
+def _holds(state: KeyState, asked: Put | Delete) -> bool | None:
     """Returns whether the write's precondition holds, or None if that depends on an unknown revision."""
     if isinstance(asked, Put) and asked.if_none_match:
         return state.value is None
@@ -97,11 +97,11 @@ def check_keys(done: Iterable[ClientOperation]) -> dict[bytes, Decision]:
     return {
         key: linearizable(_operations(history), step, ABSENT, MAX_STEPS)
         for key, history in histories.items()
-        if len(history) <= SHORT
+        if len(history) <= MAX_OPERATIONS
     }
 
 
-def _operations(history: list[ClientOperation]) -> list[Operation[Asked]]:
+def _operations(history: list[ClientOperation]) -> list[Operation[KeyOperation]]:
     found = {op.item.value for op in history if op.item is not None}
     operations = []
     for op in history:
@@ -112,6 +112,6 @@ def _operations(history: list[ClientOperation]) -> list[Operation[Asked]]:
             assert isinstance(write, Put | Delete)
             if isinstance(write, Put) and not certain and write.value not in found:
                 write = replace(write, value=b"")
-        asked = Asked(write, op.result if certain else None, op.item)
+        asked = KeyOperation(write, op.result if certain else None, op.item)
         operations.append(Operation(op.begin, op.end if certain else math.inf, asked))
     return operations

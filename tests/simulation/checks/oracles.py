@@ -28,8 +28,8 @@ from oarlock.raft.types import Configuration, Entry, NodeId, PlacedConfiguration
 from oarlock.runtime.host.wal_thread import Submission
 from oarlock.runtime.node import Node
 
-ALONE_SECONDS = 4.5  # more than two election timeouts, even on a slow clock
-ROUNDED_MS = 1.5  # the tolerance for rounding the cluster time to milliseconds
+STEP_DOWN_SECONDS = 4.5  # more than two election timeouts, even on a slow clock
+ROUNDING_MS = 1.5  # the tolerance for rounding the cluster time to milliseconds
 
 
 def violated(oracle: str, what: str) -> Violated:
@@ -44,19 +44,19 @@ class Oracles:
         self.hashes: dict[int, tuple[str, str]] = {}  # applied index -> (state hash, first member with that hash)
         self.votes: dict[tuple[int, NodeId], set[NodeId]] = {}  # (term, candidate) -> who durably voted for it
         self.durable: dict[NodeId, dict[int, int]] = {}  # each member's durable log, as index -> term
-        self.floors: dict[NodeId, int] = {}  # the index up to which each member's entries are durable outside `durable`
+        self.compacted: dict[NodeId, int] = {}  # each member's last index that is durable but has left its memory
         self.terms: dict[NodeId, int] = {}  # each member's highest durable term
         self.voted: dict[tuple[NodeId, int], NodeId] = {}  # (voter, term) -> candidate, for durable votes
-        self.gone: set[NodeId] = set()  # dropped by a committed configuration
-        self.settled = PlacedConfiguration(0, 0, Configuration())  # the latest committed configuration
-        self.appended: dict[tuple[int, int], float] = {}  # (index, term) -> `most_ms` as its leader appended it
-        self._ahead_ms = float("inf")  # the smallest difference so far between the cluster time and `most_ms`
+        self.removed_ids: set[NodeId] = set()  # dropped by a committed configuration
+        self.committed_placed = PlacedConfiguration(0, 0, Configuration())  # the latest committed configuration
+        self.appended: dict[tuple[int, int], float] = {}  # (index, term) -> `fastest_clock_ms` at its append
+        self._ahead_ms = float("inf")  # the smallest difference so far between the cluster time and `fastest_clock_ms`
         self._seen: dict[str, tuple[Core, CoreSummary, int]] = {}
-        self._alone: dict[str, tuple[float, int]] = {}  # leader without a quorum -> (start time, term)
+        self._without_quorum: dict[str, tuple[float, int]] = {}  # leader without a quorum -> (start time, term)
         self._late: dict[NodeId, dict[int, int]] = {}  # durable entries that the core does not count yet: index -> term
         self._on_disk: dict[NodeId, list[Entry]] = {}  # the entries from which `durable` was built
         self._watched: dict[str, Node] = {}  # the nodes whose outgoing messages are checked
-        self._quick: dict[str, tuple[object, ...]] = {}
+        self._last_observed: dict[str, tuple[object, ...]] = {}
         self._placed: dict[str, tuple[Core, PlacedConfiguration]] = {}
 
     def observe(self, process: Process) -> None:
@@ -76,14 +76,14 @@ class Oracles:
         quick = (core, state.term, state.vote, state.role, state.commit, state.applied, log.last_index, log.last_term,
                  log.start_index, disk.durable_index, environment._committed.position.index, state.leader,
                  state.configurations.latest, disk.durable_sequence)  # fmt: skip
-        if self._quick.get(process.name) == quick:
+        if self._last_observed.get(process.name) == quick:
             return
-        self._quick[process.name] = quick
+        self._last_observed[process.name] = quick
         try:
-            self._core(process.name, core)
+            self._check_core(process.name, core)
         except InvariantViolated as error:
             raise violated("invariant", f"{node.node_id} violates a Raft invariant: {error}") from error
-        self._applied(process.name, node.node_id, environment)
+        self._check_applied(process.name, node.node_id, environment)
 
     def _check_messages(self, process: Process, node: Node) -> None:
         """Checks each Raft message that the node sends from now on against its disk."""
@@ -94,14 +94,14 @@ class Oracles:
                 try:
                     check_durable(message, *log.stored)
                 except InvariantViolated as error:  # The member would catch an exception.
-                    self.world.found = violated(
+                    self.world.violation = violated(
                         "message", f"{node.node_id} sent a message that is ahead of its disk: {error}"
                     )
             return send(message)
 
         node.transport.send = check_and_send
 
-    def _core(self, name: str, core: Core) -> None:
+    def _check_core(self, name: str, core: Core) -> None:
         before = self._seen.get(name)
         check_basic(core, before[1] if before else None)
         if before is None or before[0] is not core:
@@ -119,25 +119,25 @@ class Oracles:
             self._trace(name, core, before[1])
             elected = core.role is Role.LEADER and (before[1].role is not Role.LEADER or before[1].term != core.term)
         placed = self._placed.get(name)
-        coverage.see_configuration(self.world, name, core, placed[1] if placed and placed[0] is core else None)
+        coverage.record_configuration(self.world, name, core, placed[1] if placed and placed[0] is core else None)
         self._placed[name] = (core, core.placed)
         seen = summarize_core(core)
         if self._remember_disk(core):
-            self._kept()
+            self._check_acknowledged_is_durable()
         if elected:
-            self._elected(core)
+            self._check_election_quorum(core)
             if core._state.elections_won > 1:
                 self.world.reach("raft: a leader was elected again")
         self._remember_appending(core)
         advanced = before is not None and before[0] is core and core.commit_index > before[1].commit
         if advanced and core.role is Role.LEADER:
-            self._committed(core, placed[1] if placed else core.placed)
+            self._check_commit_quorum(core, placed[1] if placed else core.placed)
         self.witness.observe(core)
-        self._settled(core.committed_placed)
+        self._check_configuration(core.committed_placed)
         while (term := self.witness.committed.get(self.ledger.index + 1)) is not None:
             floor = self.ledger.floor
             entry = self.witness.entries[self.ledger.index + 1, term][0]
-            self._timed(entry)
+            self._check_cluster_time(entry)
             self.ledger.apply(entry, self.appended[entry.index, term])
             if self.ledger.floor > floor:
                 self.world.reach("machine: the history was compacted")
@@ -149,9 +149,9 @@ class Oracles:
             term = core.term_at(index)
             if term is None or (index, term) in self.appended:
                 return
-            self.appended[index, term] = self.world.most_ms()
+            self.appended[index, term] = self.world.fastest_clock_ms()
 
-    def _timed(self, entry: Entry) -> None:
+    def _check_cluster_time(self, entry: Entry) -> None:
         """Checks that the cluster time neither decreases nor outruns the fastest clock. See rule 28 (cluster time)."""
         if entry.time_ms < self.ledger.time_ms:
             raise violated(
@@ -160,7 +160,7 @@ class Oracles:
                 f"{entry.term}.{entry.index}",
             )
         ahead_ms = entry.time_ms - self.appended[entry.index, entry.term]
-        if ahead_ms > self._ahead_ms + ROUNDED_MS:
+        if ahead_ms > self._ahead_ms + ROUNDING_MS:
             excess_ms = ahead_ms - self._ahead_ms
             raise violated(
                 "cluster time",
@@ -169,19 +169,22 @@ class Oracles:
             )
         self._ahead_ms = min(self._ahead_ms, ahead_ms)
 
-    def _settled(self, placed: PlacedConfiguration) -> None:
+    def _check_configuration(self, placed: PlacedConfiguration) -> None:
         """Checks that no removed ID is in a newly committed configuration. See rule 15 (IDs are never reused)."""
-        if placed.index <= self.settled.index:
+        if placed.index <= self.committed_placed.index:
             return
-        before, now = (set(one.configuration.member_ids) for one in (self.settled, placed))
-        self.gone |= before - now
-        self.settled = placed
+        before, now = (
+            set(members_of(one.configuration.voters, one.configuration.learners, one.configuration.outgoing))
+            for one in (self.committed_placed, placed)
+        )
+        self.removed_ids |= before - now
+        self.committed_placed = placed
         self.world.reach("raft: a configuration was committed")
-        self._kept()
-        if returned := sorted(self.gone & now):
+        self._check_acknowledged_is_durable()
+        if returned := sorted(self.removed_ids & now):
             raise violated("removed", f"the removed members {returned} reappear in configuration {placed.id}")
 
-    def look_at_leaders(self, processes: Sequence[Process], cut: set[tuple[str, str]]) -> None:
+    def check_isolated_leaders(self, processes: Sequence[Process], cut: set[tuple[str, str]]) -> None:
         """Checks that a leader without a reachable quorum steps down (CheckQuorum). Runs once a second."""
         running = {p.name for p in processes if p.up and not p.loop.paused}
         for process in processes:
@@ -189,7 +192,7 @@ class Oracles:
             leads = process.name in running and node is not None and node.driver is not None and not node.driver.halted
             core = node.driver.core if leads and node is not None and node.driver is not None else None
             if core is None or core.role is not Role.LEADER:
-                self._alone.pop(process.name, None)
+                self._without_quorum.pop(process.name, None)
                 continue
             names = {id: id.rpartition("-")[0] for id in participants(core.placed.configuration)}
             here = process.name
@@ -199,17 +202,17 @@ class Oracles:
                 if name == here or (name in running and (name, here) not in cut and (here, name) not in cut)
             ]
             if has_majorities(core.placed.configuration, reached):
-                self._alone.pop(here, None)
+                self._without_quorum.pop(here, None)
                 continue
-            since, term = self._alone.setdefault(here, (self.world.now, core.term))
-            if term == core.term and self.world.now - since > ALONE_SECONDS:
+            since, term = self._without_quorum.setdefault(here, (self.world.now, core.term))
+            if term == core.term and self.world.now - since > STEP_DOWN_SECONDS:
                 raise violated(
                     "check quorum",
-                    f"{core.node_id} is still the leader of term {term} after {ALONE_SECONDS} s without a quorum; it "
+                    f"{core.node_id} still leads term {term} after {STEP_DOWN_SECONDS} s without a quorum; it "
                     f"can reach only {reached}",
                 )
 
-    def look_at_guests(self, processes: Iterable[Process]) -> None:
+    def check_no_leaked_peers(self, processes: Iterable[Process]) -> None:
         """Checks that members forget disconnected peers outside the configuration. See rule 33 (bounded resources)."""
         for process in processes:
             if process.up and process.node is not None and not process.node.stopping:
@@ -220,25 +223,25 @@ class Oracles:
                         f"{process.name} still tracks the peers {leaked}, which are neither configured nor connected",
                     )
 
-    def look_for_false_alarms(self, processes: Sequence[Process]) -> None:
+    def check_no_false_alarms(self, processes: Sequence[Process]) -> None:
         """Checks that members report only divergence that a fault has caused. See rule 26 (state hash comparison).
 
         Only a diverged member may be disabled, and an alarm must involve a member that has diverged at some time.
         """
-        diverged, strayed = self.world.diverged, self.world.ever_diverged
+        diverged, ever_diverged = self.world.diverged, self.world.ever_diverged
         for node in [p.node for p in processes if p.up and p.node is not None]:
             is_excluded = node.participation.disabled is not None and node.participation.disabled.survives_restart
             alarms = (
                 []
-                if node.node_id in strayed
-                else [peer for peer, _ in node.housekeeping.reported.divergence if peer not in strayed]
+                if node.node_id in ever_diverged
+                else [peer for peer, _ in node.reported.divergence if peer not in ever_diverged]
             )
             if (is_excluded and node.node_id not in diverged) or alarms:
                 raise violated(
                     "false alarm",
                     f"{node.node_id} reports a divergence that no fault caused; disabled: "
                     f"{node.participation.disabled}; reported peers: {sorted(node.reported.divergence)}; ever "
-                    f"diverged: {sorted(strayed)}",
+                    f"diverged: {sorted(ever_diverged)}",
                 )
 
     def _remember_disk(self, core: Core) -> bool:
@@ -254,9 +257,9 @@ class Oracles:
             held = self.durable[core.node_id] = {entry.index: entry.term for entry in entries}
             lost = any(held.get(index) != term for index, term in before.items() if index >= first)
         if core.snapshot is not None:
-            self.floors[core.node_id] = max(self.floors.get(core.node_id, 0), core.snapshot.index)
+            self.compacted[core.node_id] = max(self.compacted.get(core.node_id, 0), core.snapshot.index)
         if first - 1 <= core.durable_index:  # Committed entries have left memory, but remain durable.
-            self.floors[core.node_id] = max(self.floors.get(core.node_id, 0), first - 1)
+            self.compacted[core.node_id] = max(self.compacted.get(core.node_id, 0), first - 1)
         state = core._state
         if state.durability.state_is_durable(core.term, core.vote):
             self._remember_vote(core.node_id, core.term, core.vote)
@@ -289,11 +292,11 @@ class Oracles:
     def _holds(self, id: NodeId, index: int, term: int | None) -> bool:
         """Returns whether the entry is on the member's disk, in its log or in a snapshot."""
         terms = self.durable.get(id, {}).get(index), self._late.get(id, {}).get(index, -1)
-        return term in terms or self.floors.get(id, 0) >= index
+        return term in terms or self.compacted.get(id, 0) >= index
 
-    def _kept(self) -> None:
+    def _check_acknowledged_is_durable(self) -> None:
         """Checks that the voters that lack the latest acknowledged write do not form a quorum."""
-        index, configuration = self.ledger.acknowledged, self.settled.configuration
+        index, configuration = self.ledger.acknowledged, self.committed_placed.configuration
         term = self.witness.committed.get(index)
         lacking = [id for id in participants(configuration) if not self._holds(id, index, term)]
         if index and has_majorities(configuration, lacking):
@@ -301,7 +304,7 @@ class Oracles:
                 "lost", f"the acknowledged entry {term}.{index} is missing on {lacking}, which form a quorum"
             )
 
-    def _elected(self, core: Core) -> None:
+    def _check_election_quorum(self, core: Core) -> None:
         placed = core.placed.configuration
         voters = self.votes.get((core.term, core.node_id), set())
         if not has_majorities(placed, sorted(voters)):
@@ -311,26 +314,26 @@ class Oracles:
                 f"which is not a quorum of {list(participants(placed))}",
             )
 
-    def _committed(self, core: Core, before: PlacedConfiguration) -> None:
+    def _check_commit_quorum(self, core: Core, before: PlacedConfiguration) -> None:
         """Checks that a newly committed entry is durable on a quorum (Raft paper, figure 8; thesis, section 3.6).
 
         One event can commit an entry and then append configurations, so a quorum of any configuration since `before` is
         accepted.
         """
-        in_force = [one for one in core._state.configurations.newest_first() if one.index >= before.index]
-        ids = dict.fromkeys(id for one in in_force for id in participants(one.configuration))
+        active = [one for one in core._state.configurations.newest_first() if one.index >= before.index]
+        ids = dict.fromkeys(id for one in active for id in participants(one.configuration))
         index, term = core.commit_index, core.term_at(core.commit_index)
         holders = [id for id in ids if self._holds(id, index, term)]
-        if not any(has_majorities(one.configuration, holders) for one in in_force):
+        if not any(has_majorities(one.configuration, holders) for one in active):
             raise violated(
                 "commit quorum",
                 f"{core.node_id} committed entry {term}.{index}, but it is durable only on {holders}, which is not a "
                 f"quorum of {list(ids)}",
             )
 
-    def _applied(self, name: str, node_id: NodeId, environment: Environment) -> None:
+    def _check_applied(self, name: str, node_id: NodeId, environment: Environment) -> None:
         applied = environment.applied
-        self._compare(name, node_id, environment)
+        self._check_state_hash(name, node_id, environment)
         if applied.index > self.ledger.index:
             raise violated(
                 "apply", f"{name} applied index {applied.index}, but the highest committed index is {self.ledger.index}"
@@ -342,9 +345,9 @@ class Oracles:
                 f"{self.witness.committed[applied.index]}",
             )
         if applied.index == self.ledger.index:
-            self._revision(name, environment)
+            self._check_revision(name, environment)
 
-    def _revision(self, name: str, environment: Environment) -> None:
+    def _check_revision(self, name: str, environment: Environment) -> None:
         if environment.revision != self.ledger.revision:
             raise violated(
                 "revision",
@@ -352,19 +355,19 @@ class Oracles:
                 f"yields revision {self.ledger.revision}",
             )
 
-    def _compare(self, name: str, node_id: NodeId, environment: Environment) -> None:
+    def _check_state_hash(self, name: str, node_id: NodeId, environment: Environment) -> None:
         """Checks that all members have the same state hash at the same index.
 
         A state with injected divergence is exempt, and so are its copies, because the members must detect those
         themselves. The exemption ends when the member gets a correct state.
         """
         index, state_hash = environment.applied.index, environment.state_hash
-        diverged, wrong = self.world.diverged, self.world.wrong
+        diverged, diverged_hashes = self.world.diverged, self.world.diverged_hashes
         if diverged.get(node_id) is not environment:
             diverged.pop(node_id, None)
         if node_id in diverged:
-            wrong.add((index, state_hash))
-        elif (index, state_hash) in wrong or DIVERGENCE_KEY in environment._committed.head.digest:
+            diverged_hashes.add((index, state_hash))
+        elif (index, state_hash) in diverged_hashes or DIVERGENCE_KEY in environment._committed.head.digest:
             # A defragmented copy can reach an index at which no diverged hash has been recorded.
             diverged[node_id] = environment
             self.world.ever_diverged.add(node_id)

@@ -52,17 +52,17 @@ class Disk(SimulatedFiles):
         """Draws the duration of a background job, such as copying, publishing or writing part of a snapshot."""
         return self.rng.uniform(*THREAD_SECONDS) * (20 if self.slow else 1)
 
-    def holds(self, go_on: Callable[[], None]) -> bool:
-        """Returns whether the disk hangs. If it does, `go_on` is called when it recovers."""
+    def defer_if_hung(self, resume: Callable[[], None]) -> bool:
+        """Returns whether the disk hangs. If it does, `resume` is called when it recovers."""
         if self.hung:
-            self.waiting.append(go_on)
+            self.waiting.append(resume)
         return self.hung
 
     def unhang(self) -> None:
         self.hung = False
         waiting, self.waiting = self.waiting, []
-        for go_on in waiting:
-            go_on()
+        for resume in waiting:
+            resume()
 
     def _is_real(self, path: Path) -> bool:
         return self.state.path in (path, path.parent)
@@ -378,7 +378,7 @@ class LogThread(WalThread):
         self._simulated.handover("a write begins")
 
     def _written(self) -> None:
-        if self.disk.holds(lambda: self._simulated.after(0.0, self._written)):
+        if self.disk.defer_if_hung(lambda: self._simulated.after(0.0, self._written)):
             return
         taken, self._taken = self._taken, []
         self.is_routine = all(isinstance(item, Submission) and item.frame.marker is None for item in taken)
@@ -401,7 +401,7 @@ class LogThread(WalThread):
     def _passed(self, round: int) -> None:
         if round != self._round or self._busy or self.ended:
             return
-        if self.disk.holds(lambda: self._simulated.after(0.0, self._passed, round)):
+        if self.disk.defer_if_hung(lambda: self._simulated.after(0.0, self._passed, round)):
             return
         self._next(self.step(()))
 

@@ -121,7 +121,7 @@ class EtcdExchange:
         if self.ended:
             return
         if error is None and (self._size or self._received):
-            self._world.found = violated(
+            self._world.violation = violated(
                 "etcd read",
                 f"{self._member_loop.name} announced a response of {self._size} bytes, but sent {len(self._received)}",
             )

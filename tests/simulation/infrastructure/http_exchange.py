@@ -74,7 +74,7 @@ class Exchange:
         self._loop, self._rng = process.loop, process.world.rng
         self._asked, self._on_response = asked, on_response
         self._parts = deque(asked.parts)
-        self._here = True  # False once the client has disconnected
+        self._is_connected = True  # False once the client has disconnected
         self._leaving = process.loop.create_future()
         self._status = 0
         self._headers: Headers = []
@@ -97,7 +97,7 @@ class Exchange:
 
     def leave(self) -> None:
         """The client closes its connection."""
-        self._here = False
+        self._is_connected = False
         if not self._leaving.done():
             self._leaving.set_result(None)
 
@@ -105,7 +105,7 @@ class Exchange:
         try:
             # On a real member, ClientApp lets the request wait for the member's start.
             await app.node.clients.wait(app.kind_of(scope), ReplicaLimits().leaderless_seconds)
-            await _unhurried(app(scope, self._receive, self._send), self._turn)
+            await _with_slow_yields(app(scope, self._receive, self._send), self._turn)
         except Exception as error:
             self._loop.call_exception_handler({"message": "the HTTP API raised an exception", "exception": error})
 
@@ -113,7 +113,7 @@ class Exchange:
         if self._parts:
             part = self._parts.popleft()
             return {"type": "http.request", "body": part, "more_body": bool(self._parts) or self._asked.unfinished}
-        if self._here:
+        if self._is_connected:
             self._leaving = self._loop.create_future()  # its waiter may cancel it
             await self._leaving
         return {"type": "http.disconnect"}
@@ -129,7 +129,7 @@ class Exchange:
             self._respond(self._status, encode_headers(self._headers), b"".join(self._body), False)
 
     def _respond(self, status: int, lines: HeaderBytes, body: bytes, head: bool) -> bool:
-        if self._here:
+        if self._is_connected:
             self._on_response(Response(status, dict(decode_headers(lines)), body))
         return True
 
@@ -140,7 +140,9 @@ class Exchange:
 
 
 @coroutine
-def _unhurried(work: Coroutine[Any, Any, None], turn: Callable[[], asyncio.Future[None]]) -> Generator[Any, Any, None]:
+def _with_slow_yields(
+    work: Coroutine[Any, Any, None], turn: Callable[[], asyncio.Future[None]]
+) -> Generator[Any, Any, None]:
     """Awaits `work`, and lets virtual time pass whenever it yields with `asyncio.sleep(0)`."""
     step: Callable[[Any], Any] = work.send
     given: Any = None

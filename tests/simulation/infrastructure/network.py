@@ -100,13 +100,13 @@ class Pipe:
         self._loop.after(self._last - self._network.world.now, self._arrive)
         self._network.processes[self._way[0]].loop.handover("a message is sent")
 
-    def lose_the_last(self, items: int) -> None:
+    def drop_last(self, items: int) -> None:
         """Drops the last `items` in flight. Later items can use their scheduled arrival times."""
         for _ in range(items):
             self.waiting_bytes -= self._queue.pop()[1]
 
     @property
-    def under_way(self) -> int:
+    def in_flight(self) -> int:
         return len(self._queue)
 
     def _arrive(self) -> None:
@@ -284,7 +284,7 @@ class Connection:
             self._network.connections.remove(self)
         rng = self._network.world.rng
         for pipe in (self.forth, self.back):
-            pipe.lose_the_last(rng.randint(0, pipe.under_way))
+            pipe.drop_last(rng.randint(0, pipe.in_flight))
         if dead != self.server:
             self.forth.put(END)
         if dead != self.opener:

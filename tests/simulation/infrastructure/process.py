@@ -181,13 +181,13 @@ class Process:
         self.machine: Callable[[Process], StateMachine] = store
         self.settings: dict[str, Any] = {}  # overrides fields of NodeSettings and Tuning at the next start
         self.port = PORT  # of its peer URL
-        self.refused_start: Exception | None = None
-        self.died_of: str | None = None
+        self.start_error: Exception | None = None
+        self.exit_reason: str | None = None
         self.wall_offset_ms = 0
         self._swaps = itertools.count()
         self._pods = itertools.count()
         self._starts = itertools.count()
-        self.deaths: list[Callable[[], None]] = []  # callbacks that run once, when the process next ends
+        self.exit_callbacks: list[Callable[[], None]] = []  # callbacks that run once, when the process next ends
         network.processes[name] = self
 
     @property
@@ -236,8 +236,8 @@ class Process:
         assert not self.up
         self.loop = Loop(world, self.name, rate=world.rng.choice(RATES))
         self.loop.on_error = self._uncaught
-        self.loop.thread_seconds, self.loop.holds = self.disk.thread_seconds, self.disk.holds
-        self.died_of = self.refused_start = None
+        self.loop.thread_seconds, self.loop.defer_if_hung = self.disk.thread_seconds, self.disk.defer_if_hung
+        self.exit_reason = self.start_error = None
         world.note(self.name, "starts, newer" if self.newer else "starts")
         self.loop.create_task(self._run())
 
@@ -296,7 +296,7 @@ class Process:
         try:
             node = await Node.start(override(settings, **self.settings), self.machine(self), self._fatal, host)
         except (Corrupt, StorageError) as error:
-            self.refused_start = error
+            self.start_error = error
             self.world.note(self.name, f"does not start: {error}")
             return
         except OSError as error:  # Exit as `oarlock serve` does. The scenario restarts the process.
@@ -349,8 +349,8 @@ class Process:
             self.disk.kill()
 
     def _end(self) -> None:
-        deaths, self.deaths = self.deaths, []
-        for callback in deaths:
+        exit_callbacks, self.exit_callbacks = self.exit_callbacks, []
+        for callback in exit_callbacks:
             callback()
         node, self.node, self._api, self._etcd = self.node, None, None, None
         self.loop.kill()
@@ -358,7 +358,7 @@ class Process:
         self.disk.waiting.clear()
         self.network.died(self)
         if node is not None:
-            coverage.count_up(self.world, node)
+            coverage.record_counters(self.world, node)
             if node.driver is not None:
                 node.driver.environment.close()
         if self.commands is not None:
@@ -368,7 +368,7 @@ class Process:
 
     def _fatal(self, why: str) -> None:
         """Exits after a fatal error. See rule 5 (disk failures and full disks)."""
-        self.died_of = why
+        self.exit_reason = why
         self.world.note(self.name, f"ends: {why}")
         self.loop.call_soon(self._exit)
 
@@ -379,5 +379,5 @@ class Process:
 
     def _uncaught(self, context: dict[str, Any]) -> None:
         error = context.get("exception")
-        self.world.found = Violated(f"[uncaught] {self.name}: {context.get('message')}: {error!r}")
-        self.world.found.__cause__ = error
+        self.world.violation = Violated(f"[uncaught] {self.name}: {context.get('message')}: {error!r}")
+        self.world.violation.__cause__ = error

@@ -40,24 +40,24 @@ class World:
         self.rng = random.Random(seed)
         self.now = 0.0
         self.events = 0
-        self.leapt = 0.0  # the sum of all clock jumps
+        self.jumped_seconds = 0.0  # the sum of all clock jumps
         self.reached: Counter[str] = Counter()  # coverage points
         self.lines: list[str] = []
-        self.hidden = "\0"  # the run's temporary directory, which is removed from trace lines
+        self.root_prefix = "\0"  # the run's temporary directory, which is removed from trace lines
         self.fingerprint = 0  # a checksum of the run, for testing determinism
-        self.found: Violated | None = None  # set by code that cannot raise; `run` raises it after the event
+        self.violation: Violated | None = None  # set by code that cannot raise; `run` raises it after the event
         self.diverged: dict[str, object] = {}  # node ID -> its environment, while that has injected divergence
-        self.wrong: set[tuple[int, str]] = set()  # (index, hash) of such states
+        self.diverged_hashes: set[tuple[int, str]] = set()  # (index, hash) of such states
         self.ever_diverged: set[str] = set()  # the IDs of all members that have had such a state
         self.after_event: Callable[[Loop], None] = lambda _: None
         self.on_log: Callable[[str, Mapping[str, Any]], None] = lambda name, event: None
-        self.graveyard: list[list[asyncio.Task[Any]]] = []  # keeps the tasks of killed processes from being finalized
+        self.killed_tasks: list[list[asyncio.Task[Any]]] = []  # These tasks must not be finalized during the run.
         self._heap: list[tuple[float, int, Loop, asyncio.Handle]] = []
         self._sequence = 0
 
     def note(self, who: str, what: str) -> None:
         """Appends a line to the trace."""
-        line = f"{self.now:9.4f} {who:4} {what.replace(self.hidden, '')}"
+        line = f"{self.now:9.4f} {who:4} {what.replace(self.root_prefix, '')}"
         self.fingerprint = zlib.crc32(line.encode(), self.fingerprint)
         self.lines.append(line)
 
@@ -69,9 +69,9 @@ class World:
         """Counts a coverage point."""
         self.reached[point] += 1
 
-    def most_ms(self) -> float:
+    def fastest_clock_ms(self) -> float:
         """Returns a time that advances at least as fast as every member's monotonic clock, including its jumps."""
-        return (self.now * max(RATES) + self.leapt) * 1000
+        return (self.now * max(RATES) + self.jumped_seconds) * 1000
 
     def wall_ms(self) -> int:
         """Returns the correct wall-clock time, without any member's offset."""
@@ -90,7 +90,7 @@ class World:
             if loop.dead or handle.cancelled():
                 continue
             if loop.paused:
-                loop.kept.append(handle)
+                loop.deferred.append(handle)
                 continue
             instant = instant + 1 if at <= self.now else 0
             if instant > MAX_IN_AN_INSTANT:
@@ -101,8 +101,8 @@ class World:
             self.events += 1
             loop.execute(handle)
             self.after_event(loop)
-            if self.found is not None:
-                raise self.found
+            if self.violation is not None:
+                raise self.violation
             if until():
                 return True
         if self.events < most and end < float("inf"):
@@ -127,9 +127,9 @@ class Loop(asyncio.AbstractEventLoop):
         self.world, self.name, self.rate = world, name, rate
         self.dead = False
         self.paused = False
-        self.kept: list[asyncio.Handle] = []  # the callbacks that became due during a pause
+        self.deferred: list[asyncio.Handle] = []  # the callbacks that became due during a pause
         self.thread_seconds: Callable[[], float] = lambda: world.rng.uniform(*THREAD_SECONDS)  # a job's duration
-        self.holds: Callable[[Callable[[], None]], bool] = lambda _: False  # see `Disk.holds`
+        self.defer_if_hung: Callable[[Callable[[], None]], bool] = lambda _: False  # see `Disk.defer_if_hung`
         self.on_error: Callable[[dict[str, Any]], None] = self._unexpected
         # a hook for faults, called where work changes threads or hosts
         self.handover: Callable[[str], None] = lambda _: None
@@ -157,7 +157,7 @@ class Loop(asyncio.AbstractEventLoop):
     def jump(self, seconds: float) -> None:
         """Moves this loop's clock forward."""
         self._offset += seconds
-        self.world.leapt += seconds
+        self.world.jumped_seconds += seconds
         self.world.reschedule(self)
 
     def pause(self) -> None:
@@ -166,13 +166,13 @@ class Loop(asyncio.AbstractEventLoop):
 
     def resume(self) -> None:
         self.paused = False
-        kept, self.kept = self.kept, []
-        for handle in kept:
+        deferred, self.deferred = self.deferred, []
+        for handle in deferred:
             self.world.push(self.world.now, self, handle)
 
     def kill(self) -> None:
         self.dead = True
-        self.world.graveyard.append(self._tasks)
+        self.world.killed_tasks.append(self._tasks)
         for task in self._tasks:  # Python would warn about a coroutine that has never started.
             if inspect.iscoroutine(work := task.get_coro()) and inspect.getcoroutinestate(work) == inspect.CORO_CREATED:
                 work.close()
@@ -230,7 +230,7 @@ class Loop(asyncio.AbstractEventLoop):
         seconds = self.thread_seconds()
 
         def work() -> None:
-            if future.cancelled() or self.holds(lambda: self.after(0.0, work)):
+            if future.cancelled() or self.defer_if_hung(lambda: self.after(0.0, work)):
                 return
             self.handover("a thread begins")
             try:
@@ -269,9 +269,9 @@ class Loop(asyncio.AbstractEventLoop):
 
     def _unexpected(self, context: dict[str, Any]) -> None:
         error = context.get("exception")
-        self.world.found = (
+        self.world.violation = (
             error
             if isinstance(error, Violated)
             else Violated(f"[uncaught] {self.name}: {context.get('message')}: {error!r}")
         )
-        self.world.found.__cause__ = error
+        self.world.violation.__cause__ = error

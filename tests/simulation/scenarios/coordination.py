@@ -17,7 +17,7 @@ from urllib.parse import urlencode
 
 import msgspec
 from tests.simulation.checks.ledger import Ledger
-from tests.simulation.checks.oracles import ROUNDED_MS, Oracles, violated
+from tests.simulation.checks.oracles import ROUNDING_MS, Oracles, violated
 from tests.simulation.infrastructure.http_exchange import Exchange, Request, Response
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop
@@ -26,14 +26,14 @@ from tests.simulation.scenario import Scenario
 from oarlock.kv.commands import RevokeLease, decode_operation
 from oarlock.machine import Status
 
-PATIENCE_SECONDS = 4.0
+TIMEOUT_SECONDS = 4.0
 ACCOUNTS = [f"acc/{number}" for number in range(3)]
 LOCKS = ["l", "m"]
 
 
 @dataclass
 class Leases(Ledger):
-    """A ledger that also records when a leader expired each lease, in the time of `World.most_ms`."""
+    """A ledger that also records when a leader expired each lease, in the time of `World.fastest_clock_ms`."""
 
     ended_ms: dict[int, float] = field(default_factory=dict)
     _appended_ms: float = 0.0
@@ -66,12 +66,12 @@ class Actor:
             return
         self.clients.open.add(self.number)
         self._steps = self.steps()
-        self._go_on(None)
+        self._advance(None)
 
     def steps(self) -> Any:
         raise NotImplementedError
 
-    def _go_on(self, response: Response | None) -> None:
+    def _advance(self, response: Response | None) -> None:
         self._attempt += 1
         try:
             asked = self._steps.send(response)
@@ -88,7 +88,7 @@ class Actor:
 
     def _on_response(self, attempt: int, response: Response | None) -> None:
         if attempt == self._attempt:
-            self._go_on(response)
+            self._advance(response)
 
 
 def post(path: str, body: Any, *headers: tuple[bytes, bytes]) -> Request:
@@ -146,7 +146,7 @@ class Session(Actor):
         self.home = rng.choice((None, rng.choice(self.clients.processes)))  # Some clients use only one member.
         for _ in range(rng.randrange(8)):
             yield rng.choice((rng.uniform(0.1, ttl / 2), ttl * rng.uniform(0.95, 1.1)))
-            sent_ms = world.most_ms()
+            sent_ms = world.fastest_clock_ms()
             response = yield Request("POST", f"/v1/leases/{lease}/keepalive")
             if body_of(response, 200) is not None:
                 kept_ms = sent_ms
@@ -172,19 +172,19 @@ class Holder(Actor):
             return
         token, until_ms = held["token"], 0.0
         for _ in range(rng.randrange(1, 4)):
-            sent_ms = world.most_ms()
+            sent_ms = world.fastest_clock_ms()
             kept = body_of((yield post(f"/v1/locks/{name}/keepalive", {"token": token})), 200)
             if kept is None:
                 return
             # No member's clock is faster, so the lock is held at least until this time.
-            until_ms = sent_ms + ttl * 1000 - ROUNDED_MS
-            if world.most_ms() < until_ms:
+            until_ms = sent_ms + ttl * 1000 - ROUNDING_MS
+            if world.fastest_clock_ms() < until_ms:
                 self.clients.holds(name, self.number, token, until_ms)
             fence = (b"oarlock-fence", f"{name};{token}".encode())
             yield Request("PUT", f"/v1/kv/guarded/{name}", (fence,), (b"%d" % token,))
             yield rng.uniform(0.0, ttl / 2)
         if rng.random() < 0.7:
-            self.clients.lets_go(name, token)
+            self.clients.record_release(name, token)
             yield Request("DELETE", f"/v1/locks/{name}", ((b"if-match", b'"%d"' % token),))
 
 
@@ -214,10 +214,10 @@ class Watcher:
         request = Request("GET", f"/v1/watch?{urlencode(asked)}", ((b"accept", b"application/x-ndjson"),))
 
         def refused(response: Response) -> None:
-            self.clients.loop.after(0.001, self._refused, connection, msgspec.json.decode(response.body))
+            self.clients.loop.after(0.001, self._on_rejection, connection, msgspec.json.decode(response.body))
 
         self._exchange = Exchange(process, request, refused, _End(self, connection))
-        process.deaths.append(lambda: self.clients.loop.after(0.001, self._broken, connection))
+        process.exit_callbacks.append(lambda: self.clients.loop.after(0.001, self._broken, connection))
         process.loop.call_soon(self._exchange.begin, process.api)
         self.clients.loop.after(rng.uniform(0.5, 20.0), self._leave, connection)
 
@@ -233,7 +233,7 @@ class Watcher:
             self.world.reach("watch: went on with another connection")
             self.clients.loop.after(self.world.rng.uniform(0.0, 0.5), self.connect)
 
-    def _refused(self, connection: int, problem: dict[str, Any]) -> None:
+    def _on_rejection(self, connection: int, problem: dict[str, Any]) -> None:
         if connection != self._connection:
             return
         self.world.reach(f"watch: refused, {problem['code']}")
@@ -255,7 +255,7 @@ class Watcher:
         for line in data.splitlines():
             message = msgspec.json.decode(line)
             if "code" in message:
-                self._refused(connection, message)
+                self._on_rejection(connection, message)
                 return
             revision, events = message["revision"], message.get("events")
             missed = [r for r in range(self.next, revision + (events is None)) if self._wanted(r)]
@@ -372,7 +372,7 @@ class Coordinators:
             exchange.leave()
             deliver(None)
 
-        self.loop.after(PATIENCE_SECONDS, late)
+        self.loop.after(TIMEOUT_SECONDS, late)
 
     def resume_later(self, end: _End, seconds: float) -> None:
         def resume() -> None:
@@ -385,7 +385,7 @@ class Coordinators:
 
     def holds(self, name: str, client: int, token: int, until_ms: float) -> None:
         before, old, old_until_ms = self._held.get(name, (client, token, 0.0))
-        if old != token and self.world.most_ms() < old_until_ms:
+        if old != token and self.world.fastest_clock_ms() < old_until_ms:
             raise violated(
                 "lock",
                 f"client {client} holds the lock {name!r} with token {token}, while client {before} still holds it "
@@ -399,7 +399,7 @@ class Coordinators:
         self._held[name] = client, token, until_ms
         self.world.reach("lock: held")
 
-    def lets_go(self, name: str, token: int) -> None:
+    def record_release(self, name: str, token: int) -> None:
         client, held, _ = self._held.get(name, (0, 0, 0.0))
         if held == token:
             self._held[name] = client, token, 0.0
@@ -407,7 +407,7 @@ class Coordinators:
     def check_at_end(self) -> None:
         for lease, until_ms in self.kept.items():
             ended_ms = self.ledger.ended_ms.get(lease)
-            if ended_ms is not None and ended_ms < until_ms - ROUNDED_MS:
+            if ended_ms is not None and ended_ms < until_ms - ROUNDING_MS:
                 raise violated(
                     "lease", f"lease {lease:x} expired {until_ms - ended_ms:.0f} ms before the end of its renewed TTL"
                 )

@@ -59,7 +59,7 @@ class Copies(Scenario):
         self.bound: set[str] = set()  # the names of the copies whose directory records the original's scope
         for process in self.processes:
             process.scope = ORIGINAL
-        self.keeper.after(1.0, self._copy_at_times)
+        self.control_loop.after(1.0, self._copy_periodically)
 
     def close(self) -> None:
         super().close()
@@ -67,7 +67,7 @@ class Copies(Scenario):
             if process.up:
                 process.kill()
 
-    def _copy_at_times(self) -> None:
+    def _copy_periodically(self) -> None:
         """Copies keep running after the faults have healed, so the original has to converge beside them."""
         rng = self.world.rng
         original = rng.choice(self.processes)
@@ -78,7 +78,7 @@ class Copies(Scenario):
             if len(running) >= MAX_COPIES:
                 running[0].kill()
             self._start_copy(original, rng.choice(("bound", "bound, no scope", "released", "unchecked")))
-        self.keeper.after(rng.expovariate(1 / 1.5), self._copy_at_times)
+        self.control_loop.after(rng.expovariate(1 / 1.5), self._copy_periodically)
 
     def _start_copy(self, original: Process, kind: str) -> None:
         """An unchecked copy believes that it is at home and dials the original, as an older release would."""
@@ -88,7 +88,7 @@ class Copies(Scenario):
         else:
             amend_identity(made.disk, scope=None if kind == "released" else STAGING)
         self.copies.append(made)
-        self.faults.did(f"a directory copied: {kind}")
+        self.faults.record_fault(f"a directory copied: {kind}")
         made.start()
 
     def _observe(self, loop: Loop) -> None:

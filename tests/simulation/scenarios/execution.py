@@ -30,7 +30,7 @@ from oarlock.typed import TypedMachine, blocked_calls, parts
 from oarlock.typed.log_entries import Executed, Part, decode_execution
 
 SHARES = {"put": 26, "take": 26, "fill": 8, "arm": 14, "disarm": 3, "look": 14}
-PATIENCE_SECONDS = (0.3, 5.0, 5.0, 5.0)
+TIMEOUT_SECONDS = (0.3, 5.0, 5.0, 5.0)
 MAX_ATTEMPTS = 5
 BLOCK_MS = 2_000  # how long a command is rejected after it has exceeded the time limit
 PROBE_SECONDS = 10.0
@@ -76,8 +76,8 @@ class ChainOracles(ExecutionOracles):
         self.ledger = PartCounter(world)  # type: ignore[assignment]
         self._checked: dict[str, str] = {}  # the state hash at each member's last check
 
-    def _compare(self, name: str, node_id: NodeId, environment: Environment) -> None:
-        super()._compare(name, node_id, environment)
+    def _check_state_hash(self, name: str, node_id: NodeId, environment: Environment) -> None:
+        super()._check_state_hash(name, node_id, environment)
         if (
             environment.class_version
             and self._checked.get(name) != environment.state_hash
@@ -86,7 +86,7 @@ class ChainOracles(ExecutionOracles):
             self._checked[name] = environment.state_hash
             self.history.check_rows(name, rows_in(environment))
 
-    def _revision(self, name: str, environment: Environment) -> None:
+    def _check_revision(self, name: str, environment: Environment) -> None:
         """Does nothing, because the model checks the rows instead."""
 
 
@@ -154,7 +154,7 @@ class ChainClients:
         rng = self.rng
         wait = rng.choice((0.0, 0.05, 1.0)) if operation.kind == "take" else 0.0
         token = "guest" if rng.random() < 0.25 else "steady"
-        attempt = self.send(operation, self._choose_member(), finished, wait, token, rng.choice(PATIENCE_SECONDS))
+        attempt = self.send(operation, self._choose_member(), finished, wait, token, rng.choice(TIMEOUT_SECONDS))
 
     def send(
         self,
@@ -163,7 +163,7 @@ class ChainClients:
         finished: Callable[[], None],
         wait_seconds: float = 0.0,
         token: str = "steady",
-        patience_seconds: float = PROBE_SECONDS,
+        timeout_seconds: float = PROBE_SECONDS,
     ) -> Attempt:
         attempt, number = Attempt(self.world.now), next(self._numbers)
         operation.attempts.append(attempt)
@@ -185,10 +185,10 @@ class ChainClients:
                 self._change_tokens(process, token)
             request = request_of(operation, wait_seconds, token if self._uses_tokens else "")
             exchange = Exchange(process, request, lambda response: self.loop.after(0.001, end, response))
-            process.loop.after(patience_seconds, exchange.leave)
+            process.loop.after(timeout_seconds, exchange.leave)
             exchange.begin(process.api)
 
-        self.loop.after(patience_seconds, end, None)
+        self.loop.after(timeout_seconds, end, None)
         if process.up:
             process.loop.after(self.rng.uniform(0.0002, 0.002), arrive)
         else:
@@ -255,7 +255,7 @@ class ChainScenario(Scenario):
         super().__init__(seed, root, (*without, "go_astray"))  # That fault damages the key-value store's metadata.
         if self.world.rng.random() < 0.5:
             for number in range(len(self.processes)):
-                self.keeper.after(3.0 + number / 2, self.faults.upgrade)
+                self.control_loop.after(3.0 + number / 2, self.faults.upgrade)
 
     def close(self) -> None:
         with self._patches:
@@ -278,26 +278,26 @@ class ChainScenario(Scenario):
         """Draws the duration of a round, and sometimes transfers the leadership while a slow round is running."""
         rng, node = self.world.rng, process.node
         seconds = 0.0 if self.healing else draw_delay(rng)
-        if seconds > 0.04 and self.faults.known and node is not None and rng.random() < 0.3:
+        if seconds > 0.04 and self.faults.enabled and node is not None and rng.random() < 0.3:
             target = rng.choice(node.environment.placed.configuration.voters).id
             process.loop.create_task(node.transfer(target, 1.0)).add_done_callback(lambda task: task.exception())
         return seconds
 
     def _interrupt_large_change(self) -> None:
         """Sometimes kills the leader between two entries of a change. Random faults would rarely hit that moment."""
-        if self.healing or not self.faults.known or self.world.rng.random() > 0.08:
+        if self.healing or not self.faults.enabled or self.world.rng.random() > 0.08:
             return
 
-        def strike(steps: int) -> None:
+        def inject(steps: int) -> None:
             if steps:
-                self.keeper.after(0.0, strike, steps - 1)
+                self.control_loop.after(0.0, inject, steps - 1)
             elif not self.healing and (leader := self.admin.leader()) is not None:
                 loop = leader.loop
                 loop.pause()  # The entries that it has sent still arrive.
-                self.keeper.after(0.01, lambda: loop.resume() if self.healing else self.faults.kill_leader())
-                self.keeper.after(0.02, loop.resume)
+                self.control_loop.after(0.01, lambda: loop.resume() if self.healing else self.faults.kill_leader())
+                self.control_loop.after(0.02, loop.resume)
 
-        self.keeper.after(0.0, strike, self.world.rng.randrange(3))
+        self.control_loop.after(0.0, inject, self.world.rng.randrange(3))
 
     # -- the end
 
@@ -305,7 +305,7 @@ class ChainScenario(Scenario):
         super().run(events)
         self.world.run(HEALING_EVENTS, BLOCK_MS / 1000 * 1.1)
         self.check_progress()
-        self.world.run(HEALING_EVENTS, PROBE_SECONDS, self._is_healthy_at_times)
+        self.world.run(HEALING_EVENTS, PROBE_SECONDS, self._poll_convergence)
         self._compare_states()
         self.clients.check_at_end()
 

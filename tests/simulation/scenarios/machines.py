@@ -35,7 +35,7 @@ from oarlock.typed import TypedMachine
 from oarlock.typed.log_entries import Executed, decode_execution, decode_version_entry
 
 START = 100  # in each account
-PATIENCE_SECONDS = 4.0
+TIMEOUT_SECONDS = 4.0
 
 
 def move(accounts: Any, source: str, target: str, amount: int) -> int:
@@ -84,7 +84,7 @@ class OlderRelease(TypedMachine):
 
 
 @dataclass
-class Account:
+class SavingsLedger:
     """Computes the expected balances from the committed log. It replaces the oracles' `Ledger`."""
 
     index: int = 0
@@ -95,7 +95,7 @@ class Account:
     version: int = 0
     accounts: dict[str, int] = field(default_factory=dict)
     moves: dict[str, int] = field(default_factory=dict)
-    fates: dict[str, list[tuple[int, int]]] = field(default_factory=dict)  # mark -> (index, what it returned)
+    occurrences: dict[str, list[tuple[int, int]]] = field(default_factory=dict)  # mark -> (index, what it returned)
     drifts: bool = False  # every command changes something before version 2
     cluster_version: int = 0
     execution: tuple[int, int] = (0, 0)  # the term and serial number of the last execution that took effect
@@ -132,14 +132,14 @@ class Account:
                 raise ZeroDivisionError
             left = move(trial, source, target, amount)
         except (Rejected, ZeroDivisionError):
-            self.fates.setdefault(mark, []).append((index, -1))
+            self.occurrences.setdefault(mark, []).append((index, -1))
             return
         if self.version >= 2:
             self.moves[source] = self.moves.get(source, 0) + 1
         if trial != self.accounts or self.version >= 2 or self.drifts:
             self.revision += 1
         self.accounts = trial
-        self.fates.setdefault(mark, []).append((index, left))
+        self.occurrences.setdefault(mark, []).append((index, left))
 
 
 class Movers:
@@ -171,7 +171,7 @@ class Movers:
         self.open.add(client)
         self.outcomes[mark], self._asked[client] = "unknown", mark
         process = rng.choice(self.processes)
-        self.loop.after(PATIENCE_SECONDS, self._end, client, mark, "unknown")
+        self.loop.after(TIMEOUT_SECONDS, self._end, client, mark, "unknown")
         if process.up and process.node is not None:
             process.loop.after(0.001, self._ask, process, client, mark, call)
         else:
@@ -200,14 +200,16 @@ class Movers:
 
     def check_at_end(self) -> None:
         for mark, outcome in self.outcomes.items():
-            fates = self.ledger.fates.get(mark, [])
-            if len(fates) > 1:
-                raise violated("doubled", f"command {mark} was committed {len(fates)} times: {fates}")
-            if outcome == "not_applied" and fates:
-                raise violated("outcome", f"command {mark} was reported as not applied, but was committed: {fates}")
-            if isinstance(outcome, int) and [returned for _, returned in fates] != [outcome]:
+            occurrences = self.ledger.occurrences.get(mark, [])
+            if len(occurrences) > 1:
+                raise violated("doubled", f"command {mark} was committed {len(occurrences)} times: {occurrences}")
+            if outcome == "not_applied" and occurrences:
                 raise violated(
-                    "acknowledged", f"command {mark} returned {outcome}, but the committed log yields {fates}"
+                    "outcome", f"command {mark} was reported as not applied, but was committed: {occurrences}"
+                )
+            if isinstance(outcome, int) and [returned for _, returned in occurrences] != [outcome]:
+                raise violated(
+                    "acknowledged", f"command {mark} returned {outcome}, but the committed log yields {occurrences}"
                 )
 
 
@@ -225,7 +227,7 @@ class SavingsScenario(Scenario):
             process.command_delay = lambda: 0.0 if self.healing else draw_delay(self.world.rng)
         if self.upgrades_release:
             for number in range(len(self.processes)):
-                self.keeper.after(4.0 + number, self.faults.upgrade)
+                self.control_loop.after(4.0 + number, self.faults.upgrade)
 
     @property
     def upgrades_release(self) -> bool:
@@ -239,7 +241,7 @@ class SavingsScenario(Scenario):
         for process in self.processes:
             process.machine = lambda one: self.adapter(one, Newer.Savings if one.newer else Savings)
         oracles = ExecutionOracles(self.world)
-        oracles.ledger = Account()  # type: ignore[assignment]
+        oracles.ledger = SavingsLedger()  # type: ignore[assignment]
         return oracles
 
     def _clients(self, count: int, keys: int) -> Any:
@@ -278,20 +280,20 @@ def drifting(salt: int, *, newer: bool) -> type[UserMachine]:
     return Drifting
 
 
-class UnlikeStates(ExecutionOracles):
+class DriftingOracles(ExecutionOracles):
     """States may differ until cluster version 3 becomes active. The members at that moment must have equal states."""
 
     founders: Collection[NodeId] | None = None
 
-    def _compare(self, name: str, node_id: NodeId, environment: Environment) -> None:
+    def _check_state_hash(self, name: str, node_id: NodeId, environment: Environment) -> None:
         if environment.cluster_version < 3:
             return
         if self.founders is None:
             self.founders = list(participants(environment.placed.configuration))
         if node_id in self.founders:
-            super()._compare(name, node_id, environment)
+            super()._check_state_hash(name, node_id, environment)
 
-    def look_for_false_alarms(self, processes: Sequence[Process]) -> None:
+    def check_no_false_alarms(self, processes: Sequence[Process]) -> None:
         pass
 
 
@@ -302,8 +304,8 @@ class DriftingScenario(SavingsScenario):
         salts = {process.name: number for number, process in enumerate(self.processes, 1)}
         for process in self.processes:
             process.machine = lambda one: self.adapter(one, drifting(salts[one.name], newer=one.newer))
-        oracles = UnlikeStates(self.world)
-        oracles.ledger = Account(drifts=True)  # type: ignore[assignment]
+        oracles = DriftingOracles(self.world)
+        oracles.ledger = SavingsLedger(drifts=True)  # type: ignore[assignment]
         return oracles
 
     def is_healthy(self) -> bool:

@@ -18,7 +18,7 @@ from typing import Any
 from tests.simulation.checks.ledger import Ledger
 from tests.simulation.checks.oracles import violated
 from tests.simulation.infrastructure.process import ForgetfulKv, ForgetfulSession, Process
-from tests.simulation.scenarios.coordination import PATIENCE_SECONDS, CoordinationScenario, Coordinators
+from tests.simulation.scenarios.coordination import TIMEOUT_SECONDS, CoordinationScenario, Coordinators
 from tests.support.models.kv_model import in_range
 from tests.support.models.range_commands import RangeCommands
 
@@ -55,10 +55,12 @@ class ReleasedKv(ForgetfulKv):
 
 
 def check_result(ledger: Ledger, mark: bytes, result: Result) -> None:
-    fates = ledger.fates.get(mark, [])
-    if [(fate.status, fate.revision, fate.body) for fate in fates] != [(result.status, result.revision, result.body)]:
-        raise violated("range result", f"{mark!r} returned {result}, but the log has {fates}")
-    ledger.acknowledged = max(ledger.acknowledged, fates[0].index)
+    occurrences = ledger.occurrences.get(mark, [])
+    if [(occurrence.status, occurrence.revision, occurrence.body) for occurrence in occurrences] != [
+        (result.status, result.revision, result.body)
+    ]:
+        raise violated("range result", f"{mark!r} returned {result}, but the log has {occurrences}")
+    ledger.acknowledged = max(ledger.acknowledged, occurrences[0].index)
 
 
 def check_read(ledger: Ledger, bounds: tuple[bytes, bytes], revision: int, changes: int, items: list[KeyValue]) -> None:
@@ -124,13 +126,13 @@ class RangeClients(Coordinators):
             if kind == "RangeTxn" and result.revision in self.ledger.changes:
                 await self._read(node, result.revision)
         except AssertionError as violation:
-            self.world.found = violation
+            self.world.violation = violation
 
     async def _read(self, node: Node, revision: int) -> None:
         rng = self.world.rng
         bounds, changes = self.draw.range(), rng.randint(0, len(self.ledger.changes[revision]))
         items: list[KeyValue] = []
-        after, deadline = b"", node.loop.time() + PATIENCE_SECONDS
+        after, deadline = b"", node.loop.time() + TIMEOUT_SECONDS
         try:
             with node.pins.hold(revision - 1) as pin:
                 while node.revision < revision:
@@ -169,7 +171,7 @@ class RangeScenario(CoordinationScenario):
         super().__init__(seed, root, without)
         for process in self.processes:
             process.machine = lambda one: (ForgetfulKv if one.newer else ReleasedKv)(one.no_space_to_apply)
-        self.keeper.after(self.world.rng.uniform(1.0, 3.0), self._upgrade_next)
+        self.control_loop.after(self.world.rng.uniform(1.0, 3.0), self._upgrade_next)
 
     def _clients(self, count: int, keys: int) -> Any:
         return RangeClients(self, count)
@@ -182,7 +184,7 @@ class RangeScenario(CoordinationScenario):
             older[0].newer = True
             older[0].kill()
             older[0].start()
-        self.keeper.after(self.world.rng.uniform(0.1, 1.5), self._upgrade_next)
+        self.control_loop.after(self.world.rng.uniform(0.1, 1.5), self._upgrade_next)
 
     def is_healthy(self) -> bool:
         return super().is_healthy() and self.oracles.ledger.model.cluster_version == LATEST_VERSION

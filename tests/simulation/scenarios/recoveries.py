@@ -93,14 +93,14 @@ class Recoveries:
 
     def __init__(self, seed: int, root: Path, without: Collection[str] = ()) -> None:
         self.world = world = World(seed)
-        world.hidden = f"{root}/"
+        world.root_prefix = f"{root}/"
         self.root = root
         self.network = Network(world)
         size = world.rng.choice((3, 3, 3, 4, 5))
         self.processes = [Process(world, self.network, f"m{number}", root) for number in range(size)]
-        self.admin = Owner(world, self.processes, size, restless=0.0)
+        self.admin = Owner(world, self.processes, size, change_probability=0.0)
         self.admin.min_voters = 1
-        self.keeper = Loop(world, "sim")
+        self.control_loop = Loop(world, "sim")
         self.oracle = Acknowledged()
         self.parents: dict[str, str] = {}  # recovered cluster -> the cluster that it replaced
         self._ids: set[str] = set()  # the member IDs that the administrators have seen in responses
@@ -108,10 +108,10 @@ class Recoveries:
         self._runs = self._keys = 0
         for process in self.processes:
             process.start()
-        self.keeper.after(0.2, self._administer)
-        self.keeper.after(1.0, self._write)
-        self.keeper.after(8.0, self._strike)
-        self.keeper.after(10.0, self._rescue_at_times)
+        self.control_loop.after(0.2, self._administer)
+        self.control_loop.after(1.0, self._write)
+        self.control_loop.after(8.0, self._inject_fault)
+        self.control_loop.after(10.0, self._start_recovery)
 
     def close(self) -> None:
         for process in self.processes:
@@ -133,10 +133,10 @@ class Recoveries:
 
     def _administer(self) -> None:
         for process in self.processes:
-            if not process.up and process.died_of is not None:
+            if not process.up and process.exit_reason is not None:
                 process.start()
         self.admin.round()
-        self.keeper.after(self.world.rng.uniform(0.3, 1.0), self._administer)
+        self.control_loop.after(self.world.rng.uniform(0.3, 1.0), self._administer)
 
     def is_healthy(self) -> bool:
         leader = self.admin.leader()
@@ -168,7 +168,7 @@ class Recoveries:
             self._keys += 1
             key = b"key-%06d" % self._keys
             process.loop.create_task(self._put(process.node, key, process.node.cluster_id))
-        self.keeper.after(self.world.rng.uniform(0.02, 0.3), self._write)
+        self.control_loop.after(self.world.rng.uniform(0.02, 0.3), self._write)
 
     async def _put(self, node: Node, key: bytes, cluster: str) -> None:
         started_at = self.world.now
@@ -183,16 +183,16 @@ class Recoveries:
         try:
             oracle()
         except Violated as found:
-            self.world.found = found
+            self.world.violation = found
 
     # -- faults
 
-    def _strike(self) -> None:
+    def _inject_fault(self) -> None:
         if self.ended:
             return
         rng = self.world.rng
         rng.choice((self._kill, self._kill, self._cut, self._destroy, self._destroy_most))()
-        self.keeper.after(rng.expovariate(1 / 4.0), self._strike)
+        self.control_loop.after(rng.expovariate(1 / 4.0), self._inject_fault)
 
     def _kill(self) -> None:
         """Kills a member, and restarts it after a short or a long delay."""
@@ -206,13 +206,13 @@ class Recoveries:
             if not process.up:
                 process.start()
 
-        self.keeper.after(self.world.rng.expovariate(1 / mean), start)
+        self.control_loop.after(self.world.rng.expovariate(1 / mean), start)
 
     def _cut(self) -> None:
         names = [p.name for p in self.processes]
         here = self.world.rng.sample(names, self.world.rng.randint(1, len(names) - 1))
         self.network.cut = {(a, b) for a in names for b in names if (a in here) != (b in here)}
-        self.keeper.after(self.world.rng.expovariate(1 / 5.0), self.network.heal_cuts)
+        self.control_loop.after(self.world.rng.expovariate(1 / 5.0), self.network.heal_cuts)
 
     def _destroy(self) -> None:
         self._destroy_disk_of(self.world.rng.choice(self.processes))
@@ -253,13 +253,13 @@ class Recoveries:
 
     # -- recoveries
 
-    def _rescue_at_times(self) -> None:
+    def _start_recovery(self) -> None:
         self._runs += 1
-        self.keeper.create_task(self._rescue(f"run-{self._runs}"))
+        self.control_loop.create_task(self._run_recovery(f"run-{self._runs}"))
         mean = 5.0 if self.ended else self.world.rng.choice((1.0, 12.0))
-        self.keeper.after(self.world.rng.expovariate(1 / mean), self._rescue_at_times)
+        self.control_loop.after(self.world.rng.expovariate(1 / mean), self._start_recovery)
 
-    async def _rescue(self, request_id: str) -> None:
+    async def _run_recovery(self, request_id: str) -> None:
         rng = self.world.rng
         left = 1000 if self.ended or rng.random() < 0.5 else rng.randrange(40)  # the number of calls before Ctrl-C
         careless = not self.ended and rng.random() < 0.4
@@ -276,7 +276,7 @@ class Recoveries:
                     return end.value
                 left -= 1
                 if left < 0:
-                    raise BrokenOffError
+                    raise RecoveryInterruptedError
                 reply = await self._ask(call, here)
 
         try:
@@ -309,7 +309,7 @@ class Recoveries:
             statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
             frozen = {u: s.node_id for u, s in statuses.items() if s.cluster_id == lost[0] and s.state is State.FROZEN}
             await drive(reset(frozen, successors[lost[0]]))
-        except BrokenOffError:
+        except RecoveryInterruptedError:
             self.world.reach("a recovery was broken off")
 
     def _give_up_frozen(self, found: dict[str, StatusResponse | AdminFailure]) -> None:
@@ -342,7 +342,7 @@ class Recoveries:
         process = next((p for p in self.processes if p.peer_url == call.url), None)
         if process is None or process.node is None or not self._reaches(person, process):
             return AdminFailure("", "it cannot be reached")
-        node, response = process.node, self.keeper.create_future()
+        node, response = process.node, self.control_loop.create_future()
 
         async def serve() -> None:
             try:
@@ -350,7 +350,7 @@ class Recoveries:
             except RequestError as e:
                 reply = AdminFailure(e.code, e.message)
             if not response.done() and (self.ended or self.world.rng.random() > 0.03):
-                self.keeper.after(0.001, lambda: response.done() or response.set_result(reply))
+                self.control_loop.after(0.001, lambda: response.done() or response.set_result(reply))
 
         process.loop.create_task(serve())
         try:
@@ -416,5 +416,5 @@ def keys_on(process: Process) -> set[bytes]:
     return {key for part in data for key in KEY.findall(part)}
 
 
-class BrokenOffError(Exception):
+class RecoveryInterruptedError(Exception):
     """The administrator has interrupted the recovery with Ctrl-C."""

@@ -43,7 +43,7 @@ class Replacement(Run):
 
     def restart_if_down(self) -> None:
         if not self.member.up:
-            assert self.may_exit or not self.member.died_of, f"the member has exited: {self.member.died_of}"
+            assert self.may_exit or not self.member.exit_reason, f"the member has exited: {self.member.exit_reason}"
             self.member.start()
 
     def problem(self) -> str:
