@@ -111,7 +111,7 @@ class Admin:
             self._alarmed_at = self.world.now
         elif self.world.now - self._alarmed_at > ALARM_SECONDS:
             if self.world.diverged.keys() - self.to_replace:
-                self.world.reach("admin: a person told who went astray")
+                self.world.reach("admin: a diverged member was identified manually")
             self.to_replace |= self.world.diverged.keys()
             # Keep the current members if no wanted member has a correct state.
             if self.wanted <= {one.rpartition("-")[0] for one in self.world.diverged}:
@@ -204,7 +204,7 @@ class Admin:
         answering = {m.id for m in current.values()}
         if 2 * sum(m.id in answering for m in voters) <= len(voters):
             return False  # The new configuration would have no running quorum, possibly forever.
-        self._do(leader, "configuration", self._change(leader.node, voters, learners, core.placed.id))
+        self._do(leader, "membership change", self._change(leader.node, voters, learners, core.placed.id))
         return True
 
     def _update_moved_learners(self, leader: Process) -> bool:
@@ -244,7 +244,7 @@ class Admin:
         await node.change_configuration(voters, learners, token, 5.0)
         self.world.reach("admin: a change of members was committed")
         if now is not None and any(one in now.learners for one in voters):
-            self.world.reach("admin: a learner was given a vote")
+            self.world.reach("admin: a learner was made a voter")
 
     async def _reset(self, process: Process) -> None:
         node = process.node
@@ -256,7 +256,7 @@ class Admin:
         rng = self.world.rng
         names = [p.name for p in self.processes]
         self.wanted = set(rng.sample(names, rng.choice((1, 3, 3, 3, min(5, len(names))))))
-        self.world.note("adm", f"wants {sorted(self.wanted)}")
+        self.world.note("adm", f"wants the voters {sorted(self.wanted)}")
 
     def _transfer(self, leader: Process) -> None:
         assert leader.node is not None
@@ -279,7 +279,7 @@ class Admin:
         spare = [m for p in self.processes if (m := self.member(p)) is not None]
         known = {*now.tombstones, *(m.id for m in (*voters, *learners))}
         learners += [m for m in spare if m.id not in known][: rng.randint(0, 1)]
-        self._do(leader, "a change", node.change_configuration(voters, learners, placed.id, 2.0))
+        self._do(leader, "random membership change", node.change_configuration(voters, learners, placed.id, 2.0))
 
     def _snapshot(self, leader: Process) -> None:
         process = self.world.rng.choice(self.processes)
@@ -338,7 +338,7 @@ class Admin:
         configuration = self.configuration()
         if configuration is not None:
             change = leader.node.change_configuration(list(configuration.voters), [], "1.1", 3.0)
-            self._do(leader, "stale", change)
+            self._do(leader, "stale membership change", change)
 
     def _do(self, process: Process, what: str, work: Coroutine[Any, Any, Any]) -> None:
         self.busy = True

@@ -140,7 +140,7 @@ class Clients:
 
     def _on_timeout(self, client: int, op: Operation, attempt: int) -> None:
         if op.tries == attempt and not op.has_response:
-            self.world.reach("client: no answer in time")
+            self.world.reach("client: request timed out")
             if op.unfinished and op.outcome != "unsettled":
                 self._on_rejection(client, op, Rejection("unfinished", "not_applied"))
             else:
@@ -251,7 +251,7 @@ class Clients:
                 "acknowledged", f"{op.member} returned {result}, but the committed log yields {occurrences}: {op}"
             )
         if op.again and not matches[-1].newly_applied:
-            self.world.reach("client: a repeat got the first answer")
+            self.world.reach("client: a repeat got the recorded result")
         self.ledger.acknowledged = max(self.ledger.acknowledged, matches[0].index)
         op.revision = matches[0].revision
         if op.revision < op.seen_revision or (op.changes and op.tries == 1 and op.revision <= op.seen_revision):
@@ -298,7 +298,7 @@ class Clients:
             fresh = [occurrence for occurrence in occurrences if occurrence.newly_applied]
             for first, second in itertools.pairwise(fresh):
                 outlived.add(op.key)
-                self.world.reach("client: a repeat came after its record's end")
+                self.world.reach("client: a repeat came after its record expired")
                 if second.at_ms - first.at_ms < self.ledger.lifetime_ms - ROUNDING_MS:
                     raise violated(
                         "doubled",

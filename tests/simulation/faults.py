@@ -28,7 +28,7 @@ from oarlock.runtime.errors import RequestError
 from oarlock.storage.segment import SEGMENT_HEADER_BYTES
 
 NORMAL_LATENCY = (0.0002, 0.002)  # seconds of latency
-BY_THE_MEMBER = ("a write begins", "a message is sent", "a message has come", "the machine works")
+BY_THE_MEMBER = ("a write begins", "a message is sent", "a message arrives", "entries are applied")
 """These handovers happen inside the member's own code, which must not continue after its process has died. The kill is
 therefore scheduled as a separate event at the same virtual time.
 """
@@ -189,7 +189,7 @@ class Faults:
 
         def handover(moment: str) -> None:
             process.disk.fail = crash if moment == "a thread begins" else healthy
-            if moment == "a thread stands still":
+            if moment == "a thread crashes":
                 process.kill(power=True)
                 self.record_fault("power loss during a recovery")
                 self._restart_later(process)
@@ -241,12 +241,12 @@ class Faults:
             cut = {
                 (a, b) for i, a in enumerate(names) for j, b in enumerate(names) if abs(i - j) % (len(names) - 1) > 1
             }
-            self._cut("a ring", cut)
+            self._cut("ring partition", cut)
         elif shape < 0.4:  # Two halves are separated, and one member reaches both.
             _, *others = rng.sample(names, len(names))
             left, right = others[: len(others) // 2], others[len(others) // 2 :]
             cut = {pair for a in left for b in right for pair in ((a, b), (b, a))}
-            self._cut("a bridge", cut)
+            self._cut("bridge partition", cut)
         else:
             self._cut("partition", cut)
 
@@ -313,7 +313,7 @@ class Faults:
     def swallow(self) -> None:
         """Silently drops the traffic of some open connections, or of the next new ones."""
         rng, network = self.world.rng, self.network
-        self.record_fault("connections swallowed")
+        self.record_fault("connections blackholed")
         if network.connections and rng.random() < 0.5:
             for connection in rng.sample(network.connections, min(3, len(network.connections))):
                 network.swallow(connection)
@@ -328,13 +328,13 @@ class Faults:
             nonlocal left
             if left and not self.ended:
                 left -= 1
-                self.record_fault("a snapshot broken off")
+                self.record_fault("snapshot transfer interrupted")
                 self.control_loop.after(self.world.rng.uniform(0.0, 0.001), lambda: connection.lost(""))
 
         self.network.on_range = started
 
     def noisy(self) -> None:
-        self.record_fault("messages lost, doubled, swapped")
+        self.record_fault("messages lost, duplicated, reordered")
         rng, network = self.world.rng, self.network
         network.loss, network.doubling, network.swapping = (rng.choice((0.0, 0.02, 0.2)) for _ in range(3))
 
@@ -468,7 +468,7 @@ class Faults:
             return
         for path in process.disk.snapshot_files():
             process.disk.rot(path)
-            self.record_fault("a snapshot rots")
+            self.record_fault("a bit of a running member's snapshot flipped")
 
     def _flushed(self, process: Process) -> bool:
         """Commits the shared transaction of a participating member, unless the member is applying or has no space."""
@@ -508,7 +508,7 @@ class Faults:
         self.world.diverged[process.node.node_id] = environment
         self.world.ever_diverged.add(process.node.node_id)
         self.world.diverged_hashes.add((environment.applied.index, environment.state_hash))
-        self.record_fault("a state gone astray")
+        self.record_fault("state divergence")
 
     # Time and versions.
 

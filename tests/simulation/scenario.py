@@ -90,7 +90,7 @@ class Scenario:
         for process in self.processes:
             if process.name in self.admin.wanted:
                 self.faults.damage.check_state(process)
-        world.reach("end: judged")
+        world.reach("end: all checks passed")
 
     def close(self) -> None:
         for process in self.processes:
@@ -134,7 +134,7 @@ class Scenario:
     # -- the end
 
     def heal(self) -> None:
-        self.world.note("sim", "everything heals")
+        self.world.note("sim", "all faults end")
         self.healing = True
         self.admin.change_probability = 0.0
         wanted = self.admin.wanted

@@ -15,7 +15,7 @@ EVENTS = 8_000
 POINTS = (
     *("txn: succeeded", "txn: met a conflict", "lease: kept alive", "lease: had ended", "lock: held"),
     *("watch: several changes of one revision", "watch: a slow reader", "watch: refused, compacted"),
-    *("watch: refused, too_slow", "watch: went on with another connection", "log: snapshot_installed"),
+    *("watch: refused, too_slow", "watch: reconnected", "log: snapshot_installed"),
 )
 
 

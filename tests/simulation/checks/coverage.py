@@ -41,7 +41,11 @@ POINTS = (
     *("raft: a leader stepped down for its disk", "raft: a leader handed over"),
     *("raft: a joint configuration began", "raft: a joint configuration ended", "raft: a learner was promoted"),
     *("raft: a configuration was rolled back", "raft: a joint configuration was rolled back"),
-    *("raft: a leader leaves itself out", "raft: shrunk to one voter", "raft: a newcomer heard its first leader"),
+    *(
+        "raft: a leader started its own removal",
+        "raft: shrunk to one voter",
+        "raft: a new member learned of its first leader",
+    ),
     *("raft: a snapshot was offered", "raft: a follower's read was confirmed"),
     *("storage: a torn tail was cut", "storage: a failed write ended the process"),
     *("log: member_recovered, reused", "log: member_recovered, rebuilt", "log: member_disabled, Corrupt"),
@@ -54,34 +58,47 @@ POINTS = (
     *("runtime: refused, awaiting_members", "runtime: refused, superseded", "runtime: snapshots_installed"),
     *("peers: reconnects", "peers: streams_silent", "peers: dial_failures", "peers: dropped, no_stream"),
     *("peers: rejected, removed", "peers: rejected, wrong_target", "peers: rejected, not_ready"),
-    *("peers: a snapshot came in parts", "network: a message lost", "network: a message doubled"),
-    *("network: messages swapped", "client: retried under its key", "client: no answer in time"),
+    *("peers: a snapshot came in parts", "network: a message lost", "network: a message duplicated"),
+    *("network: messages reordered", "client: retried under its key", "client: request timed out"),
     *("runtime: refused, leadership_lost", "admin: refused, precondition_failed", "admin: refused, bad_target"),
     *("admin: refused, would_lose_quorum", "admin: a change of members was committed", "admin: a member was reset"),
-    *("admin: a person told who went astray", "admin: a learner was given a vote", "admin: a voter was demoted"),
+    *(
+        "admin: a diverged member was identified manually",
+        "admin: a learner was made a voter",
+        "admin: a voter was demoted",
+    ),
     *("admin: a member was moved", "raft: a configuration was committed", "raft: a persist token of an old term"),
     *("crash: in a write of the log", "peers: an interrupted snapshot was resumed"),
     *("fault: killed as a write begins", "fault: killed as a write is done", "fault: killed in a thread"),
-    *("fault: killed as a thread is done", "fault: a snapshot broken off", "fault: killed as a message is sent"),
-    *("fault: killed as a message has come", "fault: killed as the machine works"),
+    *(
+        "fault: killed as a thread is done",
+        "fault: snapshot transfer interrupted",
+        "fault: killed as a message is sent",
+    ),
+    *("fault: killed as a message arrives", "fault: killed as entries are applied"),
     *("fault: kill -9", "fault: the leader killed", "fault: several killed at once", "fault: power loss"),
     *("fault: power loss of all at once", "fault: clean stop", "fault: SIGSTOP", "fault: partition"),
     *("fault: one-way cut", "fault: the leader isolated", "fault: a leader deposed", "fault: connections broken"),
-    *("fault: connections swallowed", "fault: a member at another address"),
-    *("fault: the leader frozen and cut off", "fault: messages lost, doubled, swapped", "fault: slow network"),
+    *("fault: connections blackholed", "fault: a member at another address"),
+    *("fault: the leader frozen and cut off", "fault: messages lost, duplicated, reordered", "fault: slow network"),
     *("fault: slow disk", "fault: hung disk", "fault: failing disk", "fault: full disk", "fault: disk wiped"),
     *("fault: an old disk comes back", "fault: a bit of the log flipped", "fault: a bit of a snapshot flipped"),
     *("fault: clock jump", "fault: wall clock jump", "fault: upgrade", "fault: an outdated member upgraded"),
-    *("fault: a state gone astray", "log: states_differ"),
-    *("fault: a ring", "fault: a bridge", "fault: a snapshot rots", "log: snapshot_damaged"),
-    *("raft: an offered snapshot was refused", "raft: a leader has left itself out"),
+    *("fault: state divergence", "log: states_differ"),
+    *(
+        "fault: ring partition",
+        "fault: bridge partition",
+        "fault: a bit of a running member's snapshot flipped",
+        "log: snapshot_damaged",
+    ),
+    *("raft: an offered snapshot was refused", "raft: a leader appended a configuration without itself"),
     *("raft: a leader was elected again", "client: answered by a learner", "client: its key had not changed"),
     *("client: answered from a snapshot that came after the request", "client: asked for the next page"),
-    *("client: a repeat got the first answer", "client: a repeat came after its record's end"),
+    *("client: a repeat got the recorded result", "client: a repeat came after its record expired"),
     *("client: refused, idempotency_expired", "client: refused, timeout", "client: refused, unfinished"),
     *("client: refused, compacted", "client: refused, future_revision"),
     *("admin: a snapshot was taken", "machine: no room to apply"),
-    *("machine: the history was compacted", "end: a short history was searched", "end: judged"),
+    *("machine: the history was compacted", "end: a short history was searched", "end: all checks passed"),
     *("storage: a process ended without any snapshot", "log: temporary_snapshot_deleted", "runtime: wal_entries_read"),
     *("fault: defragmentation", "log: defragmentation_finished", "log: defragmentation_failed", "log: scrub_finished"),
     *("fault: a bit of the state flipped", "log: state_damaged", "log: state_repaired"),
@@ -214,11 +231,11 @@ def record_configuration(world: World, name: str, core: Core, before: PlacedConf
     elif new.outgoing:
         world.reach("raft: a joint configuration began")
         if core.node_id not in [m.id for m in new.voters] and core.leader == core.node_id:
-            world.reach("raft: a leader leaves itself out")
+            world.reach("raft: a leader started its own removal")
     elif old.outgoing:
         world.reach("raft: a joint configuration ended")
         if core.node_id not in [m.id for m in new.voters] and core.leader == core.node_id:
-            world.reach("raft: a leader has left itself out")
+            world.reach("raft: a leader appended a configuration without itself")
     if any(m.id in [one.id for one in old.learners if one.promote] for m in new.voters):
         world.reach("raft: a learner was promoted")
     if len(new.voters) == 1 and len(old.voters or old.outgoing) > 1:

@@ -392,7 +392,7 @@ class Oracles:
             if core._state.disk_hangs:
                 world.reach("raft: a leader stepped down for its disk")
         if core.leader and core.leader != core.node_id and not core.placed.configuration.voters:
-            world.reach("raft: a newcomer heard its first leader")
+            world.reach("raft: a new member learned of its first leader")
         if before.entries and core.first_index <= before.entries[-1].index:
             last = before.entries[-1].index
             if core.term_at(last) != before.entries[-1].term:

@@ -119,7 +119,7 @@ class Pipe:
         self.waiting_bytes -= size
         self.drained()
         self._take(item)
-        self._loop.handover("a message has come")
+        self._loop.handover("a message arrives")
 
     def release(self) -> None:
         held, self._held = self._held, 0
@@ -243,10 +243,10 @@ class Connection:
             elif rng.random() < network.loss:
                 network.world.reach("network: a message lost")
             elif rng.random() < network.doubling:
-                network.world.reach("network: a message doubled")
+                network.world.reach("network: a message duplicated")
                 frames += [frame, frame]
             elif not late and not self._late and rng.random() < network.swapping:
-                network.world.reach("network: messages swapped")
+                network.world.reach("network: messages reordered")
                 self._late = frame
             else:
                 frames.append(frame)

@@ -238,14 +238,14 @@ class Process:
         self.loop.on_error = self._uncaught
         self.loop.thread_seconds, self.loop.defer_if_hung = self.disk.thread_seconds, self.disk.defer_if_hung
         self.exit_reason = self.start_error = None
-        world.note(self.name, "starts, newer" if self.newer else "starts")
+        world.note(self.name, "starts with the newer version" if self.newer else "starts")
         self.loop.create_task(self._run())
 
     async def _run(self) -> None:
         loop, ticks = self.loop, itertools.count()
 
         def work_clock() -> float:
-            loop.handover("the machine works")
+            loop.handover("entries are applied")
             return next(ticks) * 0.0007  # With this step, each time slice applies a few commands.
 
         def command_thread(loop: Loop, on_late: Callable[[], None]) -> SimulatedCommandThread:
@@ -341,7 +341,7 @@ class Process:
 
     def gone(self, *, power: bool) -> None:
         """Ends the process after a clean stop. With `power`, the host then loses power."""
-        self.world.note(self.name, "has stopped, then its machine" if power else "has stopped")
+        self.world.note(self.name, "has stopped, then lost power" if power else "has stopped")
         self._end()
         if power:
             self.disk.power_loss()

@@ -240,7 +240,7 @@ class Loop(asyncio.AbstractEventLoop):
                 if not self.dead:
                     future.set_exception(error)
             except BaseException:  # The simulated disk has injected a crash.
-                self.handover("a thread stands still")
+                self.handover("a thread crashes")
             else:
                 self.finished[id(future)] = result
                 self.handover("a thread is done")

@@ -230,7 +230,7 @@ class Watcher:
     def _broken(self, connection: int) -> None:
         if connection == self._connection:
             self._connection += 1
-            self.world.reach("watch: went on with another connection")
+            self.world.reach("watch: reconnected")
             self.clients.loop.after(self.world.rng.uniform(0.0, 0.5), self.connect)
 
     def _on_rejection(self, connection: int, problem: dict[str, Any]) -> None:

@@ -127,7 +127,7 @@ class Recoveries:
                 process.start()
         if not self.world.run(400_000, 300.0, lambda: self.world.events % 50 == 0 and self.is_healthy()):
             raise violated("liveness", f"the cluster did not converge after the faults ended; members: {self.states()}")
-        self.world.reach("end: whole")
+        self.world.reach("end: converged")
 
     # -- the members
 
@@ -310,7 +310,7 @@ class Recoveries:
             frozen = {u: s.node_id for u, s in statuses.items() if s.cluster_id == lost[0] and s.state is State.FROZEN}
             await drive(reset(frozen, successors[lost[0]]))
         except RecoveryInterruptedError:
-            self.world.reach("a recovery was broken off")
+            self.world.reach("a recovery was interrupted")
 
     def _give_up_frozen(self, found: dict[str, StatusResponse | AdminFailure]) -> None:
         """Wipes the members of replaced clusters, which can remain frozen after repeated recoveries."""
@@ -377,7 +377,7 @@ class Recoveries:
                 return response
             case "/admin/unfreeze":
                 await node.unfreeze(body.request_id)
-                self.world.reach("a member was woken")
+                self.world.reach("a member was unfrozen")
                 return None
             case "/admin/reset":
                 node_id, quarantine = await node.reset(body.request_id, body.node_id, body.recovered_as)
