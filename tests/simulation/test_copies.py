@@ -38,7 +38,7 @@ def test_a_copy_never_affects_its_original(first: int) -> None:
 @pytest.mark.parametrize(
     ("check", "result", "finding"),
     [
-        ("oarlock.runtime.copy_detection.check_before_opening", None, "runs on a copied directory"),
+        ("oarlock.runtime.lifecycle.copy_detection.check_before_opening", None, "runs on a copied directory"),
         ("oarlock.peers.handshake.scopes_differ", False, "has accepted a copy"),
     ],
 )

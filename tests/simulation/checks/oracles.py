@@ -173,10 +173,7 @@ class Oracles:
         """Checks that no removed ID is in a newly committed configuration. See rule 15 (IDs are never reused)."""
         if placed.index <= self.committed_placed.index:
             return
-        before, now = (
-            set(members_of(one.configuration.voters, one.configuration.learners, one.configuration.outgoing))
-            for one in (self.committed_placed, placed)
-        )
+        before, now = (set(one.configuration.member_ids) for one in (self.committed_placed, placed))
         self.removed_ids |= before - now
         self.committed_placed = placed
         self.world.reach("raft: a configuration was committed")
@@ -234,13 +231,13 @@ class Oracles:
             alarms = (
                 []
                 if node.node_id in ever_diverged
-                else [peer for peer, _ in node.reported.divergence if peer not in ever_diverged]
+                else [peer for peer, _ in node.housekeeping.reported.divergence if peer not in ever_diverged]
             )
             if (is_excluded and node.node_id not in diverged) or alarms:
                 raise violated(
                     "false alarm",
                     f"{node.node_id} reports a divergence that no fault caused; disabled: "
-                    f"{node.participation.disabled}; reported peers: {sorted(node.reported.divergence)}; ever "
+                    f"{node.participation.disabled}; reported peers: {sorted(node.housekeeping.reported.divergence)}; ever "
                     f"diverged: {sorted(ever_diverged)}",
                 )
 
