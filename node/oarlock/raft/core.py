@@ -39,6 +39,7 @@ from oarlock.raft.configurations import Configurations, placed_in
 from oarlock.raft.durability import Durability
 from oarlock.raft.effects import LogRead, PersistToken, Ready
 from oarlock.raft.errors import Busy, LocalError, NotLeader, RemoteError
+from oarlock.raft.leadership_events import LeadershipEvent, LossCause
 from oarlock.raft.log import Log, base_of, size_of
 from oarlock.raft.messages import (
     Append,
@@ -189,8 +190,10 @@ class Core:
         state.now = now
         reads.expire(state)
         if state.role is Role.LEADER:
-            if state.disk_hangs or not replication.has_quorum_contact(state):
-                become_follower(state, state.term, NOBODY)
+            if state.disk_hangs:
+                become_follower(state, state.term, NOBODY, LossCause.DISK_HUNG)
+            elif not replication.has_quorum_contact(state):
+                become_follower(state, state.term, NOBODY, LossCause.MAJORITY_LOST)
             else:
                 transfer.expire(state)
         if state.role is Role.LEADER:
@@ -264,14 +267,14 @@ class Core:
         self._settle()
         return position
 
-    def transfer(self, target: NodeId, now: float) -> None:
+    def transfer(self, target: NodeId, now: float, reason: str = "request") -> None:
         """Starts a leadership transfer to `target`. The transfer is aborted if it takes more than one election timeout.
 
-        Raises NotLeader or TransferRefused.
+        `reason` is only recorded. Raises NotLeader or TransferRefused.
         """
         state = self._state
         state.now = now
-        transfer.start(state, target)
+        transfer.start(state, target, str(reason))
         self._settle()
 
     def abstain(self, abstains: bool) -> None:
@@ -508,6 +511,15 @@ class Core:
         state.messages, state.promises, state.reads = [], [], []
         state.install = state.fetch = state.suspect_snapshot = None
         return ready
+
+    def take_leadership_events(self) -> list[LeadershipEvent]:
+        """Returns the lost leaders and the started transfers since the previous call, oldest first.
+
+        They are not part of `Ready`, so that an ordinary iteration does not have to check for them.
+        """
+        events = list(self._state.leadership_events)
+        self._state.leadership_events.clear()
+        return events
 
     def _is_durable(self, promise: RaftMessage) -> bool:
         state = self._state

@@ -11,6 +11,7 @@ Invariants:
 from __future__ import annotations
 
 from oarlock.raft import quorum
+from oarlock.raft.leadership_events import LossCause
 from oarlock.raft.messages import PreVote, PreVoteReply, TimeoutNow, Vote, VoteReply
 from oarlock.raft.quorum import VoteOutcome
 from oarlock.raft.roles import become_candidate, become_follower, become_leader, become_pre_candidate
@@ -39,13 +40,13 @@ def may_campaign(state: RaftState) -> bool:
 def on_timeout(state: RaftState) -> None:
     """Starts a pre-vote, if this member may campaign, after an election timeout without a message from a leader."""
     if may_campaign(state):
-        become_pre_candidate(state)
+        become_pre_candidate(state, LossCause.LEADER_SILENT)
         state.votes[state.id] = True
         for voter in _others(state):
             state.send(PreVote(state.id, voter, state.term + 1, state.log.last_index, state.log.last_term))
         _repeat_pre_vote_soon(state)
     else:
-        become_follower(state, state.term, NOBODY)
+        become_follower(state, state.term, NOBODY, LossCause.LEADER_SILENT)
 
 
 def _repeat_pre_vote_soon(state: RaftState) -> None:
@@ -68,7 +69,7 @@ def on_gone(state: RaftState, peer: NodeId) -> None:
     down, because the first pre-vote can fail if the other voters have not detected the failure yet.
     """
     if state.role is Role.FOLLOWER and state.leader == peer:
-        become_follower(state, state.term, NOBODY)
+        become_follower(state, state.term, NOBODY, LossCause.CONNECTION_CLOSED)
     if state.role in (Role.FOLLOWER, Role.PRE_CANDIDATE) and state.leader == NOBODY and state.last_leader == peer:
         state.hurry_election()
 
@@ -86,7 +87,7 @@ def on_timeout_now(state: RaftState, message: TimeoutNow) -> None:
 
 
 def _campaign(state: RaftState, *, transfer: bool) -> None:
-    become_candidate(state)
+    become_candidate(state, LossCause.TRANSFER if transfer else None)
     for voter in _others(state):
         # The request waits until this member's own vote is durable. Otherwise a restart could allow a second vote.
         state.promise(Vote(state.id, voter, state.term, state.log.last_index, state.log.last_term, transfer))
@@ -103,7 +104,7 @@ def conclude(state: RaftState) -> None:
             case VoteOutcome.WON:
                 _campaign(state, transfer=False)
             case VoteOutcome.LOST:
-                become_follower(state, state.term, NOBODY)
+                become_follower(state, state.term, NOBODY, cause=None)
                 _repeat_pre_vote_soon(state)
             case VoteOutcome.OPEN:
                 pass
@@ -114,7 +115,7 @@ def conclude(state: RaftState) -> None:
             case VoteOutcome.WON:
                 become_leader(state)
             case VoteOutcome.LOST:
-                become_follower(state, state.term, NOBODY)
+                become_follower(state, state.term, NOBODY, cause=None)
             case VoteOutcome.OPEN:
                 pass
 

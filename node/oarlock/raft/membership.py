@@ -229,7 +229,7 @@ def advance(state: RaftState) -> bool:
         append_entry(state, EntryKind.CONFIGURATION, encode(last_step(configuration)))
         return True
     if transfer.leads_from_outside(state):
-        transfer.begin(state, _best_voter(state))
+        transfer.begin(state, _best_voter(state), "removal")
         return False
     awaited = any(learner.promote for learner in configuration.learners)
     state.membership_is_stable = not awaited and not any(peer.leaving for peer in state.peers.values())

@@ -4,19 +4,23 @@ Invariants:
 * Entering a new term always discards the vote of the previous term.
 * A member picks a new election timeout whenever it becomes a follower, pre-candidate or candidate. Without a leader,
   the timeout is random, so a split vote is unlikely to repeat (paper 5.2).
+* Every transition that can end a leadership takes a cause, and records it if the member had a leader or was the leader.
+  The cause may be None only where the member cannot have a leader.
 """
 
 from __future__ import annotations
 
 from oarlock.raft import reads
 from oarlock.raft.errors import RemoteError
+from oarlock.raft.leadership_events import LeaderLoss, LossCause
 from oarlock.raft.log import size_of
 from oarlock.raft.replication import append_entry
 from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import NOBODY, EntryKind, NodeId
 
 
-def become_follower(state: RaftState, term: int, leader: NodeId) -> None:
+def become_follower(state: RaftState, term: int, leader: NodeId, cause: LossCause | None) -> None:
+    _record_loss(state, cause, term)
     if term > state.term:
         state.term, state.vote = term, NOBODY
     if state.role is Role.LEADER or leader != state.leader:
@@ -34,14 +38,15 @@ def follow(state: RaftState, leader: NodeId) -> None:
     if state.role is Role.LEADER or state.leader not in (NOBODY, leader):
         raise RemoteError("a second leader in one term")
     if state.role is not Role.FOLLOWER or state.leader != leader:
-        become_follower(state, state.term, leader)
+        become_follower(state, state.term, leader, cause=None)
     else:
         state.leader_contact_at = state.now
         state.reset_election_deadline()
 
 
-def become_pre_candidate(state: RaftState) -> None:
+def become_pre_candidate(state: RaftState, cause: LossCause) -> None:
     """Starts a pre-vote. The term and the vote do not change until a majority has granted the pre-vote (thesis 9.6)."""
+    _record_loss(state, cause, state.term)
     reads.fail_all(state)
     _leave_role(state)
     state.role = Role.PRE_CANDIDATE
@@ -49,7 +54,8 @@ def become_pre_candidate(state: RaftState) -> None:
     state.reset_election_deadline()
 
 
-def become_candidate(state: RaftState) -> None:
+def become_candidate(state: RaftState, cause: LossCause | None) -> None:
+    _record_loss(state, cause, state.term + 1)
     reads.fail_all(state)
     _leave_role(state)
     state.role = Role.CANDIDATE
@@ -92,12 +98,22 @@ def _track_leaving_peers(state: RaftState) -> None:
             state.add_peer(member.id).leaving = latest.index
 
 
+def _record_loss(state: RaftState, cause: LossCause | None, next_term: int) -> None:
+    if state.leader == NOBODY or cause is None:
+        return
+    silent_seconds = None if state.leader_contact_at is None else state.now - state.leader_contact_at
+    reason = state.transfer_reason if cause is LossCause.TRANSFER else ""
+    loss = LeaderLoss(state.leader, state.term, next_term, cause, state.now, silent_seconds, reason)
+    state.leadership_events.append(loss)
+
+
 def _leave_role(state: RaftState) -> None:
     state.votes = {}
     state.peers = {}
     state.uncommitted_bytes = 0
     state.notice_at = None
     state.transferring = NOBODY
+    state.transfer_reason = ""
     state.membership_is_stable = False
 
 

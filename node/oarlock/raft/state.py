@@ -22,6 +22,7 @@ from oarlock.raft import quorum
 from oarlock.raft.configurations import Configurations
 from oarlock.raft.durability import Durability
 from oarlock.raft.effects import LogRead, ReadReady
+from oarlock.raft.leadership_events import MAX_LEADERSHIP_EVENTS, LeadershipEvent
 from oarlock.raft.log import Log, size_of
 from oarlock.raft.messages import RaftMessage
 from oarlock.raft.options import Options
@@ -118,6 +119,7 @@ class RaftState:
     transferring: NodeId = NOBODY
     transfer_deadline: float = 0.0
     transfer_sent: bool = False
+    transfer_reason: str = ""  # It outlasts the deadline, because the target may still campaign afterward.
     queued_reads: list[Read] = field(default_factory=list)
     read_round: Round | None = None
 
@@ -142,6 +144,7 @@ class RaftState:
     elections_started: int = 0
     elections_won: int = 0
     leader_changes: int = 0
+    leadership_events: deque[LeadershipEvent] = field(default_factory=lambda: deque(maxlen=MAX_LEADERSHIP_EVENTS))
 
     # -- sending --------------------------------------------------------------------------------------------------
 

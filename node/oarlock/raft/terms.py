@@ -7,6 +7,7 @@ Invariants:
 
 from __future__ import annotations
 
+from oarlock.raft.leadership_events import LossCause
 from oarlock.raft.messages import (
     Append,
     AppendReply,
@@ -21,8 +22,9 @@ from oarlock.raft.messages import (
     Vote,
     VoteReply,
 )
+from oarlock.raft.replication import has_quorum_contact
 from oarlock.raft.roles import become_follower, follow
-from oarlock.raft.state import RaftState
+from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import NOBODY
 
 FROM_LEADERS = (Append, Heartbeat, SnapshotOffer)
@@ -37,13 +39,25 @@ def admit(state: RaftState, message: RaftMessage) -> bool:
             return True  # A granted pre-vote echoes the requested term, which has not started yet.
         if isinstance(message, Vote) and not message.transfer and state.has_leader_lease:
             return False  # The term is not adopted either, so that a partitioned member cannot depose a healthy leader.
-        become_follower(state, message.term, message.sender if isinstance(message, FROM_LEADERS) else NOBODY)
+        leader = message.sender if isinstance(message, FROM_LEADERS) else NOBODY
+        become_follower(state, message.term, leader, _explain_later_term(state, message))
     elif message.term < state.term:
         _reject_old_term(state, message)
         return False
     if message.__class__ in FROM_LEADERS:
         follow(state, message.sender)
     return True
+
+
+def _explain_later_term(state: RaftState, message: RaftMessage) -> LossCause:
+    """Returns what this member knows about the end of its term, when `message` shows that a later term has started."""
+    if isinstance(message, Vote) and message.transfer and message.term == state.term + 1:
+        return LossCause.TRANSFER
+    if state.role is not Role.LEADER:
+        return LossCause.SUPERSEDED if state.has_leader_lease else LossCause.LEADER_SILENT
+    if state.transferring != NOBODY and state.transfer_sent:
+        return LossCause.TRANSFER  # Another message has overtaken the target's vote request.
+    return LossCause.SUPERSEDED if has_quorum_contact(state) else LossCause.MAJORITY_LOST
 
 
 def _reject_old_term(state: RaftState, message: RaftMessage) -> None:

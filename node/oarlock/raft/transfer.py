@@ -7,13 +7,14 @@ the last entry. A transfer ends when the target is elected, or after one electio
 from __future__ import annotations
 
 from oarlock.raft.errors import NotLeader, TransferRefused
+from oarlock.raft.leadership_events import LossCause, TransferStart
 from oarlock.raft.messages import TimeoutNow
 from oarlock.raft.roles import become_follower
 from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import NOBODY, NodeId
 
 
-def start(state: RaftState, target: NodeId) -> None:
+def start(state: RaftState, target: NodeId, reason: str) -> None:
     """Starts a transfer to `target`, replacing any transfer to a different member.
 
     Raises NotLeader, or TransferRefused if the target is this member or is not a voter.
@@ -25,10 +26,12 @@ def start(state: RaftState, target: NodeId) -> None:
     if target not in _eligible_targets(state):
         raise TransferRefused(f"cannot transfer leadership to {target}, because it is not a voter")
     if target != state.transferring:
-        begin(state, target)
+        begin(state, target, reason)
 
 
-def begin(state: RaftState, target: NodeId) -> None:
+def begin(state: RaftState, target: NodeId, reason: str) -> None:
+    state.leadership_events.append(TransferStart(target, state.term, reason))
+    state.transfer_reason = reason
     state.transferring = target
     state.transfer_deadline = state.now + state.options.election_timeout_seconds
     state.transfer_sent = False
@@ -45,7 +48,7 @@ def advance(state: RaftState) -> None:
         state.send(TimeoutNow(state.id, state.transferring, state.term))
         state.transfer_sent = True
         if leads_from_outside(state):
-            become_follower(state, state.term, NOBODY)
+            become_follower(state, state.term, NOBODY, LossCause.TRANSFER)
 
 
 def expire(state: RaftState) -> None:
@@ -53,7 +56,7 @@ def expire(state: RaftState) -> None:
     if state.transferring != NOBODY and state.now >= state.transfer_deadline:
         state.transferring = NOBODY
         if leads_from_outside(state):
-            become_follower(state, state.term, NOBODY)
+            become_follower(state, state.term, NOBODY, LossCause.REMOVED)
 
 
 def leads_from_outside(state: RaftState) -> bool:

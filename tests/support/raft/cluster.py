@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 import msgspec
-from tests.support.raft.invariants import Witness, check_basic, check_delta, summarize_core
+from tests.support.raft.invariants import Witness, check_basic, check_delta, check_loss_recorded, summarize_core
 from tests.support.raft.outgoing import OutgoingMessages
 from tests.support.raft.reference_quorum import has_majorities
 
@@ -21,6 +21,7 @@ from oarlock.raft.configurations import NOTHING_PLACED, encode, placed_of
 from oarlock.raft.core import Core
 from oarlock.raft.effects import LogRead, PersistToken, Ready
 from oarlock.raft.errors import InvariantViolated
+from oarlock.raft.leadership_events import LeaderLoss
 from oarlock.raft.log import batch_of
 from oarlock.raft.messages import (
     Append,
@@ -222,10 +223,14 @@ class CoreCluster:
         """Give one input to a core, check everything, and take what is ready."""
         before = summarize_core(node.core)
         rolled_back = node.core.placed
+        term, leader = node.core.term_and_leader
+        earlier = list(node.core._state.leadership_events)
         try:
             act(node.core)
         finally:
             check_delta(before, node.core)
+            events = [new for new in node.core._state.leadership_events if not any(new is old for old in earlier)]
+            check_loss_recorded(term, leader, [event for event in events if isinstance(event, LeaderLoss)], node.core)
             self.check(node)
             self.count(before, node, rolled_back)
             self.work(node)

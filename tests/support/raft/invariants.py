@@ -16,6 +16,7 @@ from oarlock.raft import quorum
 from oarlock.raft.configurations import placed_of
 from oarlock.raft.core import Core
 from oarlock.raft.errors import InvariantViolated
+from oarlock.raft.leadership_events import LeaderLoss, LossCause
 from oarlock.raft.log import size_of
 from oarlock.raft.progress import ProgressState
 from oarlock.raft.state import RaftState, Role
@@ -140,6 +141,17 @@ def check_delta(before: CoreSummary, core: Core) -> None:
     stay = [e for e in before.entries if first <= e.index and (stays_leader or e.index <= before.commit)]
     held = core.entries(first, last)[: len(stay)]
     _require(held == stay, f"{len(stay)} entries from {first} on must stay, and the log ends at {last}", core)
+
+
+def check_loss_recorded(term: int, leader: NodeId, losses: list[LeaderLoss], core: Core) -> None:
+    """Checks the `losses` that one input recorded. Before that input, the core had `leader` in `term`."""
+    expected = [(term, leader)] if leader != NOBODY and core.term_and_leader != (term, leader) else []
+    _require([(loss.term, loss.leader) for loss in losses] == expected, "each loss of a leader has one cause", core)
+    if leader == core.node_id:
+        impossible = {LossCause.LEADER_SILENT, LossCause.CONNECTION_CLOSED}
+    else:
+        impossible = {LossCause.MAJORITY_LOST, LossCause.DISK_HUNG, LossCause.REMOVED}
+    _require(not any(loss.cause in impossible for loss in losses), "a member records only a cause it can know", core)
 
 
 class Witness:

@@ -18,6 +18,7 @@ from oarlock.machine import ApplyContext, Result, Status, Trees
 from oarlock.machine.auth import tokens as auth
 from oarlock.machine.command import MEMBER, Command
 from oarlock.machine.permissions import Permissions
+from oarlock.raft.leadership_events import LossCause
 from oarlock.raft.roles import become_follower
 from oarlock.raft.types import NOBODY
 from oarlock.runtime.clients.leader_state_requests import MAX_SERVED, PREVIEW_BYTES
@@ -56,7 +57,7 @@ class Heavy:
     async def elect_again(self) -> None:
         driver = self._node.active_driver()
         core, term = driver.core, driver.core.term
-        become_follower(core._state, term, NOBODY)
+        become_follower(core._state, term, NOBODY, LossCause.MAJORITY_LOST)
         driver.wake()
         await until(self._node, lambda: core.term > term and core.noop_committed)
 
