@@ -53,6 +53,7 @@ from oarlock.runtime.execution.coordinator import ExecutionCoordinator
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.host.timer import Timer
 from oarlock.runtime.host.wal_thread import Durable, Submission
+from oarlock.runtime.leadership_reporter import LeadershipReporter
 from oarlock.runtime.local_data import DataCallbacks, LocalData
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.pause_recovery import shortest_pause_seconds
@@ -109,7 +110,8 @@ class Driver:
         )
         self._iteration_scheduled = False
         self._timer = Timer(loop, host.monotonic, self._deadline, self._tick)
-        self._changes = ChangeNotifier(transport, metrics, callbacks, host.monotonic, history)
+        self._leadership = LeadershipReporter(metrics, history)
+        self._changes = ChangeNotifier(transport, metrics, callbacks, host.monotonic, history, self._leadership)
         self._access = recovered.environment.access
         core = self._create_core(
             recovered.hard_state,
@@ -273,6 +275,7 @@ class Driver:
         """Detects that the process was paused or got no CPU time. Call this method once per heartbeat interval."""
         previous, self._running_at = self._running_at, now
         if now - previous > self._pause_seconds and not self.context.halted:
+            self._leadership.resumed(now - previous, now)
             self.replica.pause.resumed(now)
             self.wake()
 
@@ -321,6 +324,7 @@ class Driver:
         self._deliver(self.replica.outputs.take())
         self._leader_requests.stop(stopping())
         self._timer.cancel()
+        self._leadership.flush(self.core)
 
     async def close(self) -> None:
         """Stops the threads, takes a last checkpoint, and closes the log and the state. Must be called after `halt`."""
@@ -422,6 +426,7 @@ class Driver:
         try:
             self.note_running(now)
             if self.replica.tick(now):
+                self._leadership.report(self.core, now)
                 self.data.note_can_serve()
                 self._leader_requests.tick(now)
                 if self.execution is not None:

@@ -1,7 +1,7 @@
 """Defines the driver's callbacks, and detects changes of the leader, the configuration and the peers.
 
-`ChangeNotifier` inspects the Raft core after each driver iteration, and never modifies it. If nothing has changed, the
-inspection costs only a few comparisons.
+`ChangeNotifier` inspects the Raft core after each driver iteration, and never changes its decisions. If nothing has
+changed, the inspection costs only a few comparisons.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, NodeId, PlacedConfiguration
 from oarlock.runtime.errors import Disabled
 from oarlock.runtime.event_history import EventHistory
+from oarlock.runtime.leadership_reporter import LeadershipReporter
 from oarlock.runtime.metrics import Counters
 
 
@@ -40,8 +41,9 @@ class ChangeNotifier:
         callbacks: DriverCallbacks,
         monotonic: Callable[[], float],
         history: EventHistory,
+        leadership: LeadershipReporter,
     ) -> None:
-        self._history = history
+        self._history, self._leadership = history, leadership
         self._transport, self._metrics, self._callbacks, self._monotonic = transport, metrics, callbacks, monotonic
         self._leader: tuple[NodeId, int] = (NOBODY, 0)
         self._without_leader_since: float | None = None
@@ -63,6 +65,7 @@ class ChangeNotifier:
         previous, self._outline = self._outline, outline
         if (core.leader, core.term) != self._leader:
             self._leader = (core.leader, core.term)
+            self._leadership.report(core, self._monotonic())
             self._history.leader_changed(core.node_id, core.leader, core.term)
             self._leader_changed(core)
         if core.placed is not self._configuration:
@@ -86,7 +89,6 @@ class ChangeNotifier:
             log.info("leader_elected", leader=core.leader, term=core.term, leads=core.role is Role.LEADER)
         elif self._has_had_leader and self._without_leader_since is None:
             self._without_leader_since = self._monotonic()
-            log.info("leader_lost", term=core.term)
         self._callbacks.changed()
 
     def _configuration_changed(self, placed: PlacedConfiguration) -> None:

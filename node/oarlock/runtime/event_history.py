@@ -12,11 +12,24 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal
 
+from oarlock.raft.leadership_events import LeaderLoss, LossCause
 from oarlock.raft.types import NOBODY, Configuration, NodeId, PlacedConfiguration
 
 EVENTS_PER_KIND = 20
 
-Kind = Literal["started", "leader_lost", "elected", "membership", "snapshot_taken", "snapshot_installed"]
+Kind = Literal[
+    "started",
+    "leader_lost",
+    "transferred",
+    "superseded",
+    "elected",
+    "membership",
+    "snapshot_taken",
+    "snapshot_installed",
+]
+
+# Every release shows `leader_lost` as a failure, so the losses that indicate no failure have their own kinds.
+_KINDS_WITHOUT_FAILURE: dict[LossCause, Kind] = {LossCause.TRANSFER: "transferred", LossCause.SUPERSEDED: "superseded"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +51,8 @@ class Event:
     index: int
     leader: NodeId
     change: MembershipChange
+    cause: str = ""  # why `leader` was lost
+    reason: str = ""  # why this member transferred its leadership
 
 
 class EventHistory:
@@ -48,6 +63,7 @@ class EventHistory:
         self._leader: tuple[NodeId, int] = (NOBODY, 0)  # the last known leader and its term
         self._configuration: PlacedConfiguration | None = None
         self.leader_lost_at: float | None = None  # None while there is a leader, and before the first leader is known
+        self.last_loss: Event | None = None
         self.record("started")
 
     @property
@@ -62,15 +78,22 @@ class EventHistory:
         self, kind: Kind, term: int = 0, index: int = 0, leader: NodeId = NOBODY, change: MembershipChange = NO_CHANGE
     ) -> None:
         self._count += 1
-        event = Event(self.last_id, kind, self._monotonic(), term, index, leader, change)
-        self._events.setdefault(kind, deque(maxlen=EVENTS_PER_KIND)).append(event)
+        self._add(Event(self.last_id, kind, self._monotonic(), term, index, leader, change))
+
+    def leader_lost(self, loss: LeaderLoss) -> None:
+        self._count += 1
+        kind, cause = _KINDS_WITHOUT_FAILURE.get(loss.cause, "leader_lost"), loss.cause.value
+        self.last_loss = Event(self.last_id, kind, loss.at, loss.term, 0, loss.leader, NO_CHANGE, cause, loss.reason)
+        self._add(self.last_loss)
+
+    def _add(self, event: Event) -> None:
+        self._events.setdefault(event.kind, deque(maxlen=EVENTS_PER_KIND)).append(event)
 
     def leader_changed(self, own_id: NodeId, leader: NodeId, term: int) -> None:
-        """Records an election or the loss of the leader.
+        """Records an election, or the start of a period without a leader.
 
         The first leader that a member finds after its start may have been elected long ago, so no election is recorded
-        for that leader, unless it is this member. The loss of a leader is recorded only if this member is still in that
-        leader's term. A leadership transfer starts a new term, so it does not count as a loss.
+        for that leader, unless it is this member.
         """
         previous, previous_term = self._leader
         if leader:
@@ -79,8 +102,6 @@ class EventHistory:
             self._leader, self.leader_lost_at = (leader, term), None
         elif previous and self.leader_lost_at is None:
             self.leader_lost_at = self._monotonic()
-            if term == previous_term:
-                self.record("leader_lost", term, leader=previous)
 
     def configuration_changed(self, own_id: NodeId, placed: PlacedConfiguration) -> None:
         """Records a membership change. Changes from before this member joined the cluster are ignored."""

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from oarlock.base.metric_declarations import Section, metric_field
+from oarlock.raft.leadership_events import LossCause
 
 FAST_SECONDS = (0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0)
 """Bucket bounds for operations that take one disk write or one round trip."""
@@ -68,6 +69,16 @@ class Counters:
         "histogram",
         "Time from the loss of a leader until the member learned of the next leader. The wait for the first leader "
         "after the member's start is not included.",
+    )
+    leader_losses: dict[str, int] = metric_field(
+        lambda: {cause.value: 0 for cause in LossCause},
+        Section.QUORUM,
+        "oarlock_raft_leader_losses_total",
+        "counter",
+        "Times that the member lost its leader or its own leadership, by the cause that the member observed. The "
+        "runbook explains the causes under `OarlockLeaderChanges`.",
+        unit="losses",
+        labels=("cause",),
     )
     loop_iteration: Histogram = metric_field(
         Histogram,

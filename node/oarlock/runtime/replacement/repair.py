@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from oarlock.base.event_logging import log
+from oarlock.cluster.transfer_reasons import TransferReason
 from oarlock.cluster.transfer_target import choose_transfer_target
 from oarlock.machine.errors import StateDamaged, StateOutOfSpace, damage_reason, is_damage
 from oarlock.peers.messages import Fitness, Report, StateCondition, TakeState, WantState
@@ -191,7 +192,7 @@ class StateRepair:
         peers = [(p.id, p.match, None if p.contact_at is None else now - p.contact_at) for p in core.peers.values()]
         if (target := choose_transfer_target(peers, fitter)) is not None:
             self._handover_not_before = now + HANDOVER_TIMEOUTS * self._context.settings.election_timeout_seconds
-            core.transfer(target, now)
+            core.transfer(target, now, TransferReason.DAMAGE)
 
     def _start_attempt(self, failures: Failures, *, has_waited: bool) -> None:
         core = self._replica.core

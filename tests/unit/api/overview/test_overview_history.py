@@ -40,7 +40,7 @@ def reported(age_seconds: float, **fields: Any) -> SampleModel:
     return SampleModel(age_seconds=age_seconds, **defaults | fields)
 
 
-def test_history_records_only_the_elections_and_losses_that_the_member_witnessed() -> None:
+def test_history_records_only_the_elections_that_the_member_witnessed() -> None:
     history = new_history()
     found_at_start, reconnected = [("b", 4)], [(NOBODY, 4), ("b", 4)]
     transferred, failed_over = [(NOBODY, 5), ("c", 5)], [(NOBODY, 5), (NOBODY, 6), ("a", 7)]
@@ -48,9 +48,7 @@ def test_history_records_only_the_elections_and_losses_that_the_member_witnessed
         history.leader_changed("a", leader, term)
         assert (history.leader_lost_at is None) == bool(leader)
     assert [(one.kind, one.leader, one.term) for one in history.events()[1:]] == [
-        ("leader_lost", "b", 4),
         ("elected", "c", 5),
-        ("leader_lost", "c", 5),
         ("elected", "a", 7),
     ]
 
