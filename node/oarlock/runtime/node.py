@@ -17,6 +17,7 @@ from typing import BinaryIO
 from oarlock.base.event_logging import log
 from oarlock.cluster.request_limits import MIN_MEMORY_LIMIT_BYTES
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
+from oarlock.cluster.transfer_reasons import TransferReason
 from oarlock.machine.command import MEMBER, Command, Result
 from oarlock.machine.environment import Environment
 from oarlock.machine.interface import StateMachine
@@ -346,8 +347,10 @@ class Node:
             self.lifecycle, voters, learners, if_config, timeout_seconds, self.credentials
         )
 
-    async def transfer(self, target: NodeId, timeout_seconds: float) -> tuple[NodeId, int]:
-        return await cluster_operations.transfer(self.lifecycle, target, timeout_seconds)
+    async def transfer(
+        self, target: NodeId, timeout_seconds: float, reason: str = TransferReason.REQUEST
+    ) -> tuple[NodeId, int]:
+        return await cluster_operations.transfer(self.lifecycle, target, timeout_seconds, reason)
 
     def drain_clients(self, node_id: NodeId, delay_seconds: float, ttl_seconds: float) -> None:
         if node_id != self.node_id:

@@ -237,8 +237,8 @@ class Oracles:
                 raise violated(
                     "false alarm",
                     f"{node.node_id} reports a divergence that no fault caused; disabled: "
-                    f"{node.participation.disabled}; reported peers: {sorted(node.housekeeping.reported.divergence)}; ever "
-                    f"diverged: {sorted(ever_diverged)}",
+                    f"{node.participation.disabled}; reported peers: {sorted(node.housekeeping.reported.divergence)};"
+                    f" ever diverged: {sorted(ever_diverged)}",
                 )
 
     def _remember_disk(self, core: Core) -> bool:

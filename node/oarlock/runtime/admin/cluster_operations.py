@@ -159,13 +159,13 @@ async def change_configuration(
     return core.committed_placed.id
 
 
-async def transfer(lifecycle: Lifecycle, target: NodeId, timeout_seconds: float) -> tuple[NodeId, int]:
+async def transfer(lifecycle: Lifecycle, target: NodeId, timeout_seconds: float, reason: str) -> tuple[NodeId, int]:
     """Transfers leadership, and returns the new leader and its term once they are known. Raises RequestError."""
     core = _require_leader(lifecycle)
     if target == core.node_id:
         return core.node_id, core.term
     try:
-        core.transfer(target, lifecycle.parts.host.monotonic())
+        core.transfer(target, lifecycle.parts.host.monotonic(), reason)
     except NotLeader as e:
         raise not_leader(e.leader) from None
     except TransferRefused as e:

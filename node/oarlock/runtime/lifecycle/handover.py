@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 from oarlock.base.event_logging import log
+from oarlock.cluster.transfer_reasons import TransferReason
 from oarlock.cluster.transfer_target import choose_transfer_target
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY
@@ -33,7 +34,7 @@ async def transfer_leadership(driver: Driver, timeout_seconds: float) -> None:
     if target is None:
         return
     try:
-        core.transfer(target, now)
+        core.transfer(target, now, TransferReason.SHUTDOWN)
     except Exception as e:
         log.warning("leadership_not_transferred", why=str(e))
         return
