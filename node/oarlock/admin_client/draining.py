@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from oarlock.admin_client.client import SEARCH_SECONDS, AdminClient
+from oarlock.cluster.transfer_reasons import TransferReason
 from oarlock.cluster.transfer_target import choose_transfer_target
 from oarlock.errors import CallError
 from oarlock.wire.admin_models import Drain, DrainResponse, StatusResponse, TransferResponse
@@ -32,7 +33,8 @@ def drained(admin: AdminClient, node_id: str) -> Iterator[None]:
     try:
         with contextlib.suppress(CallError):
             if leader.node_id == node_id and (target := _choose_next_leader(leader)) is not None:
-                admin.post(url, "/admin/transfer", {"target": target}, TransferResponse, what="the leadership transfer")
+                body = leader.transfer_request(target, TransferReason.REMOVAL).model_dump(exclude_none=True)
+                admin.post(url, "/admin/transfer", body, TransferResponse, what="the leadership transfer")
         with contextlib.suppress(CallError):
             _request_drain(admin, url, node_id, TTL_SECONDS)
             deadline = time.monotonic() + min(DRAIN_SECONDS, (admin.deadline - time.monotonic()) / 2)

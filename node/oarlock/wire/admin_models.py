@@ -14,6 +14,7 @@ from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, MAX_REVISION, RevisionJump
 from oarlock.cluster.scope import may_follow
+from oarlock.cluster.transfer_reasons import TransferReason
 
 
 class State(StrEnum):
@@ -51,6 +52,10 @@ class Role(StrEnum):
     PRE_CANDIDATE = "pre-candidate"
     CANDIDATE = "candidate"
     LEADER = "leader"
+
+
+def name_of(node_id: str) -> str:
+    return node_id.rpartition("-")[0] or node_id
 
 
 class _Request(BaseModel):
@@ -178,6 +183,7 @@ class DrainResponse(_Response):
 
 class TransferRequest(_Request):
     target: NodeId
+    reason: Annotated[str, Field(pattern=r"^[a-z][a-z0-9_]{0,31}$")] | None = None  # The leader only records it.
 
 
 class TransferResponse(_Response):
@@ -378,20 +384,12 @@ class CertificateModel(_Response):
     problems: list[str] = []  # The reasons why clients or other members may reject the certificate.
 
 
-class ActivityModel(_Response):
-    """The member's counters since its start, from which the cluster overview computes rates."""
-
-    commands_committed: int  # The number of commands that this member proposed as the leader and then committed.
-    commit_seconds: float  # The total time from proposal to commit of those commands.
-    last_event: str  # The ID of the newest event in `GET /admin/events`.
-    leaderless_seconds: float | None = None  # None if the member has a leader, or has had none since its start.
-
-
 class EventModel(_Response):
     """An event that a member has recorded: an election, a membership change, a snapshot or its own start."""
 
     id: str
-    kind: str  # started | leader_lost | elected | membership | snapshot_taken | snapshot_installed
+    # started | leader_lost | transferred | superseded | elected | membership | snapshot_taken | snapshot_installed
+    kind: str
     age_seconds: Annotated[float, Field(allow_inf_nan=False)]
     term: int = 0
     index: int = 0
@@ -399,6 +397,18 @@ class EventModel(_Response):
     voters: list[str] = []  # The members that became voters.
     learners: list[str] = []  # The members that became learners.
     removed: list[str] = []
+    cause: str = ""  # Why `leader` was lost. Releases up to 0.5.0 report no cause.
+    reason: str = ""  # Why this member transferred its leadership.
+
+
+class ActivityModel(_Response):
+    """The member's counters since its start, from which the cluster overview computes rates."""
+
+    commands_committed: int  # The number of commands that this member proposed as the leader and then committed.
+    commit_seconds: float  # The total time from proposal to commit of those commands.
+    last_event: str  # The ID of the newest event in `GET /admin/events`.
+    leaderless_seconds: float | None = None  # None if the member has a leader, or has had none since its start.
+    leader_loss: EventModel | None = None  # The newest event that has a cause.
 
 
 class EventsResponse(_Response):
@@ -487,6 +497,7 @@ class StatusResponse(_Response):
     activity: ActivityModel | None = None  # None if the member has not read its log, or runs an older version.
     revision_options: bool = False  # Whether the member accepts `bump_revision` and `min_revision`.
     checks_promotion: bool = False  # Whether the member reports and checks the applied state before a promotion.
+    transfer_reasons: bool = False  # Whether the member accepts the `reason` of a leadership transfer.
     drain: Drain | None = None  # None if the member runs an older version, which cannot be drained.
     known_cluster: KnownClusterModel | None = None  # If this is set, `reason` has the remedy.
     unknown_variables: dict[str, str] = {}  # The ignored `OARLOCK_*` variables, each with the nearest valid name.
@@ -496,6 +507,10 @@ class StatusResponse(_Response):
     @property
     def has_lost_data(self) -> bool:
         return self.known_cluster is not None and self.known_cluster.lost_node_id is not None
+
+    def transfer_request(self, target: str, reason: TransferReason) -> TransferRequest:
+        """Returns a request for this member. It omits the reason if the member's release would reject that field."""
+        return TransferRequest(target=target, reason=reason.value if self.transfer_reasons else None)
 
     def peer_urls(self) -> list[tuple[str, str]]:
         """Returns the node ID and peer URL of each configured member that a tool may contact.

@@ -74,7 +74,8 @@ class OverviewMachine(MachineSummary):
 
 class OverviewEvent(_Response):
     time_ms: int
-    kind: str  # started | leader_lost | elected | membership | snapshot_taken | snapshot_installed
+    # started | leader_lost | transferred | superseded | elected | membership | snapshot_taken | snapshot_installed
+    kind: str
     text: str
 
 

@@ -31,6 +31,7 @@ from oarlock.api.framework.app_factory import (
 from oarlock.api.http.asgi import CERTIFICATE
 from oarlock.api.http.errors import bad_request
 from oarlock.api.limits import MAX_ADMIN_TIMEOUT_SECONDS, Limits
+from oarlock.cluster.transfer_reasons import TransferReason
 from oarlock.peers.handshake import BadHandshake, split_url
 from oarlock.peers.log_page import CLUSTER_HEADER
 from oarlock.raft.types import Member
@@ -152,8 +153,9 @@ async def transfer(request: Request, body: TransferRequest, timeout_seconds: Tim
     """Transfers leadership to the voter `target`, and returns the new leader and its term. Only the leader serves
     this request."""
     seconds = timeout_seconds or limits_of(request).admin_seconds
+    reason = body.reason or TransferReason.REQUEST
     leader, term = await with_timeout(
-        node_of(request).transfer(body.target, seconds), seconds, "the leadership transfer"
+        node_of(request).transfer(body.target, seconds, reason), seconds, "the leadership transfer"
     )
     return json_response(TransferResponse(leader=leader, term=term))
 

@@ -14,6 +14,7 @@ from pydantic import BaseModel
 from oarlock.cluster.token import token_id
 from oarlock.raft.types import NodeId, PlacedConfiguration
 from oarlock.runtime.admin.freeze import FreezeResult
+from oarlock.runtime.event_history import Event
 from oarlock.runtime.node import Node
 from oarlock.runtime.status import NodeStatus
 from oarlock.storage.quarantine import Quarantine
@@ -73,6 +74,7 @@ def member_status(node: Node) -> StatusResponse:
         drain=Drain(node.drain.stage),
         revision_options=True,
         checks_promotion=True,
+        transfer_reasons=True,
         known_cluster=_convert(KnownClusterModel, status.known_cluster) if status.known_cluster else None,
     )
 
@@ -91,27 +93,26 @@ def _activity_model(node: Node) -> ActivityModel | None:
         commit_seconds=latency.total,
         last_event=history.last_id,
         leaderless_seconds=node.host.monotonic() - lost_at if lost_at is not None else None,
+        leader_loss=_event_model(history.last_loss, node.host.monotonic()) if history.last_loss else None,
     )
 
 
 def events_response(node: Node) -> EventsResponse:
     """Returns the response of `GET /admin/events`."""
     now = node.host.monotonic()
-    return EventsResponse(
-        events=[
-            EventModel(
-                id=event.id,
-                kind=event.kind,
-                age_seconds=now - event.at,
-                term=event.term,
-                index=event.index,
-                leader=event.leader or None,
-                voters=list(event.change.voters),
-                learners=list(event.change.learners),
-                removed=list(event.change.removed),
-            )
-            for event in (node.driver.context.history.events() if node.driver is not None else ())
-        ]
+    events = node.driver.context.history.events() if node.driver is not None else []
+    return EventsResponse(events=[_event_model(event, now) for event in events])
+
+
+def _event_model(event: Event, now: float) -> EventModel:
+    return _convert(
+        EventModel,
+        event,
+        age_seconds=now - event.at,
+        leader=event.leader or None,
+        voters=list(event.change.voters),
+        learners=list(event.change.learners),
+        removed=list(event.change.removed),
     )
 
 

@@ -12,11 +12,11 @@ from msgspec.structs import asdict
 
 from oarlock.api.http.request_values import number
 from oarlock.api.load.rows import IDLE, Row, condense
-from oarlock.api.overview.observation import name_of
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.load import PERIOD_SECONDS, LoadTable, SlowRequest
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.long_operations import Steps, run_steps
+from oarlock.wire.admin_models import name_of
 from oarlock.wire.load_models import DEFAULT_SECONDS, MAX_SECONDS, MIN_SECONDS, LoadRates, SlowRequestReport
 
 T = TypeVar("T")

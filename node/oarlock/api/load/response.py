@@ -10,8 +10,8 @@ from msgspec.structs import astuple
 
 from oarlock.api.load.report import LoadReport
 from oarlock.api.load.rows import IDLE, add_rates, by_caller, condense, estimated_work, weight
-from oarlock.api.overview.observation import name_of
 from oarlock.service.long_operations import Steps
+from oarlock.wire.admin_models import name_of
 from oarlock.wire.load_models import CallerLoad, LoadRates, LoadResponse, MemberLoad, PrefixLoad
 
 MAX_SLOW_REQUESTS: Final = 60

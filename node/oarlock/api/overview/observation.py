@@ -10,7 +10,7 @@ from datetime import datetime
 from functools import cached_property
 
 from oarlock.cluster.quorum_size import spare_voters
-from oarlock.wire.admin_models import ConfigurationModel, PeerModel, Role, State, StatusResponse
+from oarlock.wire.admin_models import ConfigurationModel, PeerModel, Role, State, StatusResponse, name_of
 from oarlock.wire.machine_summary import MachineSummary, summarize_machine
 
 VOTING_STATES = (State.PARTICIPATING, State.ISOLATED, State.LAGGING)
@@ -162,10 +162,6 @@ class Observation:
             for group in (self.configuration.voters, self.configuration.outgoing)
             if group
         )
-
-
-def name_of(node_id: str) -> str:
-    return node_id.rpartition("-")[0] or node_id
 
 
 def apply_lag(status: StatusResponse) -> int:

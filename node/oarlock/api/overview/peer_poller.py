@@ -11,12 +11,20 @@ from typing import Final
 
 from pydantic import ValidationError
 
-from oarlock.api.overview.observation import MemberReport, name_of
+from oarlock.api.overview.observation import MemberReport
 from oarlock.cluster.scope import scopes_differ
 from oarlock.peers.client import DialAddress, PeerUnreachable
 from oarlock.raft.types import Member
 from oarlock.runtime.node import Node
-from oarlock.wire.admin_models import EventModel, EventsResponse, SampleModel, SamplesResponse, State, StatusResponse
+from oarlock.wire.admin_models import (
+    EventModel,
+    EventsResponse,
+    SampleModel,
+    SamplesResponse,
+    State,
+    StatusResponse,
+    name_of,
+)
 
 TIMEOUT_SECONDS: Final = 1.5
 RECENT_SECONDS: Final = 5.0  # The result of an older poll says nothing about the present.

@@ -109,7 +109,8 @@ def _machine_problems(observation: Observation) -> Iterator[Symptom]:
 
 def _notices(now_ms: int, events: Sequence[OverviewEvent], samples: Sequence[OverviewSample]) -> Iterator[Symptom]:
     # A leadership transfer is an election that does not follow the loss of a leader.
-    changes = sorted((event.time_ms, event.kind) for event in events if event.kind in ("leader_lost", "elected"))
+    kinds = ("leader_lost", "transferred", "elected")
+    changes = sorted((event.time_ms, event.kind) for event in events if event.kind in kinds)
     elections = sum(
         (before, kind) == ("leader_lost", "elected") and now_ms - time_ms <= ELECTION_WINDOW_MS
         for (_, before), (time_ms, kind) in pairwise(changes)

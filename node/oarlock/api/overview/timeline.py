@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from oarlock.api.overview.observation import name_of
-from oarlock.wire.admin_models import EventModel
+from oarlock.wire.admin_models import EventModel, name_of
+from oarlock.wire.leader_losses import OWN_CAUSES, describe_loss
 from oarlock.wire.overview_models import OverviewEvent
 
 EVENTS_PER_KIND: Final = 20
@@ -32,7 +32,10 @@ class Timeline:
             key, text = described
             events_by_key = self._by_kind.setdefault(event.kind, {})
             time_ms = now_ms - round(event.age_seconds * 1000)
-            if key not in events_by_key or time_ms < events_by_key[key].time_ms:
+            known = events_by_key.get(key)
+            if known is not None and event.kind == "transferred":  # Only the previous leader reports the reason.
+                time_ms, text = min(time_ms, known.time_ms), text if event.reason else known.text
+            if known is None or time_ms < known.time_ms or event.reason:
                 events_by_key[key] = OverviewEvent(time_ms=time_ms, kind=event.kind, text=text)
         for kind, events_by_key in self._by_kind.items():
             self._by_kind[kind] = dict(
@@ -53,10 +56,13 @@ def _describe(reporter: str, event: EventModel) -> tuple[str, str] | None:
             return own_key, f"{name} started"
         case "elected":
             return str(event.term), f"{leader} was elected leader for term {event.term}"
-        case "leader_lost" if event.leader == reporter:
-            return f"{event.term} stepped down", f"{leader} stepped down as the leader of term {event.term}"
+        case "transferred":
+            return str(event.term), describe_loss(reporter, event)
+        case "leader_lost" | "superseded" if event.leader == reporter:
+            return f"{event.term} stepped down", describe_loss(reporter, event)
         case "leader_lost":
-            return str(event.term), f"{name} lost contact with {leader}, the leader of term {event.term}"
+            subject = reporter if event.cause in OWN_CAUSES else event.leader
+            return f"{event.term} {event.cause} {subject}", describe_loss(reporter, event)
         case "membership":
             changes = [f"{name_of(node_id)} became a voter" for node_id in event.voters]
             changes += [f"{name_of(node_id)} became a learner" for node_id in event.learners]

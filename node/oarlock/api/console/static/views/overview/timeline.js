@@ -7,7 +7,7 @@ import { formatDateTime, formatTime } from "../../lib/format.js";
 
 const HALF_DAY_MS = 12 * 3600 * 1000;
 /** @type {Record<string, import("../../lib/widgets.js").Tone>} */
-const EVENT_TONES = { elected: "good", leader_lost: "bad", membership: "info" };
+const EVENT_TONES = { elected: "good", leader_lost: "bad", transferred: "info", membership: "info" };
 
 export function timeline() {
   const list = h("ol", { class: "overview-events", tabindex: 0, "aria-label": "Events" });
