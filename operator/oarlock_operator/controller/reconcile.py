@@ -17,7 +17,7 @@ import structlog
 from ..admin_client import MemberError
 from ..api.status import OperationStatus, Status
 from ..backoff import LONGEST_SECONDS, Backoff
-from ..diagnosis.diagnose import Diagnosis
+from ..diagnosis.diagnose import Diagnosis, iter_statuses
 from ..k8s.client import KubeError
 from ..k8s.cluster_lease import ClusterLease
 from ..k8s.status_writes import apply_status
@@ -313,7 +313,8 @@ class Reconciler:
         if desired == before or planned.freshness is not Freshness.DIRECT:
             return
         self._check_lease()
-        changes = cluster_status.list_status_changes(before, desired)
+        responses = [status for _, status in iter_statuses(planned.world) if status.cluster_id == desired.cluster_id]
+        changes = cluster_status.list_status_changes(before, desired, responses)
         for change in changes:
             if change.kind is not None:
                 metrics.membership.labels(*labels, change.kind).inc()

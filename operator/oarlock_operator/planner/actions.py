@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TypeAlias
 
+from oarlock.cluster.transfer_reasons import TransferReason
 from oarlock.wire.admin_models import MemberModel
 
 from ..api.base import Manifest
@@ -108,6 +109,7 @@ class Transfer:
     leader: Pod
     target: str  # node ID
     why: str
+    reason: TransferReason  # for the leader's log
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,7 +16,8 @@ from datetime import datetime
 
 from oarlock.base.release_version import parse_release_version
 from oarlock.cluster import problems
-from oarlock.wire.admin_models import ConfigurationModel
+from oarlock.wire.admin_models import ConfigurationModel, StatusResponse
+from oarlock.wire.leader_losses import explain_election
 from oarlock.wire.machine_summary import summarize_machine
 
 from .. import names
@@ -284,8 +285,11 @@ class StatusChange:
     type: str = "Normal"
 
 
-def list_status_changes(before: Status, after: Status) -> list[StatusChange]:
-    """Returns the events for the differences between two statuses, whether or not the operator caused them."""
+def list_status_changes(before: Status, after: Status, responses: Iterable[StatusResponse] = ()) -> list[StatusChange]:
+    """Returns the events for the differences between two statuses, whether or not the operator caused them.
+
+    The members' `responses` supply the cause of a change of leader.
+    """
     old = {member.node_id: member for member in before.members}
     new = {member.node_id: member for member in after.members}
     changes = []
@@ -329,7 +333,9 @@ def list_status_changes(before: Status, after: Status) -> list[StatusChange]:
     if _is_hibernated(after) and not _is_hibernated(before):
         changes.append(StatusChange("Hibernated", "All members are stopping. Their volumes are kept."))
     if after.leader and after.leader != before.leader:
-        changes.append(StatusChange("LeaderChanged", f"{after.leader} is the leader in term {after.term}."))
+        message = f"{after.leader} is the leader in term {after.term}."
+        cause = explain_election(responses, after.term or 0)
+        changes.append(StatusChange("LeaderChanged", f"{message} {cause}." if cause else message))
     if after.cluster_id and before.cluster_id and after.cluster_id != before.cluster_id:
         changes.append(StatusChange("ClusterChanged", f"The cluster ID changed to {after.cluster_id}.", type="Warning"))
     return changes

@@ -5,6 +5,7 @@ Earlier rules still replace a member if it is proven lost, or if a user has name
 
 from __future__ import annotations
 
+from oarlock.cluster.transfer_reasons import TransferReason
 from oarlock.cluster.versions import EXECUTES_SINCE
 from oarlock.wire.admin_models import StatusResponse
 
@@ -29,7 +30,9 @@ def wait_while_diverged(world: ObservedState, diagnosis: Diagnosis) -> Decision 
         return None
     own = leader.status.node_id
     if own in diagnosis.lost and (target := choose_transfer_target(diagnosis, {own})):
-        return Transfer(leader.pod, target, f"{own} is the leader and is about to be replaced")
+        return Transfer(
+            leader.pod, target, f"{own} is the leader and is about to be replaced", TransferReason.DIVERGENCE
+        )
     update = roll_pods(world, diagnosis) if _all_members_execute(leader.status) else None
     return update or Wait("StatesDiffer", describe_divergence(diagnosis), blocked=True)
 

@@ -8,6 +8,7 @@ does a cluster with 2 of 2. Members are removed one at a time, and only while th
 from __future__ import annotations
 
 from oarlock.cluster.quorum_size import quorum
+from oarlock.cluster.transfer_reasons import TransferReason
 from oarlock.wire.admin_models import State
 
 from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, explain_early_removal, iter_statuses
@@ -40,6 +41,7 @@ def remove_lost(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
                 leader.pod,
                 choose_transfer_target(diagnosis, {leaving_id}),
                 f"{leaving_id} is the leader, and its disk is lost: {loss.why}",
+                TransferReason.DISK_LOST,
             )
         return Configure(
             leader=leader.pod,

@@ -20,6 +20,7 @@ from datetime import UTC, datetime
 from typing import Literal
 
 from oarlock.cluster.quorum_size import quorum
+from oarlock.cluster.transfer_reasons import TransferReason
 from oarlock.wire.admin_models import State
 
 from ...api.spec import Resources
@@ -303,7 +304,10 @@ def _plan_next_pod(world: ObservedState, diagnosis: Diagnosis, pods: list[Pod]) 
     target = max(sorted(candidates), key=lambda id_: _read_match_index(leader, id_))
     order = "next" if pod.unready_sidecar else "last"
     return Transfer(
-        leader.pod, target, f"{pod.name} is the leader and is restarted {order}; {_describe_progress(world)}"
+        leader.pod,
+        target,
+        f"{pod.name} is the leader and is restarted {order}; {_describe_progress(world)}",
+        TransferReason.UPDATE,
     )
 
 

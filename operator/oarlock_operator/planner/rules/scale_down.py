@@ -8,6 +8,7 @@ Pods of the removed members are deleted only then. A member is removed only if i
 
 from __future__ import annotations
 
+from oarlock.cluster.transfer_reasons import TransferReason
 from oarlock.wire.admin_models import StatusResponse
 
 from ...diagnosis.diagnose import Diagnosis, explain_early_removal
@@ -47,7 +48,12 @@ def remove_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | Non
         return Wait("WaitingForMembers", f"No member can be removed yet, because {why}.")
     if leader.status.node_id in leaving_ids:
         target = _find_most_caught_up(leader.status, staying)
-        return Transfer(leader.pod, target, f"{leader.status.node_id} is the leader and is about to be removed")
+        return Transfer(
+            leader.pod,
+            target,
+            f"{leader.status.node_id} is the leader and is about to be removed",
+            TransferReason.SCALE_DOWN,
+        )
     return Configure(
         leader=leader.pod,
         voters=tuple(member for member in configuration.voters if member.id in staying),

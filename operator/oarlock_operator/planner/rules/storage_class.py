@@ -8,6 +8,8 @@ on the new PVC.
 
 from __future__ import annotations
 
+from oarlock.cluster.transfer_reasons import TransferReason
+
 from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, explain_early_removal
 from ...diagnosis.pod_names import explain_stale_names
 from ...diagnosis.storage_class import describe_progress, needs_new_class
@@ -45,6 +47,7 @@ def change_storage_class(world: ObservedState, diagnosis: Diagnosis) -> Decision
             leader.pod,
             choose_transfer_target(diagnosis, {own}),
             f"{own} is the leader, and its volume is the last one to be replaced",
+            TransferReason.STORAGE_CHANGE,
         )
     return Configure(
         leader=leader.pod,
