@@ -1495,6 +1495,77 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
+         "description": "Why each member lost its leader or its own leadership. Normal: 0, or transfer and superseded during planned work. The causes paused, isolated, disk_hung and majority_lost point to the member that reports them. The causes leader_silent and connection_closed point to the previous leader.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 36
+         },
+         "id": 26,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod, cause) ((last_over_time(oarlock_raft_leader_losses_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_raft_leader_losses_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_raft_leader_losses_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval])) > 0",
+           "instant": false,
+           "legendFormat": "{{pod}} {{cause}}",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum(sum by (pod, cause) ((last_over_time(oarlock_raft_leader_losses_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_raft_leader_losses_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_raft_leader_losses_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval])))",
+           "instant": false,
+           "legendFormat": "all",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Lost leaders by cause",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
          "description": "Time from when a member lost its leader until it learned of the next leader. A point that covers several such periods shows their sum. The wait for the first leader after a start is not included. Normal: 0, or below three seconds for an election. Longer times indicate split votes or a missing quorum.",
          "fieldConfig": {
           "defaults": {
@@ -1511,11 +1582,11 @@ data:
          },
          "gridPos": {
           "h": 8,
-          "w": 12,
-          "x": 0,
+          "w": 8,
+          "x": 8,
           "y": 36
          },
-         "id": 26,
+         "id": 27,
          "interval": "1m",
          "options": {
           "legend": {
@@ -1571,11 +1642,11 @@ data:
          },
          "gridPos": {
           "h": 8,
-          "w": 12,
-          "x": 12,
+          "w": 8,
+          "x": 16,
           "y": 36
          },
-         "id": 27,
+         "id": 28,
          "options": {
           "legend": {
            "calcs": [
@@ -1621,7 +1692,7 @@ data:
         "x": 0,
         "y": 44
        },
-       "id": 28,
+       "id": 29,
        "panels": [
         {
          "datasource": {
@@ -1648,7 +1719,7 @@ data:
           "x": 0,
           "y": 45
          },
-         "id": 29,
+         "id": 30,
          "options": {
           "legend": {
            "calcs": [
@@ -1707,7 +1778,7 @@ data:
           "x": 8,
           "y": 45
          },
-         "id": 30,
+         "id": 31,
          "options": {
           "legend": {
            "calcs": [
@@ -1766,7 +1837,7 @@ data:
           "x": 16,
           "y": 45
          },
-         "id": 31,
+         "id": 32,
          "options": {
           "legend": {
            "calcs": [
@@ -1825,7 +1896,7 @@ data:
           "x": 0,
           "y": 53
          },
-         "id": 32,
+         "id": 33,
          "options": {
           "legend": {
            "calcs": [
@@ -1917,7 +1988,7 @@ data:
           "x": 8,
           "y": 53
          },
-         "id": 33,
+         "id": 34,
          "options": {
           "legend": {
            "calcs": [
@@ -1998,7 +2069,7 @@ data:
           "x": 16,
           "y": 53
          },
-         "id": 34,
+         "id": 35,
          "options": {
           "legend": {
            "calcs": [
@@ -2079,7 +2150,7 @@ data:
           "x": 0,
           "y": 61
          },
-         "id": 35,
+         "id": 36,
          "options": {
           "legend": {
            "calcs": [
@@ -2138,7 +2209,7 @@ data:
           "x": 8,
           "y": 61
          },
-         "id": 36,
+         "id": 37,
          "options": {
           "legend": {
            "calcs": [
@@ -2184,7 +2255,7 @@ data:
         "x": 0,
         "y": 69
        },
-       "id": 37,
+       "id": 38,
        "panels": [
         {
          "datasource": {
@@ -2211,7 +2282,7 @@ data:
           "x": 0,
           "y": 70
          },
-         "id": 38,
+         "id": 39,
          "options": {
           "legend": {
            "calcs": [
@@ -2270,7 +2341,7 @@ data:
           "x": 8,
           "y": 70
          },
-         "id": 39,
+         "id": 40,
          "options": {
           "legend": {
            "calcs": [
@@ -2329,7 +2400,7 @@ data:
           "x": 16,
           "y": 70
          },
-         "id": 40,
+         "id": 41,
          "options": {
           "legend": {
            "calcs": [
@@ -2388,7 +2459,7 @@ data:
           "x": 0,
           "y": 78
          },
-         "id": 41,
+         "id": 42,
          "options": {
           "legend": {
            "calcs": [
@@ -2447,7 +2518,7 @@ data:
           "x": 8,
           "y": 78
          },
-         "id": 42,
+         "id": 43,
          "options": {
           "legend": {
            "calcs": [
@@ -2517,7 +2588,7 @@ data:
           "x": 16,
           "y": 78
          },
-         "id": 43,
+         "id": 44,
          "options": {
           "legend": {
            "calcs": [
@@ -2587,7 +2658,7 @@ data:
           "x": 0,
           "y": 86
          },
-         "id": 44,
+         "id": 45,
          "options": {
           "legend": {
            "calcs": [
@@ -2646,7 +2717,7 @@ data:
           "x": 8,
           "y": 86
          },
-         "id": 45,
+         "id": 46,
          "options": {
           "legend": {
            "calcs": [
@@ -2705,7 +2776,7 @@ data:
           "x": 16,
           "y": 86
          },
-         "id": 46,
+         "id": 47,
          "options": {
           "legend": {
            "calcs": [
@@ -2775,7 +2846,7 @@ data:
           "x": 0,
           "y": 94
          },
-         "id": 47,
+         "id": 48,
          "options": {
           "legend": {
            "calcs": [
@@ -2843,7 +2914,7 @@ data:
         "x": 0,
         "y": 102
        },
-       "id": 48,
+       "id": 49,
        "panels": [
         {
          "datasource": {
@@ -2870,7 +2941,7 @@ data:
           "x": 0,
           "y": 103
          },
-         "id": 49,
+         "id": 50,
          "interval": "1m",
          "options": {
           "legend": {
@@ -2963,7 +3034,7 @@ data:
           "x": 8,
           "y": 103
          },
-         "id": 50,
+         "id": 51,
          "options": {
           "legend": {
            "calcs": [
@@ -3022,7 +3093,7 @@ data:
           "x": 16,
           "y": 103
          },
-         "id": 51,
+         "id": 52,
          "interval": "1m",
          "options": {
           "legend": {
@@ -3126,7 +3197,7 @@ data:
           "x": 0,
           "y": 111
          },
-         "id": 52,
+         "id": 53,
          "options": {
           "legend": {
            "calcs": [
@@ -3185,7 +3256,7 @@ data:
           "x": 8,
           "y": 111
          },
-         "id": 53,
+         "id": 54,
          "options": {
           "legend": {
            "calcs": [
@@ -3244,7 +3315,7 @@ data:
           "x": 16,
           "y": 111
          },
-         "id": 54,
+         "id": 55,
          "options": {
           "legend": {
            "calcs": [
@@ -3303,7 +3374,7 @@ data:
           "x": 0,
           "y": 119
          },
-         "id": 55,
+         "id": 56,
          "options": {
           "legend": {
            "calcs": [
@@ -3349,7 +3420,7 @@ data:
         "x": 0,
         "y": 127
        },
-       "id": 56,
+       "id": 57,
        "panels": [
         {
          "datasource": {
@@ -3376,7 +3447,7 @@ data:
           "x": 0,
           "y": 128
          },
-         "id": 57,
+         "id": 58,
          "options": {
           "legend": {
            "calcs": [
@@ -3435,7 +3506,7 @@ data:
           "x": 8,
           "y": 128
          },
-         "id": 58,
+         "id": 59,
          "options": {
           "legend": {
            "calcs": [
@@ -3516,7 +3587,7 @@ data:
           "x": 16,
           "y": 128
          },
-         "id": 59,
+         "id": 60,
          "options": {
           "legend": {
            "calcs": [
@@ -3586,7 +3657,7 @@ data:
           "x": 0,
           "y": 136
          },
-         "id": 60,
+         "id": 61,
          "options": {
           "legend": {
            "calcs": [
@@ -3643,7 +3714,7 @@ data:
         "x": 0,
         "y": 144
        },
-       "id": 61,
+       "id": 62,
        "panels": [
         {
          "datasource": {
@@ -3670,7 +3741,7 @@ data:
           "x": 0,
           "y": 145
          },
-         "id": 62,
+         "id": 63,
          "options": {
           "legend": {
            "calcs": [
@@ -3729,7 +3800,7 @@ data:
           "x": 12,
           "y": 145
          },
-         "id": 63,
+         "id": 64,
          "options": {
           "legend": {
            "calcs": [
@@ -3788,7 +3859,7 @@ data:
           "x": 0,
           "y": 153
          },
-         "id": 64,
+         "id": 65,
          "options": {
           "legend": {
            "calcs": [
@@ -3847,7 +3918,7 @@ data:
           "x": 12,
           "y": 153
          },
-         "id": 65,
+         "id": 66,
          "interval": "1m",
          "options": {
           "legend": {
@@ -3907,7 +3978,7 @@ data:
           "x": 0,
           "y": 161
          },
-         "id": 66,
+         "id": 67,
          "options": {
           "legend": {
            "calcs": [
@@ -3988,7 +4059,7 @@ data:
           "x": 8,
           "y": 161
          },
-         "id": 67,
+         "id": 68,
          "options": {
           "legend": {
            "calcs": [
@@ -4069,7 +4140,7 @@ data:
           "x": 16,
           "y": 161
          },
-         "id": 68,
+         "id": 69,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4138,7 +4209,7 @@ data:
         "x": 0,
         "y": 169
        },
-       "id": 69,
+       "id": 70,
        "panels": [
         {
          "datasource": {
@@ -4165,7 +4236,7 @@ data:
           "x": 0,
           "y": 170
          },
-         "id": 70,
+         "id": 71,
          "options": {
           "legend": {
            "calcs": [
@@ -4224,7 +4295,7 @@ data:
           "x": 8,
           "y": 170
          },
-         "id": 71,
+         "id": 72,
          "options": {
           "legend": {
            "calcs": [
@@ -4283,7 +4354,7 @@ data:
           "x": 16,
           "y": 170
          },
-         "id": 72,
+         "id": 73,
          "options": {
           "legend": {
            "calcs": [
@@ -4342,7 +4413,7 @@ data:
           "x": 0,
           "y": 178
          },
-         "id": 73,
+         "id": 74,
          "options": {
           "legend": {
            "calcs": [
@@ -4412,7 +4483,7 @@ data:
           "x": 8,
           "y": 178
          },
-         "id": 74,
+         "id": 75,
          "options": {
           "legend": {
            "calcs": [
@@ -4471,7 +4542,7 @@ data:
           "x": 16,
           "y": 178
          },
-         "id": 75,
+         "id": 76,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4540,7 +4611,7 @@ data:
         "x": 0,
         "y": 186
        },
-       "id": 76,
+       "id": 77,
        "panels": [
         {
          "datasource": {
@@ -4567,7 +4638,7 @@ data:
           "x": 0,
           "y": 187
          },
-         "id": 77,
+         "id": 78,
          "options": {
           "legend": {
            "calcs": [
@@ -4637,7 +4708,7 @@ data:
           "x": 8,
           "y": 187
          },
-         "id": 78,
+         "id": 79,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4697,7 +4768,7 @@ data:
           "x": 16,
           "y": 187
          },
-         "id": 79,
+         "id": 80,
          "options": {
           "legend": {
            "calcs": [
@@ -4754,7 +4825,7 @@ data:
         "x": 0,
         "y": 195
        },
-       "id": 80,
+       "id": 81,
        "panels": [
         {
          "datasource": {
@@ -4781,7 +4852,7 @@ data:
           "x": 0,
           "y": 196
          },
-         "id": 81,
+         "id": 82,
          "options": {
           "legend": {
            "calcs": [
@@ -4851,7 +4922,7 @@ data:
           "x": 12,
           "y": 196
          },
-         "id": 82,
+         "id": 83,
          "options": {
           "legend": {
            "calcs": [
@@ -4919,7 +4990,7 @@ data:
         "x": 0,
         "y": 204
        },
-       "id": 83,
+       "id": 84,
        "panels": [
         {
          "datasource": {
@@ -4946,7 +5017,7 @@ data:
           "x": 0,
           "y": 205
          },
-         "id": 84,
+         "id": 85,
          "options": {
           "legend": {
            "calcs": [
@@ -5027,7 +5098,7 @@ data:
           "x": 8,
           "y": 205
          },
-         "id": 85,
+         "id": 86,
          "options": {
           "legend": {
            "calcs": [
@@ -5086,7 +5157,7 @@ data:
           "x": 16,
           "y": 205
          },
-         "id": 86,
+         "id": 87,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5190,7 +5261,7 @@ data:
           "x": 0,
           "y": 213
          },
-         "id": 87,
+         "id": 88,
          "options": {
           "legend": {
            "calcs": [
@@ -5260,7 +5331,7 @@ data:
           "x": 8,
           "y": 213
          },
-         "id": 88,
+         "id": 89,
          "options": {
           "legend": {
            "calcs": [
@@ -5319,7 +5390,7 @@ data:
           "x": 16,
           "y": 213
          },
-         "id": 89,
+         "id": 90,
          "options": {
           "legend": {
            "calcs": [
@@ -5365,7 +5436,7 @@ data:
         "x": 0,
         "y": 221
        },
-       "id": 90,
+       "id": 91,
        "panels": [
         {
          "datasource": {
@@ -5392,7 +5463,7 @@ data:
           "x": 0,
           "y": 222
          },
-         "id": 91,
+         "id": 92,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5474,7 +5545,7 @@ data:
           "x": 8,
           "y": 222
          },
-         "id": 92,
+         "id": 93,
          "options": {
           "legend": {
            "calcs": [
@@ -5544,7 +5615,7 @@ data:
           "x": 16,
           "y": 222
          },
-         "id": 93,
+         "id": 94,
          "options": {
           "legend": {
            "calcs": [
@@ -5590,7 +5661,7 @@ data:
         "x": 0,
         "y": 230
        },
-       "id": 94,
+       "id": 95,
        "panels": [
         {
          "datasource": {
@@ -5617,7 +5688,7 @@ data:
           "x": 0,
           "y": 231
          },
-         "id": 95,
+         "id": 96,
          "options": {
           "legend": {
            "calcs": [
@@ -5676,7 +5747,7 @@ data:
           "x": 8,
           "y": 231
          },
-         "id": 96,
+         "id": 97,
          "options": {
           "legend": {
            "calcs": [
@@ -5735,7 +5806,7 @@ data:
           "x": 16,
           "y": 231
          },
-         "id": 97,
+         "id": 98,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5828,7 +5899,7 @@ data:
           "x": 0,
           "y": 239
          },
-         "id": 98,
+         "id": 99,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5888,7 +5959,7 @@ data:
           "x": 8,
           "y": 239
          },
-         "id": 99,
+         "id": 100,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5959,7 +6030,7 @@ data:
           "x": 16,
           "y": 239
          },
-         "id": 100,
+         "id": 101,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6019,7 +6090,7 @@ data:
           "x": 0,
           "y": 247
          },
-         "id": 101,
+         "id": 102,
          "options": {
           "legend": {
            "calcs": [
@@ -6065,7 +6136,7 @@ data:
         "x": 0,
         "y": 255
        },
-       "id": 102,
+       "id": 103,
        "panels": [
         {
          "datasource": {
@@ -6092,7 +6163,7 @@ data:
           "x": 0,
           "y": 256
          },
-         "id": 103,
+         "id": 104,
          "options": {
           "legend": {
            "calcs": [
@@ -6151,7 +6222,7 @@ data:
           "x": 8,
           "y": 256
          },
-         "id": 104,
+         "id": 105,
          "options": {
           "legend": {
            "calcs": [
@@ -6210,7 +6281,7 @@ data:
           "x": 16,
           "y": 256
          },
-         "id": 105,
+         "id": 106,
          "options": {
           "legend": {
            "calcs": [
@@ -6280,7 +6351,7 @@ data:
           "x": 0,
           "y": 264
          },
-         "id": 106,
+         "id": 107,
          "options": {
           "legend": {
            "calcs": [
@@ -6339,7 +6410,7 @@ data:
           "x": 16,
           "y": 264
          },
-         "id": 107,
+         "id": 108,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6386,7 +6457,7 @@ data:
         "x": 0,
         "y": 272
        },
-       "id": 108,
+       "id": 109,
        "panels": [
         {
          "datasource": {
@@ -6413,7 +6484,7 @@ data:
           "x": 0,
           "y": 273
          },
-         "id": 109,
+         "id": 110,
          "options": {
           "legend": {
            "calcs": [
@@ -6472,7 +6543,7 @@ data:
           "x": 8,
           "y": 273
          },
-         "id": 110,
+         "id": 111,
          "options": {
           "legend": {
            "calcs": [
@@ -6542,7 +6613,7 @@ data:
           "x": 16,
           "y": 273
          },
-         "id": 111,
+         "id": 112,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6602,7 +6673,7 @@ data:
           "x": 0,
           "y": 281
          },
-         "id": 112,
+         "id": 113,
          "options": {
           "legend": {
            "calcs": [
@@ -6672,7 +6743,7 @@ data:
           "x": 8,
           "y": 281
          },
-         "id": 113,
+         "id": 114,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6732,7 +6803,7 @@ data:
           "x": 16,
           "y": 281
          },
-         "id": 114,
+         "id": 115,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6792,7 +6863,7 @@ data:
           "x": 0,
           "y": 289
          },
-         "id": 115,
+         "id": 116,
          "options": {
           "legend": {
            "calcs": [
@@ -6851,7 +6922,7 @@ data:
           "x": 8,
           "y": 289
          },
-         "id": 116,
+         "id": 117,
          "interval": "1m",
          "options": {
           "legend": {

@@ -82,6 +82,7 @@ def members() -> list[Panel]:
 
 
 def elections() -> list[Panel]:
+    losses = rise(m("oarlock_raft_leader_losses_total"), "pod, cause")
     return [
         graph(
             "Term by member",
@@ -110,13 +111,21 @@ def elections() -> list[Panel]:
             Query(rise(m("oarlock_raft_leader_changes_total")), "{{pod}}"),
         ),
         graph(
+            "Lost leaders by cause",
+            "Why each member lost its leader or its own leadership. Normal: 0, or transfer and superseded during "
+            "planned work. The causes paused, isolated, disk_hung and majority_lost point to the member that reports "
+            "them. The causes leader_silent and connection_closed point to the previous leader.",
+            "none",
+            Query(f"{losses} > 0", "{{pod}} {{cause}}"),
+            Query(f"sum({losses})", "all"),
+        ),
+        graph(
             "Time without a leader",
             "Time from when a member lost its leader until it learned of the next leader. A point that covers several "
             "such periods shows their sum. The wait for the first leader after a start is not included. Normal: 0, or "
             "below three seconds for an election. Longer times indicate split votes or a missing quorum.",
             "s",
             Query(rise(m("oarlock_raft_election_duration_seconds_sum")), "{{pod}}"),
-            span=12,
         ),
         graph(
             "Time since leader contact",
@@ -125,7 +134,6 @@ def elections() -> list[Panel]:
             "If all lines rise, the cluster has no leader.",
             "s",
             Query(gauge("oarlock_raft_leader_contact_age_seconds"), "{{pod}}"),
-            span=12,
         ),
     ]
 
