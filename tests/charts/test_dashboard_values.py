@@ -149,7 +149,7 @@ PER_MEMBER = [query for query in grafana.queries() if "{{pod}}" in query.legend 
 
 
 def with_every_metric(since: int, until: int) -> Member:
-    labels = f'peer="db-0-{since:06x}",le="+Inf",direction="sent",reason="a",code="a",kind="a"'
+    labels = f'peer="db-0-{since:06x}",le="+Inf",direction="sent",reason="a",code="a",kind="a",cause="a"'
     member = Member("db-0", since, until, leads=1)
     names = set().union(*(query.metrics for query in PER_MEMBER)) - member.scrape(since).keys()
     removed = {"oarlock_raft_peer_match_lag_entries{" + labels.replace("db-0-", "db-0-f") + "}": 1}  # A former node ID.
