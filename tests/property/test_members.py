@@ -87,7 +87,7 @@ def test_oracle_detects_injected_violations() -> None:
     cluster.run(0.5)
     cluster.check_outcomes()
     cluster.rejections[b"x"] = RequestError("superseded", "a lie")
-    with pytest.raises(AssertionError, match="refused as not_applied"):
+    with pytest.raises(AssertionError, match="failed with the outcome not_applied"):
         cluster.check_outcomes()
     del cluster.rejections[b"x"]
     cluster.results[b"y"] = cluster.results[b"x"]

@@ -34,6 +34,8 @@ from oarlock.peers.options import TLS_TIMEOUT_FACTOR, PeerCounters, PeerOptions
 from oarlock.peers.stream_client import StreamBroken
 from oarlock.raft.types import NodeId
 
+BULK_BYTES = 1024  # Empty frames and empty appends stay far below this size per heartbeat interval.
+
 
 class LinkOwner(Protocol):
     """The interface that a `Link` needs from its transport."""
@@ -68,7 +70,8 @@ class Link:
         self.last_failure = ""  # why the stream is not open, for the transport's status
         self._owner = owner
         self._reader = FrameReader()
-        self._received_data = False
+        self.is_receiving_bulk = False  # whether the last heartbeat interval brought at least BULK_BYTES
+        self._received_bytes = 0  # since the last tick
         self._quiet_ticks = 0
         self._opened_at = -1.0  # when the latest stream was opened
         self._silence_timeout: asyncio.Timeout | None = None
@@ -101,10 +104,11 @@ class Link:
 
     def tick(self, silence_ticks: int) -> None:
         """Runs once per heartbeat interval, and closes the stream after `silence_ticks` ticks without data."""
+        received_bytes, self._received_bytes = self._received_bytes, 0
+        self.is_receiving_bulk = received_bytes >= BULK_BYTES
         if self._silence_timeout is None:
             return
-        if self._received_data:
-            self._received_data = False
+        if received_bytes:
             self._quiet_ticks = 0
             return
         self._quiet_ticks += 1
@@ -199,7 +203,7 @@ class Link:
         timeout.reschedule(None)  # From here on, `tick` decides when the timeout expires.
         self._dial_timeout, self._silence_timeout = None, timeout
         self._reader = FrameReader()
-        self._received_data = True
+        self._received_bytes = 1  # The response's headers are a sign of life, but are not data.
         self._quiet_ticks = 0
         self._opened_at = asyncio.get_running_loop().time()
         self.connected, self.process = True, response.process
@@ -220,7 +224,7 @@ class Link:
 
     def _receive_chunk(self, chunk: bytes) -> None:
         """Delivers the messages in `chunk` immediately, within the same event loop iteration. Raises FrameError."""
-        self._received_data = True
+        self._received_bytes += len(chunk)
         self._owner.counters.bytes_received += len(chunk)
         for payload in self._reader.feed(chunk):
             self._receive_frame(payload, self._owner.counters)

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from oarlock.base.metric_declarations import Section, metric_field
 
+NARROW_LINK_FACTOR = 60  # A write to a live peer may be blocked for this many times `silence_seconds`.
 TLS_TIMEOUT_FACTOR = 5  # Opening a stream with TLS may take this many dial timeouts after the TCP connection is made.
 
 
@@ -19,7 +20,7 @@ class PeerOptions:
     """
 
     heartbeat_seconds: float = 0.1  # an idle stream carries an empty frame in every second interval
-    silence_seconds: float = 1.0  # a stream is closed if the peer sends or reads nothing for this long
+    silence_seconds: float = 1.0  # a stream is closed if the peer sends nothing for this long
     dial_timeout_seconds: float = 1.0  # for connecting to one address and receiving the response headers
     backoff_min_seconds: float = 0.05
     backoff_max_seconds: float = 1.0

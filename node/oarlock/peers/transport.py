@@ -41,7 +41,7 @@ from oarlock.peers.handshake import (
 )
 from oarlock.peers.incoming import Link
 from oarlock.peers.messages import KINDS, Forward, PeerMessage, StreamKind, encode_message
-from oarlock.peers.options import PeerCounters, PeerOptions
+from oarlock.peers.options import NARROW_LINK_FACTOR, PeerCounters, PeerOptions
 from oarlock.peers.outgoing import Outbox
 from oarlock.peers.snapshot_fetch import fetch_file
 from oarlock.peers.tokens import ClusterTokens
@@ -503,6 +503,11 @@ class Transport:
         link = self._peers[node_id].links.get(StreamKind.DATA)
         return link is not None and link.connected
 
+    def is_receiving_bulk(self, node_id: NodeId) -> bool:
+        """Returns whether the peer's data stream has brought more than a trickle in the last heartbeat interval."""
+        peer = self._peers.get(node_id)
+        return peer is not None and StreamKind.DATA in peer.links and peer.links[StreamKind.DATA].is_receiving_bulk
+
     def _connected_process(self, node_id: NodeId) -> Process | None:
         """Identifies the process from which this member receives the peer's messages. Returns None if there is none.
 
@@ -541,8 +546,16 @@ class Transport:
                 link.tick(self._silence_ticks)
         self.duplicates.tick()
         for outbox in list(self._pumps):
-            if outbox.tick() >= self._silence_ticks:
+            if (ticks := outbox.tick()) >= self._silence_ticks and not self._may_be_slow(outbox, ticks):
                 self._pumps.pop(outbox).reschedule(loop.time())
+
+    def _may_be_slow(self, outbox: Outbox, blocked_ticks: int) -> bool:
+        """Returns whether a blocked write gets more time, because it may be moving through a narrow link.
+
+        Only the receiver sees that progress. If a live receiver gets nothing, it replaces the stream itself.
+        """
+        is_alive = not outbox.closed and self._connected_process(outbox.peer) is not None
+        return is_alive and blocked_ticks < NARROW_LINK_FACTOR * self._silence_ticks
 
     def _start_links(self, peer: _Peer) -> None:
         for kind in StreamKind:

@@ -30,6 +30,7 @@ from oarlock.raft import (
     quorum,
     reads,
     replication,
+    resignation,
     snapshots,
     stored_log,
     terms,
@@ -39,7 +40,7 @@ from oarlock.raft.configurations import Configurations, placed_in
 from oarlock.raft.durability import Durability
 from oarlock.raft.effects import LogRead, PersistToken, Ready
 from oarlock.raft.errors import Busy, LocalError, NotLeader, RemoteError
-from oarlock.raft.leadership_events import LeadershipEvent, LossCause
+from oarlock.raft.leadership_events import LeadershipEvent
 from oarlock.raft.log import Log, base_of, size_of
 from oarlock.raft.messages import (
     Append,
@@ -59,7 +60,6 @@ from oarlock.raft.messages import (
 )
 from oarlock.raft.options import Options
 from oarlock.raft.progress import PeerProgress
-from oarlock.raft.roles import become_follower
 from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import (
     NOBODY,
@@ -188,14 +188,9 @@ class Core:
         """Handles expired timers. Call this method at `deadline`; calling it at any other time is harmless."""
         state = self._state
         state.now = now
-        reads.expire(state)
         if state.role is Role.LEADER:
-            if state.disk_hangs:
-                become_follower(state, state.term, NOBODY, LossCause.DISK_HUNG)
-            elif not replication.has_quorum_contact(state):
-                become_follower(state, state.term, NOBODY, LossCause.MAJORITY_LOST)
-            else:
-                transfer.expire(state)
+            resignation.check(state)
+            transfer.expire(state)
         if state.role is Role.LEADER:
             if now >= state.next_heartbeat:
                 replication.regular_heartbeat(state)
@@ -244,9 +239,10 @@ class Core:
     def read(self, context: int, now: float) -> None:
         """Requests a read index for a linearizable read. Any member can do this.
 
-        `context` is a number that the caller chooses to identify the request. The core later returns exactly one
-        ReadReady with that number. All reads of one event loop iteration should share a context. Raises NotLeader if no
-        leader is known, or Busy if too many reads are waiting.
+        `context` is a number that the caller chooses to identify the request. The core later returns one ReadReady with
+        that number. If a follower's request or its reply is lost, that takes a later request or a change of the leader.
+        All reads of one event loop iteration should share a context. Raises NotLeader if no leader is known, or Busy if
+        too many reads are waiting.
         """
         state = self._state
         state.now = now
@@ -268,7 +264,7 @@ class Core:
         return position
 
     def transfer(self, target: NodeId, now: float, reason: str = "request") -> None:
-        """Starts a leadership transfer to `target`. The transfer is aborted if it takes more than one election timeout.
+        """Starts a leadership transfer to `target`. See transfer.py for its time limit.
 
         `reason` is only recorded. Raises NotLeader or TransferRefused.
         """
@@ -289,8 +285,11 @@ class Core:
         """Records that every Ready up to and including the Ready with `token` is durable."""
         state = self._state
         state.now = now
+        was_voting = state.leader == NOBODY and state.is_storing_vote
         if not state.durability.persisted(token, state.term, now):
             return
+        if was_voting:
+            election.on_vote_stored(state)
         if state.held:
             done = state.durability.durable_sequence
             state.messages.extend(
@@ -298,6 +297,14 @@ class Core:
             )
             state.held = [waiting for waiting in state.held if waiting[0] > done]
         self._settle()
+
+    def disk_progressed(self, now: float) -> None:
+        """Records that the disk has finished work without a token, behind which a write may have been waiting."""
+        self._state.durability.progressed(now)
+
+    def receiving(self, now: float) -> None:
+        """Records that data from the leader is arriving, although no message may be complete yet."""
+        self._state.receiving_at = now
 
     def applied(self, index: int) -> None:
         """Records that the state machine has applied the log up to `index`, including any snapshot installation.
@@ -536,10 +543,7 @@ class Core:
         """The time at which `tick` should be called next."""
         state = self._state
         if state.role is not Role.LEADER:
-            oldest = next(iter(state.forwarded_reads.values()), None)
-            if oldest is None:
-                return state.election_deadline
-            return min(state.election_deadline, oldest + state.options.election_timeout_seconds)
+            return state.election_deadline
         deadline = state.next_heartbeat
         if state.notice_at is not None and state.notice_at < deadline:
             deadline = state.notice_at

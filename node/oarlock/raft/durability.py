@@ -13,6 +13,7 @@ Invariants (safety rule 7, ordered persistence):
 from __future__ import annotations
 
 from collections import deque
+from math import inf
 
 from msgspec import Struct
 
@@ -25,6 +26,7 @@ class Outstanding(Struct):
     issued_at: float
     last_index: int
     size_bytes: int
+    others_seconds: float | None = None  # See `Durability.time_others`.
 
 
 class Durability:
@@ -37,16 +39,18 @@ class Durability:
         "durable_sequence",
         "issued_state",
         "pending_bytes",
+        "sync_seconds",
     )
 
     def __init__(self, term: int, vote: NodeId, last_index: int) -> None:
         self.durable_index = last_index
         self.durable_sequence = 0
         self.pending_bytes = 0  # The size of the entries that are still being written.
+        self.sync_seconds = 0.0  # The duration of the last write.
         self._sequence = 0
         self.issued_state = (term, vote)  # The term and vote that are durable or being written.
         self._state_sequence = 0
-        self._completed_at: float | None = None
+        self._completed_at = -inf
         self._outstanding: deque[Outstanding] = deque()
 
     @property
@@ -60,10 +64,20 @@ class Durability:
         This time is reset whenever the disk completes a write, so waiting in the queue behind earlier writes does not
         count. A disk that keeps completing writes is considered slow rather than hung.
         """
-        if not self._outstanding:
-            return None
-        issued_at = self._outstanding[0].issued_at
-        return issued_at if self._completed_at is None else max(issued_at, self._completed_at)
+        return max(self._outstanding[0].issued_at, self._completed_at) if self._outstanding else None
+
+    def progressed(self, now: float) -> None:
+        self._completed_at = now
+
+    def time_others(self, index: int, now: float) -> float | None:
+        """Records that a quorum of other members has the entries up to `index`.
+
+        Returns how long that quorum needed for this member's oldest outstanding write, or None if it still lacks it.
+        """
+        for write in self._outstanding:
+            if write.others_seconds is None and write.last_index <= index:
+                write.others_seconds = now - write.issued_at
+        return self._outstanding[0].others_seconds
 
     def state_is_durable(self, term: int, vote: NodeId) -> bool:
         return self.issued_state == (term, vote) and self._state_sequence <= self.durable_sequence
@@ -84,6 +98,9 @@ class Durability:
         A token from an older term can be ignored, because the member issues a new token when the term changes, and that
         token covers all earlier entries.
         """
+        if self._outstanding:
+            issued_at = self._outstanding[0].issued_at
+            self.sync_seconds = now - (issued_at if issued_at > self._completed_at else self._completed_at)
         self._completed_at = now
         if token.term < term:
             return False

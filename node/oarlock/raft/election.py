@@ -6,6 +6,8 @@ Invariants:
   votes).
 * A vote counts only when it is durable. This includes a candidate's vote for itself.
 * A pre-vote reply is never counted as a vote, and a reply from one term is never counted in a different term.
+* A timeout adds a pre-vote to an unfinished election, but the votes of that election still count. Otherwise, voters
+  with slow disks could never elect anyone (safety rule 57, slow members).
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ def may_campaign(state: RaftState) -> bool:
     needs the vote of A, but A denies the vote because B's log is shorter. Only A can win the election and commit the
     configuration that removes A.
     """
-    if state.abstains:
+    if state.abstains or state.now < state.abstains_until:
         return False
     committed = quorum.halves(state.configurations.at(state.commit).configuration)
     has_seat = state.is_voter(state.id) or any(state.id in half for half in committed)
@@ -39,7 +41,9 @@ def may_campaign(state: RaftState) -> bool:
 
 def on_timeout(state: RaftState) -> None:
     """Starts a pre-vote, if this member may campaign, after an election timeout without a message from a leader."""
-    if may_campaign(state):
+    if state.leader == NOBODY and state.is_storing_vote:
+        state.reset_election_deadline()
+    elif may_campaign(state):
         become_pre_candidate(state, LossCause.LEADER_SILENT)
         state.votes[state.id] = True
         for voter in _others(state):
@@ -47,6 +51,13 @@ def on_timeout(state: RaftState) -> None:
         _repeat_pre_vote_soon(state)
     else:
         become_follower(state, state.term, NOBODY, LossCause.LEADER_SILENT)
+
+
+def on_vote_stored(state: RaftState) -> None:
+    """Restarts the timeout after a slow sync of a vote, with time for the other voters to finish two such syncs."""
+    if state.slow_sync_seconds:
+        state.reset_election_deadline()
+        state.election_deadline += 2 * state.slow_sync_seconds
 
 
 def _repeat_pre_vote_soon(state: RaftState) -> None:
@@ -99,6 +110,8 @@ def _others(state: RaftState) -> list[NodeId]:
 
 def conclude(state: RaftState) -> None:
     """Counts the votes, and changes the role if the pre-vote or the election is decided."""
+    if state.earlier_votes is not None and quorum.verdict(state.halves, state.earlier_votes) is VoteOutcome.WON:
+        become_leader(state)
     if state.role is Role.PRE_CANDIDATE:
         match quorum.verdict(state.halves, state.votes):
             case VoteOutcome.WON:
@@ -134,6 +147,8 @@ def on_pre_vote(state: RaftState, message: PreVote) -> None:
     If the pre-vote is granted, the reply carries the requested term. Otherwise the reply carries this member's term, so
     that an outdated candidate can catch up to that term.
     """
+    if state.is_storing_vote:
+        return  # A new term would discard that vote, and the next vote would take just as long.
     granted = (
         not state.has_leader_lease
         and (message.term > state.term or (message.term == state.term and _vote_is_free_for(state, message.sender)))
@@ -169,6 +184,8 @@ def on_pre_vote_reply(state: RaftState, message: PreVoteReply) -> None:
 def on_vote_reply(state: RaftState, message: VoteReply) -> None:
     if state.role is Role.CANDIDATE:
         _count(state, message.sender, message.granted)
+    elif state.earlier_votes is not None:
+        state.earlier_votes.setdefault(message.sender, message.granted)
 
 
 def _count(state: RaftState, voter: NodeId, granted: bool) -> None:

@@ -98,4 +98,10 @@ def on_heartbeat(state: RaftState, message: Heartbeat) -> None:
         raise RemoteError("commit beyond the log")
     state.commit_to(message.commit)
     applied = state.applied if state.can_serve and state.installing is None else 0
-    state.promise(HeartbeatReply(state.id, message.sender, state.term, message.round, applied))
+    state.promise(HeartbeatReply(state.id, message.sender, state.term, message.round, applied, _is_idle(state)))
+
+
+def _is_idle(state: RaftState) -> bool:
+    if state.durability.durable_index < state.log.last_index or state.fetching or state.installing:
+        return False
+    return not state.within_election_timeout(state.receiving_at)

@@ -31,6 +31,7 @@ class LossCause(StrEnum):
     # Causes on the leader
     MAJORITY_LOST = "majority_lost"
     DISK_HUNG = "disk_hung"
+    REPLICATION_FAILED = "replication_failed"
 
     # The core cannot know these causes. `runtime/leadership_reporter.py` substitutes them.
     PAUSED = "paused"

@@ -92,10 +92,14 @@ class HeartbeatReply(Message, frozen=True, tag=8):
 
     `applied` is the index up to which the sender has a state that it can serve, or 0 if it has no such state. Releases
     up to 0.4.0 neither send nor read this field. See safety rule 13 (unique peer URLs and promotion).
+
+    `is_idle` means that the sender is neither receiving nor writing entries or a snapshot. Releases up to 0.5.0 neither
+    send nor read this field. See safety rule 57 (slow members).
     """
 
     round: int
     applied: int | None = None
+    is_idle: bool = False
 
 
 class SnapshotOffer(Message, frozen=True, tag=9):

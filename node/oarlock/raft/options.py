@@ -7,6 +7,9 @@ from dataclasses import dataclass
 KIB = 1024
 MIB = 1024 * KIB
 
+HUNG_TIMEOUTS = 5
+"""A sync that takes this many election timeouts is hung rather than slow, so no timeout waits for it."""
+
 
 @dataclass(frozen=True, slots=True)
 class Options:

@@ -43,6 +43,7 @@ class PeerProgress:
     leave_at: float | None = None  # The time at which the leader stops trying to notify the removed peer.
     stalled: bool = False  # The peer is behind and made no progress between the last two regular heartbeats.
     match_at_heartbeat: int = 0
+    starved_since: float | None = None  # Since then, the peer has been idle although entries were sent to it.
     inflight: deque[tuple[int, int]] = field(default_factory=deque)  # (last index, bytes) of each unacknowledged append
     inflight_bytes: int = 0
     reading: LogRead | None = None  # The read from disk that is in progress for this peer.

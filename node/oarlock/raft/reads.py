@@ -12,6 +12,8 @@ from the leader. That request needs no round if the follower and the leader are 
 Invariants:
 * A read joins the *next* round, because only heartbeats that are sent after the read arrives may confirm it.
 * A follower's request confirms only that follower's reads, because it may be older than any other read.
+* A reply also serves the follower's earlier requests, whose reads arrived even earlier. No request therefore has to
+  expire in order to be repeated, and a late reply still counts.
 * No read is confirmed until the leader has committed an entry in its own term, even if it is the only voter.
 """
 
@@ -43,7 +45,10 @@ def read(state: RaftState, context: int) -> None:
     if state.leader == NOBODY:
         raise NotLeader(NOBODY)
     if len(state.forwarded_reads) >= MAX_WAITING_READS:
-        raise Busy("too many reads are waiting for a response from the leader")
+        oldest, sent_at = next(iter(state.forwarded_reads.items()))
+        if state.within_election_timeout(sent_at):
+            raise Busy("too many reads are waiting for a response from the leader")
+        _fail_forwarded(state, [oldest])  # All of these requests may be lost, and only a new one can release them.
     state.forwarded_reads[context] = state.now
     state.send(ReadIndex(state.id, state.leader, state.term, context))
 
@@ -61,9 +66,15 @@ def on_read_index(state: RaftState, message: ReadIndex) -> None:
 
 def on_read_index_reply(state: RaftState, message: ReadIndexReply) -> None:
     """Releases the reads, and commits their read index, so that they need not wait for the next heartbeat."""
-    if message.sender != state.leader or state.forwarded_reads.pop(message.context, None) is None:
+    if message.sender != state.leader or message.context not in state.forwarded_reads:
         return
-    state.reads.append(ReadReady(message.context, max(message.index, FAILED)))
+    if message.index == FAILED:
+        _fail_forwarded(state, [message.context])
+        return
+    while message.context in state.forwarded_reads:
+        oldest = next(iter(state.forwarded_reads))
+        del state.forwarded_reads[oldest]
+        state.reads.append(ReadReady(oldest, message.index))
     if message.index > state.commit:
         state.record_leader_commit(message.index)
         if state.log.term_at(message.index) == state.term:  # This leader sent the entry, so the logs match up to it.
@@ -104,17 +115,6 @@ def fail_all(state: RaftState) -> None:
     for pending in waiting:
         _respond(state, pending, FAILED)
     _fail_forwarded(state, list(state.forwarded_reads))
-
-
-def expire(state: RaftState) -> None:
-    """Fails the ReadIndex requests that have timed out.
-
-    The request or its reply may have been lost. The caller retries with a new context.
-    """
-    if state.forwarded_reads:
-        # This uses the same sum as `Core.deadline`, so that rounding cannot leave a request unexpired at its deadline.
-        timeout = state.options.election_timeout_seconds
-        _fail_forwarded(state, [context for context, at in state.forwarded_reads.items() if state.now >= at + timeout])
 
 
 def _fail_forwarded(state: RaftState, contexts: list[int]) -> None:

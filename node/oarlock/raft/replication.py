@@ -195,7 +195,7 @@ def on_append_reply(state: RaftState, message: AppendReply) -> None:
         return  # The peer was removed from the configuration and is not tracked anymore.
     if message.accepted and message.index > state.log.last_index:
         raise RemoteError("acknowledges entries that were never sent")
-    peer.contact_at = state.now
+    peer.contact_at, peer.starved_since = state.now, None
     if not message.accepted:
         # The hint is the last entry at which the follower's log could match. The leader also skips its own entries
         # if their term is higher than the hint's term. A repair then needs only one probe per term.
@@ -226,6 +226,7 @@ def on_heartbeat_reply(state: RaftState, message: HeartbeatReply) -> None:
         return
     if message.round > state.round:
         raise RemoteError("echoes a heartbeat that was never sent")
+    _note_starvation(state, peer, is_idle=message.is_idle)
     peer.contact_at = state.now
     peer.acked_round = max(peer.acked_round, message.round)
     peer.reported(message.applied, max(state.commit, state.noop_index))
@@ -238,6 +239,15 @@ def on_heartbeat_reply(state: RaftState, message: HeartbeatReply) -> None:
         # an empty append, which triggers a reply.
         peer.stalled = False
         _send_append(state, peer, with_entries=False)
+
+
+def _note_starvation(state: RaftState, peer: PeerProgress, *, is_idle: bool) -> None:
+    """A peer is not starved while the leader is still preparing its snapshot, or reading its entries from disk."""
+    is_waiting = is_idle and peer.match < state.log.last_index and peer.state is not ProgressState.SNAPSHOT
+    if not is_waiting or peer.reading is not None or not stored_log.serves_from_log(state, peer, peer.next - 1):
+        peer.starved_since = None
+    elif peer.starved_since is None or not in_contact(state, peer.id):  # A pause or a partition is no evidence.
+        peer.starved_since = state.now
 
 
 # -- connections ---------------------------------------------------------------------------------------------------

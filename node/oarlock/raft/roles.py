@@ -48,8 +48,9 @@ def become_pre_candidate(state: RaftState, cause: LossCause) -> None:
     """Starts a pre-vote. The term and the vote do not change until a majority has granted the pre-vote (thesis 9.6)."""
     _record_loss(state, cause, state.term)
     reads.fail_all(state)
+    earlier_votes = state.votes if state.role is Role.CANDIDATE else state.earlier_votes
     _leave_role(state)
-    state.role = Role.PRE_CANDIDATE
+    state.role, state.earlier_votes = Role.PRE_CANDIDATE, earlier_votes
     _set_leader(state, NOBODY)
     state.reset_election_deadline()
 
@@ -108,7 +109,7 @@ def _record_loss(state: RaftState, cause: LossCause | None, next_term: int) -> N
 
 
 def _leave_role(state: RaftState) -> None:
-    state.votes = {}
+    state.votes, state.earlier_votes = {}, None
     state.peers = {}
     state.uncommitted_bytes = 0
     state.notice_at = None

@@ -15,6 +15,7 @@ from collections import Counter, deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
+from math import inf
 
 from msgspec import Struct
 
@@ -25,7 +26,7 @@ from oarlock.raft.effects import LogRead, ReadReady
 from oarlock.raft.leadership_events import MAX_LEADERSHIP_EVENTS, LeadershipEvent
 from oarlock.raft.log import Log, size_of
 from oarlock.raft.messages import RaftMessage
-from oarlock.raft.options import Options
+from oarlock.raft.options import HUNG_TIMEOUTS, Options
 from oarlock.raft.progress import PeerProgress
 from oarlock.raft.types import NOBODY, Entry, Member, NodeId, SnapshotMeta
 
@@ -82,6 +83,9 @@ class RaftState:
     leader: NodeId = NOBODY
     last_leader: NodeId = NOBODY
     abstains: bool = False  # See `Core.abstain`.
+    abstains_until: float = -inf  # This is set when the member resigns because its entries reach no quorum.
+    link_backoff: int = 1  # This doubles with each such resignation.
+    receiving_at: float | None = None  # See `Core.receiving`.
     can_serve: bool = True  # See `Core.set_can_serve`.
     leader_contact_at: float | None = None
     known_commit: int | None = None  # The highest commit index that a leader reported. It can be beyond the local log.
@@ -99,6 +103,9 @@ class RaftState:
 
     # Election state
     votes: dict[NodeId, bool] = field(default_factory=dict)
+    earlier_votes: dict[NodeId, bool] | None = (
+        None  # A pre-candidate's votes in its unfinished election, if it has one.
+    )
     election_deadline: float = 0.0
     election_slot: tuple[float, float] = ANY_SLOT  # The shortest wait and its random spread, in election timeouts.
     has_voted: bool = False  # This member has voted for another member, and has not learned of a leader since.
@@ -207,9 +214,21 @@ class RaftState:
 
     @property
     def disk_hangs(self) -> bool:
-        """Whether the disk has made no progress for an election timeout. If so, this member must not lead."""
+        """Whether the disk has made no progress for an election timeout. If so, this member does not campaign."""
         pending_since = self.durability.pending_since
         return pending_since is not None and not self.within_election_timeout(pending_since)
+
+    @property
+    def slow_sync_seconds(self) -> float:
+        """The duration of the last sync if timeouts must allow for it, and 0 if that sync was fast or hung."""
+        seconds, options = self.durability.sync_seconds, self.options
+        return (
+            seconds if options.heartbeat_seconds < seconds < HUNG_TIMEOUTS * options.election_timeout_seconds else 0.0
+        )
+
+    @property
+    def is_storing_vote(self) -> bool:
+        return self.vote != NOBODY and not self.durability.state_is_durable(self.term, self.vote)
 
     @property
     def has_leader_lease(self) -> bool:

@@ -1,7 +1,8 @@
 """Implements leadership transfer (thesis 3.10).
 
 During a transfer, the leader appends neither proposals nor membership changes, so that the target can catch up with
-the last entry. A transfer ends when the target is elected, or after one election timeout.
+the last entry. A transfer ends when the target is elected, or after one election timeout. On slow disks, it also gets
+the time of four syncs: two for the last entries, and two for the target's vote.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ def begin(state: RaftState, target: NodeId, reason: str) -> None:
     state.leadership_events.append(TransferStart(target, state.term, reason))
     state.transfer_reason = reason
     state.transferring = target
-    state.transfer_deadline = state.now + state.options.election_timeout_seconds
+    state.transfer_deadline = state.now + state.options.election_timeout_seconds + 4 * state.slow_sync_seconds
     state.transfer_sent = False
 
 

@@ -60,7 +60,13 @@ class LogTail:
         self._wal = wal  # The event loop uses only the read-only views of `wal`.
         host = context.host
         self.writer = host.log_thread(
-            wal, context.loop, on_durable, on_write_failure, self._on_space_changed, host.work_clock
+            wal,
+            context.loop,
+            on_durable,
+            on_write_failure,
+            self._on_space_changed,
+            host.work_clock,
+            lambda: replica.core.disk_progressed(context.now()),
         )
         self.disk_full = False  # whether the log cannot grow
         self.is_lost = False  # whether somebody has deleted the log's directory

@@ -45,7 +45,7 @@ class PeerEvents:
             on_rejected=self._rejected_handshake,
             snapshot_file=self._snapshot_file,
             on_snapshot_progress=self._snapshot_served,
-            on_tick=self._measure_lag,
+            on_tick=self._tick,
             extra_urls=[url for url in settings.further_peers if url != settings.peer_url],
             options=PeerOptions(
                 heartbeat_seconds=settings.heartbeat_seconds,
@@ -131,14 +131,16 @@ class PeerEvents:
             holds_class_version=settings.hold_class_version,
         )
 
-    def _measure_lag(self) -> None:
-        """Records the delay of the transport's timer. A separate timer would wake an idle member more often."""
+    def _tick(self) -> None:
+        """Runs with the transport's timer, and records its delay. A separate timer would wake an idle member."""
         previous, self._ticked_at = self._ticked_at, self._parts.host.monotonic()
         self._parts.metrics.loop_lag.observe(
             max(0.0, self._ticked_at - previous - self._parts.settings.heartbeat_seconds)
         )
         if (driver := self._lifecycle.driver) is not None:
             driver.note_running(self._ticked_at)
+            if self.transport.is_receiving_bulk(driver.core.leader):
+                driver.core.receiving(self._ticked_at)
 
     def _received(self, message: PeerMessage) -> None:
         if (driver := self._lifecycle.driver) is not None:

@@ -36,6 +36,7 @@ class Disk(SimulatedFiles):
         self.root = root
         self.aside: Path | None = None  # the location of the real directory while the disk is swapped out
         self.slow = False
+        self.sync_delay = 0.0  # the average number of seconds that each sync of the log takes in addition
         self.hung = False
         self.has_flips = False  # whether a bit has ever flipped on this disk
         self.waiting: list[Callable[[], None]] = []  # threads in a hung system call
@@ -47,6 +48,9 @@ class Disk(SimulatedFiles):
 
     def write_seconds(self) -> float:
         return self.rng.uniform(*(SLOW if self.slow else FAST))
+
+    def draw_sync_delay(self) -> float:
+        return self.sync_delay and self.sync_delay * self.rng.uniform(0.8, 1.2)
 
     def thread_seconds(self) -> float:
         """Draws the duration of a background job, such as copying, publishing or writing part of a snapshot."""
@@ -374,7 +378,10 @@ class LogThread(WalThread):
         self._busy = True
         self._taken = list(self._queued)
         self._queued.clear()
-        self._simulated.after(self.disk.write_seconds(), self._written)
+        is_sync = any(isinstance(item, Submission) for item in self._taken)
+        self._simulated.after(
+            self.disk.write_seconds() + (self.disk.draw_sync_delay() if is_sync else 0), self._written
+        )
         self._simulated.handover("a write begins")
 
     def _written(self) -> None:
@@ -403,7 +410,18 @@ class LogThread(WalThread):
             return
         if self.disk.defer_if_hung(lambda: self._simulated.after(0.0, self._passed, round)):
             return
-        self._next(self.step(()))
+        if self.disk.sync_delay and not self._wal._watermark_is_current and not self.waits_for_space:
+            self._busy = True
+            self._simulated.after(self.disk.draw_sync_delay(), self._watermark_written)
+        else:
+            self._next(self.step(()))
+
+    def _timed(self, work: Callable[..., Any], *arguments: int) -> Any:
+        return work(*arguments)  # A step takes no virtual time, so `_watermark_written` reports the progress instead.
+
+    def _watermark_written(self) -> None:
+        self._report(self._on_progress)
+        self._written()
 
     def _end(self) -> None:
         if not self._joined.done() and not self._simulated.dead:

@@ -27,6 +27,7 @@ from oarlock.peers.tokens import ClusterTokens
 if TYPE_CHECKING:
     from tests.simulation.infrastructure.process import Process
 
+MTU_BYTES = 1400
 WINDOW_BYTES = 256 * 1024  # how much undelivered data a connection accepts
 FORWARDS = (14, 15)  # the tags of the messages that are never lost, duplicated or reordered
 END = object()
@@ -40,6 +41,8 @@ class Network:
         self.processes: dict[str, Process] = {}
         self.cut: set[tuple[str, str]] = set()
         self.latency = (0.0002, 0.002)
+        self.slow: dict[str, float] = {}  # by member, the average additional seconds of each message from or to it
+        self.small_mtu: set[str] = set()  # A connection from or to such a member stalls at its first large packet.
         self.loss = self.doubling = self.swapping = 0.0
         self.connections: list[Connection] = []
         self.swallowing = 0  # the number of future connections that will silently drop their traffic
@@ -96,7 +99,11 @@ class Pipe:
     def put(self, item: Any, size: int = 0) -> None:
         self._queue.append((item, size))
         self.waiting_bytes += size
-        self._last = max(self._last, self._network.world.now + self._network.delay())
+        network, delay = self._network, self._network.delay()
+        if network.slow:
+            delay += max(network.slow.get(name, 0.0) for name in self._way) * network.world.rng.uniform(0.9, 1.1)
+        self.swallows |= size > MTU_BYTES and not network.small_mtu.isdisjoint(self._way)
+        self._last = max(self._last, network.world.now + delay)
         self._loop.after(self._last - self._network.world.now, self._arrive)
         self._network.processes[self._way[0]].loop.handover("a message is sent")
 

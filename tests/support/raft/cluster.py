@@ -514,7 +514,8 @@ def describe_message(message: RaftMessage) -> str:
         case SnapshotOffer():
             return f"{head}, snapshot {message.meta.term}.{message.meta.index}"
         case _:
-            return ", ".join([head, *(f"{name} {getattr(message, name)}" for name in message.__struct_fields__[3:])])
+            names = [name for name in message.__struct_fields__[3:] if not name.startswith("is_")]  # no health flags
+            return ", ".join([head, *(f"{name} {getattr(message, name)}" for name in names)])
 
 
 def describe(id: NodeId, ready: Ready) -> list[str]:

@@ -150,7 +150,7 @@ def check_loss_recorded(term: int, leader: NodeId, losses: list[LeaderLoss], cor
     if leader == core.node_id:
         impossible = {LossCause.LEADER_SILENT, LossCause.CONNECTION_CLOSED}
     else:
-        impossible = {LossCause.MAJORITY_LOST, LossCause.DISK_HUNG, LossCause.REMOVED}
+        impossible = {LossCause.MAJORITY_LOST, LossCause.DISK_HUNG, LossCause.REPLICATION_FAILED, LossCause.REMOVED}
     _require(not any(loss.cause in impossible for loss in losses), "a member records only a cause it can know", core)
 
 

@@ -236,6 +236,8 @@ def test_disk_hang_steps_down() -> None:
     solo.lead("b", "c")
     solo.core.propose(b"x", solo.now)
     solo.pull()
+    for peer in "bc":
+        solo.give(AppendReply, peer, 2, True, solo.core.last_index, 0, 0)
     for _ in range(9):
         solo.now += 0.1
         receive_heartbeat_replies(solo)
@@ -261,8 +263,12 @@ def test_slow_disk_that_makes_progress_does_not_cause_a_step_down() -> None:
     for _ in range(4):
         solo.core.propose(b"x", solo.now)
         solo.pull()
+    for peer in "bc":
+        solo.give(AppendReply, peer, 2, True, solo.core.last_index, 0, 0)
+    solo.now += 0.11
+    receive_heartbeat_replies(solo)
     for _ in range(3):
-        solo.now += 0.9
+        solo.now += 0.8
         solo.persist()
         receive_heartbeat_replies(solo)
         assert solo.core.role is Role.LEADER
@@ -272,6 +278,42 @@ def test_slow_disk_that_makes_progress_does_not_cause_a_step_down() -> None:
     solo.now += 0.11
     receive_heartbeat_replies(solo)
     assert solo.core.role is Role.FOLLOWER
+
+
+def test_leader_with_a_hung_disk_resigns_without_evidence_after_five_timeouts() -> None:
+    solo = Solo()
+    solo.lead("b", "c")
+    solo.core.propose(b"x", solo.now)
+    solo.pull()
+    solo.now += 0.5
+    solo.core.disk_progressed(solo.now)
+    for seconds, role in ((4.9, Role.LEADER), (0.2, Role.FOLLOWER)):
+        solo.now += seconds
+        receive_heartbeat_replies(solo)
+        assert solo.core.role is role
+
+
+@pytest.mark.parametrize("is_idle", [False, True])
+def test_leader_resigns_for_unacknowledged_entries_only_if_the_followers_are_idle(is_idle: bool) -> None:
+    """A follower of release 0.5.0 never reports that it is idle."""
+    solo = Solo()
+    solo.lead("b", "c")
+    solo.core.propose(b"x", solo.now)
+    for _ in range(35):
+        for peer in "bc":
+            solo.step(HeartbeatReply, peer, 2, 0, 1, is_idle)
+        solo.tick(0.1)
+    solo.tick(2.0 if is_idle else 0.0)  # The former leader abstains beyond its election timeout.
+    assert solo.core.role is (Role.FOLLOWER if is_idle else Role.LEADER)
+
+
+def test_follower_is_not_idle_while_a_large_entry_arrives() -> None:
+    solo = Solo()
+    solo.core.receiving(solo.now)
+    for seconds, is_idle in ((0.9, False), (0.2, True)):
+        solo.now += seconds
+        (reply,) = only(solo.step(Heartbeat, "b", 1, 1, 1), HeartbeatReply)
+        assert reply.is_idle is is_idle
 
 
 def test_unpersisted_entries_on_a_slow_leader_disk_are_bounded() -> None:

@@ -32,6 +32,7 @@ from oarlock.storage.wal import Wal
 
 # After this idle time, an empty frame records that the last write is durable. See safety rule 3 (no silent truncation).
 WATERMARK_SECONDS = 0.01
+SLOW_WORK_SECONDS = 0.02  # Work other than an append is reported as progress if it takes this long.
 NO_SPACE_SECONDS = 0.5  # the interval between retries while the disk is full
 # The size limit of one write. A larger frame is written on its own. With this limit, even a slow disk finishes a write
 # at regular intervals, so the member can report progress.
@@ -76,11 +77,12 @@ class WalThread:
         on_failure: Callable[[BaseException], None],
         on_space: Callable[[bool], None],
         clock: Callable[[], float] = time.perf_counter,
+        on_progress: Callable[[], None] = lambda: None,
     ) -> None:
         self._wal = wal
         self._loop = loop
         self._on_durable, self._on_failure, self._on_space = on_durable, on_failure, on_space
-        self._clock = clock
+        self._clock, self._on_progress = clock, on_progress
         self._queue: queue.SimpleQueue[Item] = queue.SimpleQueue()
         self._thread = threading.Thread(target=self._run, name="wal", daemon=True)
         self._closing = threading.Event()
@@ -194,13 +196,13 @@ class WalThread:
         if not self._batch and not items:
             return 0.0 if self._do_idle_work() else None
         while self._freeing:
-            self._freeing.popleft()()
+            self._timed(self._freeing.popleft())
         while self._batch:
             if not self._write():
                 return NO_SPACE_SECONDS
         calls, self._calls = self._calls, []
         for call in calls:
-            call()
+            self._timed(call)
         if self._ending:
             self._do_idle_work()
             self._wal.close()
@@ -233,7 +235,7 @@ class WalThread:
         `inspect` once a second, and that call wakes the thread.
         """
         try:
-            self._wal.write_watermark()
+            self._timed(self._wal.write_watermark)
         except OutOfSpace:  # This happens on copy-on-write file systems. The next write carries the watermark instead.
             self._set_disk_full(full=True)
         return self._prepare(PREPARE_BYTES)
@@ -246,13 +248,21 @@ class WalThread:
         cleared the "disk full" status, that status would flap many times a second.
         """
         try:
-            is_complete = self._wal.prepare(max_bytes)
+            is_complete = self._timed(self._wal.prepare, max_bytes)
         except OutOfSpace:
             self._set_disk_full(full=True)
             return False
         if is_complete:
             self._set_disk_full(full=False)
         return not is_complete
+
+    def _timed(self, work: Callable[..., T], *arguments: int) -> T:
+        """Runs `work`, and reports its end if it was slow. An append that waits behind it would otherwise seem hung."""
+        started_at = self._clock()
+        result = work(*arguments)
+        if self._clock() - started_at >= SLOW_WORK_SECONDS:
+            self._report(self._on_progress)
+        return result
 
     def _set_disk_full(self, *, full: bool) -> None:
         if full != self._full:

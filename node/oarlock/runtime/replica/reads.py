@@ -5,7 +5,7 @@ confirm a read index, the leader exchanges messages with a quorum. That exchange
 
 Invariants:
 * All reads of one iteration share one read index request.
-* If a read index request gets no response, it is repeated. This is safe because a read changes nothing.
+* If a read index request gets no response, another one is added. The first response to either serves the reads.
 * After the leader rejects a request, no further request goes to that leader until the next tick. This prevents a busy
   loop.
 """
@@ -20,6 +20,7 @@ from typing import Any
 from oarlock.peers.messages import Forward
 from oarlock.raft.core import Core
 from oarlock.raft.errors import LocalError
+from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.errors import RequestError, overloaded
 from oarlock.runtime.replica.forwarding import PendingWrite
@@ -63,8 +64,9 @@ class Reads:
         self._core = core
         self._limit = limit
         self.queued: deque[tuple[Any, float]] = deque()
-        # by context: (reads, time sent, leader at that time)
-        self._in_flight: dict[int, tuple[Group, float, NodeId]] = {}
+        # by context: (reads, the leader that was asked)
+        self._in_flight: dict[int, tuple[Group, NodeId]] = {}
+        self._requested_at = 0.0
         self._rejected_by: NodeId = NO_REJECTION
         self._waiting: list[tuple[int, int, Group]] = []  # a heap, ordered by the index that must be applied
         self._next_context = first_context
@@ -92,12 +94,13 @@ class Reads:
         if self.start_round(now) is None:
             self._rejected_by = self._core.leader
             return
-        self._in_flight[self._next_context] = (list(self.queued), now, self._core.leader)
+        self._in_flight[self._next_context] = (list(self.queued), self._core.leader)
         self.queued.clear()
 
     def start_round(self, now: float) -> int | None:
         """Requests a read index, and returns the request's context. Returns None if the Raft core rejects it."""
         self._next_context += 1
+        self._requested_at = now
         try:
             self._core.read(self._next_context, now)
         except LocalError:
@@ -110,7 +113,7 @@ class Reads:
         If `index` is not applied yet, the reads wait until it is, and only the leader-only requests are returned. An
         `index` of -1 means that the read index request was rejected, so all of its waiters are requeued.
         """
-        group, _, leader = self._in_flight.pop(context, ([], 0.0, NO_REJECTION))
+        group, leader = self._in_flight.pop(context, ([], NO_REJECTION))
         if index < 0:
             if leader == self._core.leader:
                 self._rejected_by = leader
@@ -129,17 +132,20 @@ class Reads:
             readable.extend(self._release(heapq.heappop(self._waiting)[2]))
         return readable
 
-    def requeue_overdue(self, now: float, timeout_seconds: float) -> None:
-        """Requeues the reads that have waited too long for a read index, oldest first. Called at each tick.
+    def repeat_overdue(self, now: float, interval_seconds: float, timeout_seconds: float) -> None:
+        """Adds a request if reads are in flight, and none was sent for `interval_seconds`. Called at each tick.
 
-        After a leader rejects a read index request, the member stops sending requests to that leader. This call ends
-        that pause.
+        Reads that arrived more than `timeout_seconds` ago return to the queue, where they expire. This call also ends
+        the pause that follows a leader's rejection.
         """
         self._rejected_by = NO_REJECTION
-        for context, (group, sent_at, _) in reversed(list(self._in_flight.items())):
-            if now - sent_at > timeout_seconds:
+        for context, (group, _) in reversed(list(self._in_flight.items())):
+            if now - group[0][1] > timeout_seconds:
                 del self._in_flight[context]
                 self.queued.extendleft(reversed(group))
+        # The leader's own requests cannot be lost.
+        if self._in_flight and now - self._requested_at > interval_seconds and self._core.role is not Role.LEADER:
+            self.start_round(now)
 
     def pop_expired(self, now: float, timeout_seconds: float) -> list[Any]:
         """Removes the reads that have been queued for longer than `timeout_seconds`, and returns their waiters."""
@@ -151,7 +157,7 @@ class Reads:
     def drain(self) -> list[Any]:
         """Removes all pending reads, and returns their waiters."""
         pending: Group = list(self.queued)
-        for group, _, _ in self._in_flight.values():
+        for group, _ in self._in_flight.values():
             pending.extend(group)
         for _, _, group in self._waiting:
             pending.extend(group)

@@ -175,7 +175,7 @@ class Replica:
         if not self.writes.has_leader:
             self._expire_reads(now, self.limits.leaderless_seconds, no_leader())
         self.writes.tick(now)
-        self._reads.requeue_overdue(now, self.core.options.election_timeout_seconds / 2)
+        self._reads.repeat_overdue(now, self.core.options.election_timeout_seconds / 2, self.limits.undecided_seconds)
         error = no_leader("the leader is not responding to this member; try again, or use another member")
         self._expire_reads(now, self.limits.undecided_seconds, error)
         if self.core.role is Role.LEADER and not self.writes.is_stalled:

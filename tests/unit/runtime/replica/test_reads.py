@@ -47,7 +47,7 @@ def test_reads_in_one_loop_iteration_share_one_read_index_request() -> None:
 
 
 def test_read_retry_uses_new_context() -> None:
-    """R2: a question whose answer was lost is asked again, under another number; the late answer is nobody's."""
+    """A late reply serves the reads that it was requested for, but no later read."""
     cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
@@ -66,12 +66,14 @@ def test_read_retry_uses_new_context() -> None:
     assert len(set(contexts)) == len(contexts)
     cluster.submit(leader, b"newer")
     cluster.run(0.2)
+    cluster.read(name, b"later")
+    cluster.run(0.1)
     cluster[name].receive(late[0], cluster.now)
     cluster._turns()
-    assert not cluster.readable
+    assert list(cluster.readable) == [b"read"]
     cluster.heal()
     cluster.run(1.5)
-    assert cluster.readable[b"read"] >= cluster.results[b"newer"].revision
+    assert cluster.readable[b"later"] >= cluster.results[b"newer"].revision
 
 
 def test_read_index_reply_from_before_a_restart_is_ignored() -> None:

@@ -1,0 +1,134 @@
+"""Sweeps lasting disk and network delays across the election timeout of 1 s (safety rule 57, slow members)."""
+
+import pytest
+from tests.simulation.scripted import running_cluster
+
+SIZES = (1, 2, 3, 4, 5)
+
+
+def terms(cluster):
+    return {member.node.term for member in cluster.members if member.up}
+
+
+def losses(member):
+    return {str(cause): count for cause, count in member.node.metrics.leader_losses.items() if count}
+
+
+def use(cluster, members, seconds, value=b"v"):
+    """Sends a put and a read every 0.5 s, without waiting for responses. Returns the errors that the clients got."""
+    calls = []
+    for number in range(round(2 * seconds)):
+        member = members[number % len(members)]
+        calls += [cluster.send(member, "PUT", "/v1/kv/k", value), cluster.send(member, "GET", "/v1/kv/k")]
+        cluster.sleep(0.5)
+    return [call.json["code"] for call in calls if cluster.finish(call).status not in (200, 201, 404)]
+
+
+def wait_for_commit(cluster, seconds):
+    """Waits until a running leader has committed an entry in its term."""
+    cluster.until(lambda: any(one.up and one.node.driver.core.noop_committed for one in cluster.members), seconds)
+
+
+@pytest.mark.ci_cases("1-1.5", "3-0.6", "3-1.5", "3-4", "5-1.5")
+@pytest.mark.parametrize("sync_seconds", [0.3, 0.6, 1, 1.5, 2.5, 4])
+@pytest.mark.parametrize("size", SIZES)
+def test_leader_stays_if_all_disks_are_slow(size, sync_seconds) -> None:
+    with running_cluster(size, size) as cluster:
+        before, leader = terms(cluster), cluster.leader
+        for member in cluster.members:
+            member.disk.sync_delay = sync_seconds
+        errors = use(cluster, cluster.members, 10)
+        assert set(errors) <= (set() if sync_seconds < 2 else {"timeout"})  # A write waits for up to two syncs.
+        for _ in range(3):  # After a short pause, a write waits behind the watermark's sync.
+            cluster.send(leader, "PUT", "/v1/kv/k", b"v")
+            cluster.sleep(0.1)
+            cluster.until(lambda: leader.node.driver.core.durable_index == leader.node.driver.core.last_index)
+            cluster.sleep(0.05)
+        assert (terms(cluster), losses(leader)) == (before, {})
+
+
+@pytest.mark.ci_cases("3-1.5-all", "3-4-one", "5-4-all")
+@pytest.mark.parametrize("slow", ["all", "one"])
+@pytest.mark.parametrize("sync_seconds", [0.3, 0.6, 1, 1.5, 2.5, 4])
+@pytest.mark.parametrize("size", [3, 4, 5])
+def test_killed_leader_is_replaced_on_slow_disks(size, sync_seconds, slow) -> None:
+    with running_cluster(size, size) as cluster:
+        leader, followers = cluster.leader, cluster.followers
+        for member in followers if slow == "all" else followers[:1]:
+            member.disk.sync_delay = sync_seconds
+        leader.kill()
+        wait_for_commit(cluster, 3 + 15 * sync_seconds)
+        elected = max(terms(cluster))
+        use(cluster, followers, 10)
+        assert max(terms(cluster)) == elected
+
+
+@pytest.mark.ci_cases("2-1.5", "3-0.6", "3-1.5", "3-60")
+@pytest.mark.parametrize("sync_seconds", [0.3, 0.6, 1.5, 4, 60])
+@pytest.mark.parametrize("size", SIZES)
+def test_leader_with_a_slow_disk_resigns_only_for_a_faster_quorum(size, sync_seconds) -> None:
+    with running_cluster(size, size) as cluster:
+        leader, followers = cluster.leader, cluster.followers
+        leader.disk.sync_delay = sync_seconds
+        use(cluster, followers or [leader], 4)
+        assert losses(leader) == ({"disk_hung": 1} if size > 2 and sync_seconds > 1 else {})
+        if size > 2:
+            settled = terms(cluster)
+            assert (use(cluster, followers, 10), terms(cluster)) == ([], settled)
+
+
+def test_transfer_succeeds_on_slow_disks_under_load() -> None:
+    with running_cluster(0) as cluster:
+        leader, target = cluster.leader, cluster.followers[0]
+        for member in cluster.members:
+            member.disk.sync_delay = 1.5
+        use(cluster, [leader], 2)
+        cluster.send(leader, "PUT", "/v1/kv/k", b"v")
+        cluster.sleep(0.1)
+        cluster.on(leader, lambda node: node.transfer(target.node.node_id, 15))
+        assert (cluster.leader, losses(leader)) == (target, {"transfer": 1})
+
+
+@pytest.mark.ci_cases("3-0.75-leader", "5-0.75-all")
+@pytest.mark.parametrize("slow", ["leader", "follower", "all"])
+@pytest.mark.parametrize("round_trip_seconds", [0.2, 0.4, 0.6, 0.75])
+@pytest.mark.parametrize("size", SIZES[1:])
+def test_reads_and_keepalives_succeed_on_slow_links(size, round_trip_seconds, slow) -> None:
+    with running_cluster(size, size) as cluster:
+        lease, before = cluster.lease_key("leased", 60), terms(cluster)
+        affected = {"leader": [cluster.leader], "follower": cluster.followers[:1], "all": cluster.members}[slow]
+        cluster.network.slow = {member.name: round_trip_seconds / 2 for member in affected}
+        assert use(cluster, cluster.members, 5) == []
+        for member in cluster.members:
+            assert cluster.call(member, "POST", f"/v1/leases/{lease}/keepalive").status == 200
+        assert terms(cluster) == before
+
+
+@pytest.mark.parametrize("size", SIZES[1:])
+def test_leader_whose_large_packets_are_dropped_resigns_if_the_others_are_a_quorum(size) -> None:
+    with running_cluster(size, size) as cluster:
+        leader, followers = cluster.leader, cluster.followers
+        cluster.network.small_mtu = {leader.name}
+        cluster.send(leader, "PUT", "/v1/kv/k", bytes(4000))
+        cluster.sleep(7)
+        assert losses(leader) == ({"replication_failed": 1} if size > 2 else {})
+        if size > 2:
+            settled = terms(cluster)
+            assert (use(cluster, followers, 10, bytes(4000)), terms(cluster)) == ([], settled)
+
+
+def test_dropped_packets_of_one_follower_cause_no_election() -> None:
+    with running_cluster(0) as cluster:
+        before, (broken, healthy) = terms(cluster), cluster.followers
+        cluster.network.small_mtu = {broken.name}
+        assert (use(cluster, [cluster.leader, healthy], 10, bytes(4000)), terms(cluster)) == ([], before)
+
+
+def test_resignations_become_rare_if_all_links_drop_large_packets() -> None:
+    with running_cluster(0) as cluster:
+        cluster.network.small_mtu = {member.name for member in cluster.members}
+        use(cluster, cluster.members, 90, bytes(4000))
+        assert 3 <= sum(losses(member).get("replication_failed", 0) for member in cluster.members) <= 9
+        cluster.network.small_mtu = set()
+        cluster.sleep(5)
+        assert use(cluster, cluster.members, 2, bytes(4000)) == []
