@@ -38,7 +38,7 @@ def list_terminating_claims(world: ObservedState, configuration: ConfigurationMo
     with a node ID counts as a member's PVC.
     """
     running = {pod.ordinal for pod in world.pods}
-    members = {member.id for member in (*configuration.voters, *configuration.learners)} if configuration else None
+    members = configuration.member_ids if configuration else None
     return [
         volume.name
         for volume in world.volumes

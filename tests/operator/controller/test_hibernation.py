@@ -13,6 +13,7 @@ from tests.operator.planner.support import condition_of, healthy, ids
 from oarlock_operator import names
 from oarlock_operator.controller import observe
 from oarlock_operator.diagnosis.diagnose import ClusterHealth, diagnose
+from oarlock_operator.diagnosis.hibernation import list_terminating_claims
 from oarlock_operator.planner.operation_record import with_operation_record
 from oarlock_operator.planner.plan import plan
 from oarlock_operator.status.cluster_status import is_serving
@@ -238,3 +239,5 @@ def test_only_a_terminating_pvc_of_a_current_member_delays_hibernation() -> None
     member, other = world(volumes=gone), world(volumes=gone, config=configuration([0, 1], tombstones=[node_id(2)]))
     assert diagnose(replace(member, cluster=member.cluster.with_spec(hibernated=True))).replicas == 3
     assert diagnose(replace(other, cluster=other.cluster.with_spec(hibernated=True))).replicas == 0
+    joint = configuration([0, 1], outgoing=configuration([0, 1, 2]).voters)
+    assert list_terminating_claims(member, joint) == [gone[2].name]
