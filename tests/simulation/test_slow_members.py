@@ -1,7 +1,9 @@
-"""Sweeps lasting disk and network delays across the election timeout of 1 s (safety rule 57, slow members)."""
+"""Sweeps lasting disk and network delays across the election timeout of 1 s (safety rules 57 and 58)."""
 
 import pytest
 from tests.simulation.scripted import running_cluster
+
+from oarlock.raft.errors import ConfigurationRefused
 
 SIZES = (1, 2, 3, 4, 5)
 
@@ -12,6 +14,10 @@ def terms(cluster):
 
 def losses(member):
     return {str(cause): count for cause, count in member.node.metrics.leader_losses.items() if count}
+
+
+def impairments(cluster):
+    return {one.name: cause for one in cluster.members if one.up and (cause := one.node.status().impairment)}
 
 
 def use(cluster, members, seconds, value=b"v"):
@@ -44,7 +50,7 @@ def test_leader_stays_if_all_disks_are_slow(size, sync_seconds) -> None:
             cluster.sleep(0.1)
             cluster.until(lambda: leader.node.driver.core.durable_index == leader.node.driver.core.last_index)
             cluster.sleep(0.05)
-        assert (terms(cluster), losses(leader)) == (before, {})
+        assert (terms(cluster), losses(leader), impairments(cluster)) == (before, {}, {})
 
 
 @pytest.mark.ci_cases("3-1.5-all", "3-4-one", "5-4-all")
@@ -101,7 +107,7 @@ def test_reads_and_keepalives_succeed_on_slow_links(size, round_trip_seconds, sl
         assert use(cluster, cluster.members, 5) == []
         for member in cluster.members:
             assert cluster.call(member, "POST", f"/v1/leases/{lease}/keepalive").status == 200
-        assert terms(cluster) == before
+        assert (terms(cluster), impairments(cluster)) == (before, {})
 
 
 @pytest.mark.parametrize("size", SIZES[1:])
@@ -132,3 +138,94 @@ def test_resignations_become_rare_if_all_links_drop_large_packets() -> None:
         cluster.network.small_mtu = set()
         cluster.sleep(5)
         assert use(cluster, cluster.members, 2, bytes(4000)) == []
+
+
+def impair(cluster, member, cause) -> None:
+    """Starts the fault that leads to `cause`, or ends all of the member's faults if `cause` is None."""
+    member.disk.unhang()
+    member.disk.hung, member.disk.sync_delay = cause == "disk_hung", 2.0 * (cause == "disk_slow")
+    cluster.network.small_mtu = {member.name} if cause == "not_receiving" else set()
+
+
+@pytest.mark.parametrize("cause", ["disk_slow", "disk_hung", "not_receiving"])
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_impaired_member_is_named_until_it_recovers_even_in_an_idle_cluster(role, cause) -> None:
+    with running_cluster(0) as cluster:
+        faulty = cluster.leader if role == "leader" else cluster.followers[0]
+        others, node = [member for member in cluster.members if member is not faulty], faulty.node
+        impair(cluster, faulty, cause)
+        cluster.send(cluster.leader, "PUT", "/v1/kv/k", bytes(2000))
+        cluster.sleep(8)
+        assert use(cluster, others, 0.5, bytes(2000)) == []
+        cluster.sleep(15)
+        for _ in range(30):
+            cluster.sleep(0.5)
+            assert impairments(cluster) == {faulty.name: cause}
+            assert (node.status().state, node.status().storage.healthy) == ("Lagging", True)
+            assert (node.ready, node.drain.has_started) == ((True, False) if cause == "disk_slow" else (False, True))
+            assert cluster.leader.node.driver.core.failure_tolerance == 0
+
+        core = cluster.leader.node.driver.core
+        kept = [voter for voter in core.placed.configuration.voters if voter.id in (core.node_id, node.node_id)]
+        with pytest.raises(ConfigurationRefused, match="would lose quorum"):
+            core.change_configuration(kept, (), core.placed.id, cluster.leader.node.host.monotonic())
+
+        impair(cluster, faulty, None)
+        cluster.until(lambda: node.ready and core.failure_tolerance == 1 and not impairments(cluster), 12)
+        assert use(cluster, [faulty], 1) == []
+
+
+@pytest.mark.parametrize("size", [1, 2, 3, 5])
+def test_members_stay_ready_and_name_the_cause_if_all_disks_hang(size) -> None:
+    with running_cluster(size, size) as cluster:
+        for member in cluster.members:
+            impair(cluster, member, "disk_hung")
+        cluster.send(cluster.leader, "PUT", "/v1/kv/k", b"v")
+        cluster.sleep(15)
+        assert list(impairments(cluster).values()) == size * ["disk_hung"]
+        assert all(member.node.ready for member in cluster.members)
+
+
+def test_impaired_member_serves_stale_reads_again_once_the_majority_is_down() -> None:
+    with running_cluster(0) as cluster:
+        leader, (hung, healthy) = cluster.leader, cluster.followers
+        use(cluster, [leader], 1)
+        impair(cluster, hung, "disk_hung")
+        use(cluster, [leader], 1)
+        cluster.until(lambda: hung.node.drain.has_started)
+        leader.kill()
+        healthy.kill()
+        cluster.until(lambda: hung.node.ready, 3)
+        assert cluster.call(hung, "GET", "/v1/kv/k?consistency=stale").status == 200
+
+
+def test_brief_stalls_and_pauses_impair_no_member() -> None:
+    with running_cluster(0) as cluster:
+        leader, follower = cluster.leader, cluster.followers[0]
+        follower.node.clients.on_change.append(lambda: causes.update(impairments(cluster)))
+        causes = {}
+        for _ in range(3):
+            impair(cluster, follower, "disk_hung")
+            use(cluster, [leader], 2.5)
+            impair(cluster, follower, None)
+            use(cluster, [leader], 2)
+        cluster.send(leader, "PUT", "/v1/kv/k", b"v")
+        cluster.until(lambda: follower.node.driver.core.unwritten_bytes)
+        cluster.pause(follower, 10)
+        use(cluster, [leader], 5)
+        assert causes == {}
+
+
+def test_drains_of_different_owners_do_not_cancel_each_other() -> None:
+    with running_cluster(0, 1) as cluster:
+        member = cluster.leader
+
+        def drain(owner, ttl_seconds):
+            member.loop.call_soon(member.node.drain.request, 0, ttl_seconds, owner)
+            cluster.sleep(1)
+            return member.node.ready, member.node.drain.reported_stage
+
+        assert drain("health", 2.5) == (False, "none")
+        assert drain("admin", 0) == (False, "none")
+        assert drain("admin", 60) == (False, "draining")  # The other drain has expired meanwhile.
+        assert drain("admin", 0) == (True, "none")

@@ -54,5 +54,7 @@ def _request_drain(admin: AdminClient, url: str, node_id: str, ttl_seconds: floa
 def _choose_next_leader(leader: StatusResponse) -> str | None:
     """Returns the most up-to-date of the other voters that respond to the leader."""
     voters = {member.id for member in leader.configuration.voters} if leader.configuration else set()
-    peers = [(node_id, peer.match_index, peer.contact_age_seconds) for node_id, peer in leader.peers.items()]
+    peers = [
+        (node_id, peer.match_index, peer.contact_age_seconds, peer.impaired) for node_id, peer in leader.peers.items()
+    ]
     return choose_transfer_target(peers, voters, RECENT_CONTACT_SECONDS)

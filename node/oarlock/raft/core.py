@@ -281,6 +281,18 @@ class Core:
         """Records whether the state is intact and has space to grow. Otherwise, a learner is not promoted."""
         self._state.can_serve = can_serve
 
+    def set_impaired(self, is_impaired: bool) -> None:
+        """Records the runtime's judgment, which heartbeat replies carry. See safety rule 58 (impaired members)."""
+        self._state.is_impaired = is_impaired
+
+    def time_others(self, now: float) -> float | None:
+        """Returns how long the others needed to commit this member's oldest unfinished write, or None if unknown.
+
+        The result is only as precise as the interval between the calls.
+        """
+        state = self._state
+        return state.durability.time_others(max(state.commit, state.known_commit or 0), now)
+
     def persisted(self, token: PersistToken, now: float) -> None:
         """Records that every Ready up to and including the Ready with `token` is durable."""
         state = self._state
@@ -300,7 +312,7 @@ class Core:
 
     def disk_progressed(self, now: float) -> None:
         """Records that the disk has finished work without a token, behind which a write may have been waiting."""
-        self._state.durability.progressed(now)
+        self._state.durability.progressed_at = now
 
     def receiving(self, now: float) -> None:
         """Records that data from the leader is arriving, although no message may be complete yet."""
@@ -603,6 +615,25 @@ class Core:
     def durable_index(self) -> int:
         return self._state.durability.durable_index
 
+    def disk_wait_seconds(self, now: float) -> float:
+        """Returns for how long a write has been waiting without any progress of the disk, or 0 if none is waiting."""
+        since = self._state.durability.pending_since
+        return 0.0 if since is None else now - since
+
+    @property
+    def disk_progressed_at(self) -> float:
+        return self._state.durability.progressed_at
+
+    @property
+    def is_spare(self) -> bool:
+        """Whether this member has a leader, which reports that a quorum works well without this member."""
+        return self._state.is_spare
+
+    @property
+    def is_starved(self) -> bool:
+        """Whether the leader reports that committed entries do not reach this member."""
+        return self._state.is_starved
+
     @property
     def delivered_index(self) -> int:
         """The last index that was delivered to the state machine. It is below the commit index during a backlog."""
@@ -722,7 +753,7 @@ class Core:
     @property
     def failure_tolerance(self) -> int:
         """The number of additional voters that can fail without losing quorum. It is valid only on the leader."""
-        return quorum.tolerance(self._state.halves, lambda node: replication.in_contact(self._state, node))
+        return quorum.tolerance(self._state.halves, lambda node: replication.is_working(self._state, node))
 
     @property
     def remote_errors(self) -> Counter[str]:

@@ -31,7 +31,6 @@ class Outstanding(Struct):
 
 class Durability:
     __slots__ = (
-        "_completed_at",
         "_outstanding",
         "_sequence",
         "_state_sequence",
@@ -39,6 +38,7 @@ class Durability:
         "durable_sequence",
         "issued_state",
         "pending_bytes",
+        "progressed_at",
         "sync_seconds",
     )
 
@@ -50,7 +50,7 @@ class Durability:
         self._sequence = 0
         self.issued_state = (term, vote)  # The term and vote that are durable or being written.
         self._state_sequence = 0
-        self._completed_at = -inf
+        self.progressed_at = -inf
         self._outstanding: deque[Outstanding] = deque()
 
     @property
@@ -64,10 +64,7 @@ class Durability:
         This time is reset whenever the disk completes a write, so waiting in the queue behind earlier writes does not
         count. A disk that keeps completing writes is considered slow rather than hung.
         """
-        return max(self._outstanding[0].issued_at, self._completed_at) if self._outstanding else None
-
-    def progressed(self, now: float) -> None:
-        self._completed_at = now
+        return max(self._outstanding[0].issued_at, self.progressed_at) if self._outstanding else None
 
     def time_others(self, index: int, now: float) -> float | None:
         """Records that a quorum of other members has the entries up to `index`.
@@ -77,7 +74,7 @@ class Durability:
         for write in self._outstanding:
             if write.others_seconds is None and write.last_index <= index:
                 write.others_seconds = now - write.issued_at
-        return self._outstanding[0].others_seconds
+        return self._outstanding[0].others_seconds if self._outstanding else None
 
     def state_is_durable(self, term: int, vote: NodeId) -> bool:
         return self.issued_state == (term, vote) and self._state_sequence <= self.durable_sequence
@@ -100,8 +97,8 @@ class Durability:
         """
         if self._outstanding:
             issued_at = self._outstanding[0].issued_at
-            self.sync_seconds = now - (issued_at if issued_at > self._completed_at else self._completed_at)
-        self._completed_at = now
+            self.sync_seconds = now - (issued_at if issued_at > self.progressed_at else self.progressed_at)
+        self.progressed_at = now
         if token.term < term:
             return False
         advanced = False

@@ -97,8 +97,10 @@ def on_heartbeat(state: RaftState, message: Heartbeat) -> None:
     if message.commit > state.log.last_index:
         raise RemoteError("commit beyond the log")
     state.commit_to(message.commit)
+    state.is_spare, state.is_starved = message.is_spare, message.is_starved
     applied = state.applied if state.can_serve and state.installing is None else 0
-    state.promise(HeartbeatReply(state.id, message.sender, state.term, message.round, applied, _is_idle(state)))
+    flags = _is_idle(state), state.is_impaired
+    state.promise(HeartbeatReply(state.id, message.sender, state.term, message.round, applied, *flags))
 
 
 def _is_idle(state: RaftState) -> bool:

@@ -24,7 +24,7 @@ import msgspec
 from oarlock.raft import quorum, transfer
 from oarlock.raft.configurations import encode
 from oarlock.raft.errors import Busy, ConfigurationRefused, NotLeader
-from oarlock.raft.replication import append_entry, in_contact
+from oarlock.raft.replication import append_entry, in_contact, is_working
 from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import NOBODY, Configuration, EntryKind, Member, NodeId
 
@@ -177,7 +177,8 @@ def _check_members(state: RaftState, old: Configuration, voters: Sequence[Member
     if sorted(old_voters) != sorted(new_voters) and not _would_keep_quorum(state, new_voters):
         raise ConfigurationRefused(
             "would_lose_quorum",
-            "the change would lose quorum, because the leader is not in contact with a majority of the new voters",
+            "the change would lose quorum, because the leader is not in contact with a majority of the new voters"
+            " that can store entries",
         )
 
 
@@ -196,14 +197,15 @@ def is_caught_up(state: RaftState, node: NodeId) -> bool:
 
 
 def _would_keep_quorum(state: RaftState, voters: Sequence[NodeId]) -> bool:
-    """Returns whether a majority of `voters` responded recently.
+    """Returns whether a majority of `voters` responded recently, and is not impaired.
 
     Unlike `in_contact`, this function does not count a new peer that has never responded.
     """
     return quorum.agreed(
         (tuple(voters),),
         lambda node: (
-            node == state.id or (node in state.peers and state.within_election_timeout(state.peers[node].contact_at))
+            node == state.id
+            or (is_working(state, node) and state.within_election_timeout(state.peers[node].contact_at))
         ),
     )
 
@@ -255,7 +257,7 @@ def _promote(state: RaftState, old: Configuration) -> bool:
 
 def _best_voter(state: RaftState) -> NodeId:
     voters = _ids(state.configurations.latest.configuration.voters)
-    return max(voters, key=lambda node: (in_contact(state, node), state.peers[node].match))
+    return max(voters, key=lambda node: (is_working(state, node), in_contact(state, node), state.peers[node].match))
 
 
 def _drop_removed_peers(state: RaftState) -> None:

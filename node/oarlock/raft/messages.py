@@ -81,10 +81,15 @@ class Heartbeat(Message, frozen=True, tag=7):
     `commit` is the leader's commit index, capped at the last index where the follower's log is known to match.
 
     `round` numbers the heartbeat, so that the replies can confirm linearizable reads (see reads.py).
+
+    `is_spare` means that a quorum works well without the receiver, and `is_starved` that the receiver is idle although
+    it lacks committed entries. Releases up to 0.5.0 neither send nor read them. See safety rule 58 (impaired members).
     """
 
     commit: int
     round: int
+    is_spare: bool = False
+    is_starved: bool = False
 
 
 class HeartbeatReply(Message, frozen=True, tag=8):
@@ -94,12 +99,13 @@ class HeartbeatReply(Message, frozen=True, tag=8):
     up to 0.4.0 neither send nor read this field. See safety rule 13 (unique peer URLs and promotion).
 
     `is_idle` means that the sender is neither receiving nor writing entries or a snapshot. Releases up to 0.5.0 neither
-    send nor read this field. See safety rule 57 (slow members).
+    send nor read this field or `is_impaired`. See safety rules 57 (slow members) and 58 (impaired members).
     """
 
     round: int
     applied: int | None = None
     is_idle: bool = False
+    is_impaired: bool = False
 
 
 class SnapshotOffer(Message, frozen=True, tag=9):

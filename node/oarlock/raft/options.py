@@ -10,6 +10,9 @@ MIB = 1024 * KIB
 HUNG_TIMEOUTS = 5
 """A sync that takes this many election timeouts is hung rather than slow, so no timeout waits for it."""
 
+SLOWER_FACTOR = 4
+"""A disk is worse than the others if it needs this many times as long. Jitter alone can exceed a smaller factor."""
+
 
 @dataclass(frozen=True, slots=True)
 class Options:

@@ -129,7 +129,8 @@ def send_heartbeats(state: RaftState) -> None:
         peer.sent_commit = max(peer.sent_commit, commit)
         if peer.leaving and not peer.removal_round and commit >= peer.leaving:
             peer.removal_round = state.round
-        state.send(Heartbeat(state.id, peer.id, state.term, commit, state.round))
+        is_starved = peer.starved_since is not None and peer.match < state.commit
+        state.send(Heartbeat(state.id, peer.id, state.term, commit, state.round, peer.is_spare, is_starved))
 
 
 def regular_heartbeat(state: RaftState) -> None:
@@ -137,6 +138,7 @@ def regular_heartbeat(state: RaftState) -> None:
 
     Also updates the index that a learner must reach to count as caught up, and records which peers have stalled.
     """
+    _find_spare_peers(state)
     send_heartbeats(state)
     state.next_heartbeat = state.now + state.options.heartbeat_seconds
     state.notice_at = None
@@ -145,6 +147,14 @@ def regular_heartbeat(state: RaftState) -> None:
     for peer in state.peers.values():
         peer.stalled = peer.match == peer.match_at_heartbeat and peer.match < state.log.last_index
         peer.match_at_heartbeat = peer.match
+
+
+def _find_spare_peers(state: RaftState) -> None:
+    """No peer is spare while the leader's own disk is slow, because all disks may then be slow."""
+    is_fast = state.durability.sync_seconds < state.options.election_timeout_seconds and not state.disk_hangs
+    working = {node for node in (state.id, *state.peers) if is_working(state, node)} if is_fast else set()
+    for peer in state.peers.values():
+        peer.is_spare = quorum.agreed(state.halves, (working - {peer.id}).__contains__)
 
 
 def notice_commit(state: RaftState) -> None:
@@ -180,6 +190,13 @@ def in_contact(state: RaftState, node: NodeId) -> bool:
     if peer is None:
         return False
     return state.within_election_timeout(peer.created_at if peer.contact_at is None else peer.contact_at)
+
+
+def is_working(state: RaftState, node: NodeId) -> bool:
+    """Returns whether `node` is in contact, and is not impaired (safety rule 58, impaired members)."""
+    if node == state.id:
+        return not state.is_impaired
+    return in_contact(state, node) and not state.peers[node].is_impaired
 
 
 def has_quorum_contact(state: RaftState) -> bool:
@@ -227,7 +244,7 @@ def on_heartbeat_reply(state: RaftState, message: HeartbeatReply) -> None:
     if message.round > state.round:
         raise RemoteError("echoes a heartbeat that was never sent")
     _note_starvation(state, peer, is_idle=message.is_idle)
-    peer.contact_at = state.now
+    peer.contact_at, peer.is_impaired = state.now, message.is_impaired
     peer.acked_round = max(peer.acked_round, message.round)
     peer.reported(message.applied, max(state.commit, state.noop_index))
     peer.paused = False

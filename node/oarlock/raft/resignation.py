@@ -9,13 +9,12 @@ from __future__ import annotations
 
 from oarlock.raft import quorum
 from oarlock.raft.leadership_events import LossCause
-from oarlock.raft.options import HUNG_TIMEOUTS
+from oarlock.raft.options import HUNG_TIMEOUTS, SLOWER_FACTOR
 from oarlock.raft.replication import has_quorum_contact, in_contact
 from oarlock.raft.roles import become_follower
 from oarlock.raft.state import RaftState
 from oarlock.raft.types import NOBODY, NodeId
 
-SLOWER_FACTOR = 4  # With a smaller factor, the jitter of equally slow disks would depose the leader.
 STARVED_TIMEOUTS = 3
 ABSTAINING_TIMEOUTS = 3
 MAX_BACKOFF = 32

@@ -120,6 +120,7 @@ def _leave_role(state: RaftState) -> None:
 
 def _set_leader(state: RaftState, leader: NodeId) -> None:
     state.leader = leader
+    state.is_spare = state.is_starved = False
     state.choose_election_slot()
     if leader != NOBODY:
         state.has_voted = False

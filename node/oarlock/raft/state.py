@@ -85,6 +85,9 @@ class RaftState:
     abstains: bool = False  # See `Core.abstain`.
     abstains_until: float = -inf  # This is set when the member resigns because its entries reach no quorum.
     link_backoff: int = 1  # This doubles with each such resignation.
+    is_impaired: bool = False  # See `Core.set_impaired`.
+    is_spare: bool = False  # This and the next flag are from the leader's last heartbeat.
+    is_starved: bool = False
     receiving_at: float | None = None  # See `Core.receiving`.
     can_serve: bool = True  # See `Core.set_can_serve`.
     leader_contact_at: float | None = None

@@ -32,6 +32,9 @@ from oarlock.runtime.lifecycle.owner import Lifecycle
 from oarlock.runtime.status import LAG_ENTRIES
 
 POLL_SECONDS: Final = 0.01
+ADMIN_DRAIN: Final = "admin"
+OWN_DRAIN: Final = "member"  # the owner of the drain with which an impaired member steps aside
+OWN_DRAIN_DELAY_SECONDS: Final = 8.0  # Clients would come back until the load balancers have noticed the probe.
 
 DrainStage: TypeAlias = Literal["none", "announced", "draining", "drained"]
 """See `wire.admin_models.Drain`."""
@@ -181,28 +184,41 @@ class ClientDrain:
     """Tracks a request to move a member's clients to other members.
 
     An administrator's drain expires unless it is renewed, so an abandoned removal does not leave the member without
-    clients. The drain that precedes a stop never expires.
+    clients. The drain that precedes a stop never expires. The drain lasts while any of its owners requests it.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, on_change: Callable[[], None]) -> None:
         self.stage: DrainStage = "none"
         self._loop, self._on_change = loop, on_change
         self._delay: asyncio.TimerHandle | None = None
-        self._expiry: asyncio.TimerHandle | None = None
+        self._expiries: dict[str, asyncio.TimerHandle | None] = {}  # by owner
         self._is_permanent = False
 
     @property
     def has_started(self) -> bool:
         return self.stage in ("draining", "drained")
 
-    def request(self, delay_seconds: float, ttl_seconds: float) -> None:
-        """Announces a drain that starts after `delay_seconds`, or renews the current drain. A TTL of 0 cancels it."""
-        if self._is_permanent or not ttl_seconds:
-            self.cancel()
+    @property
+    def owners(self) -> list[str]:
+        return list(self._expiries)
+
+    @property
+    def reported_stage(self) -> DrainStage:
+        """Hides the other owners' drains, because a released operator would try to cancel them again and again."""
+        return self.stage if self._is_permanent or ADMIN_DRAIN in self._expiries else "none"
+
+    def request(self, delay_seconds: float, ttl_seconds: float | None, owner: str = ADMIN_DRAIN) -> None:
+        """Announces a drain that starts after `delay_seconds`, or renews the current drain.
+
+        A TTL of 0 withdraws the owner's request, and a TTL of None never expires.
+        """
+        if (expiry := self._expiries.pop(owner, None)) is not None:
+            expiry.cancel()
+        if self._is_permanent or ttl_seconds == 0:
+            if not self._expiries:
+                self.cancel()
             return
-        if self._expiry is not None:
-            self._expiry.cancel()
-        self._expiry = self._loop.call_later(ttl_seconds, self.cancel)
+        self._expiries[owner] = self._loop.call_later(ttl_seconds, self.request, 0, 0, owner) if ttl_seconds else None
         if self.stage == "none":
             self._delay = self._loop.call_later(delay_seconds, self._start)
             self._enter("announced")
@@ -217,9 +233,10 @@ class ClientDrain:
             self._enter("drained")
 
     def cancel(self) -> None:
-        for timer in (self._delay, self._expiry):
+        for timer in (self._delay, *self._expiries.values()):
             if timer is not None:
                 timer.cancel()
+        self._expiries.clear()
         if not self._is_permanent and self.stage != "none":
             self._enter("none")
 

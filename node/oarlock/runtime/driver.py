@@ -53,6 +53,7 @@ from oarlock.runtime.execution.coordinator import ExecutionCoordinator
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.host.timer import Timer
 from oarlock.runtime.host.wal_thread import Durable, Submission
+from oarlock.runtime.impairment_monitor import ImpairmentMonitor
 from oarlock.runtime.leadership_reporter import LeadershipReporter
 from oarlock.runtime.local_data import DataCallbacks, LocalData
 from oarlock.runtime.metrics import Counters
@@ -142,6 +143,7 @@ class Driver:
             ),
         )
         self.state: StateFile = self.data.state
+        self.impairment = ImpairmentMonitor(context, replica, self.data.log_tail, callbacks.changed)
         self.admission = WriteAdmission(replica, lambda: self.state.applier.is_working, settings.admission_seconds)
         self._leader_requests = LeaderRequests(
             context, replica, lambda: self.state.environment, partial(self.submit, grows=False)

@@ -141,6 +141,8 @@ class PeerEvents:
             driver.note_running(self._ticked_at)
             if self.transport.is_receiving_bulk(driver.core.leader):
                 driver.core.receiving(self._ticked_at)
+            if not driver.halted:
+                driver.impairment.check(self._ticked_at)
 
     def _received(self, message: PeerMessage) -> None:
         if (driver := self._lifecycle.driver) is not None:

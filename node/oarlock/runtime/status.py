@@ -13,12 +13,14 @@ from oarlock.raft.state import Role
 from oarlock.raft.types import NodeId, PlacedConfiguration, SnapshotMeta
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState
+from oarlock.runtime.impairment import REASONS
 from oarlock.runtime.lifecycle.owner import Lifecycle
 from oarlock.runtime.lifecycle.participation import Participation, State
 from oarlock.runtime.startup.log_summary import LogSummary
 from oarlock.storage.identity import KnownCluster
 from oarlock.storage.quarantine import Quarantine
 
+_READY_STATES = ("Participating", "Isolated")
 LAG_ENTRIES = 10_000  # A voter is Lagging if it is more than this many entries behind the known commit index.
 
 
@@ -28,6 +30,7 @@ class PeerReplicationStatus:
     contact_age_seconds: float | None
     progress: str
     diverged: bool  # The peer's state differs from the leader's at the same index. See rule 26 (state hash comparison).
+    impaired: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +98,7 @@ class NodeStatus:
     unknown_variables: dict[str, str] = field(default_factory=dict)
     memory_limit_bytes: int | None = None
     failed: bool = False
+    impairment: str | None = None
 
 
 def status_of(lifecycle: Lifecycle) -> NodeStatus:
@@ -169,6 +173,7 @@ def status_of(lifecycle: Lifecycle) -> NodeStatus:
         scope=parts.settings.effective_scope or None,
         copied_from=lifecycle.participation.copied_from,
         known_cluster=parts.bootstrap_guard.known_cluster,
+        impairment=running.impairment.cause if (running := lifecycle.running_driver) is not None else None,
         failed=lifecycle.participation.failure is not None,
         unknown_variables=dict(parts.settings.unknown_variables),
         memory_limit_bytes=parts.settings.memory_limit_bytes,
@@ -232,6 +237,7 @@ def _peers(driver: Driver, now: float) -> dict[NodeId, PeerReplicationStatus]:
             contact_age_seconds=now - p.contact_at if p.contact_at is not None else None,
             progress=str(p.state),
             diverged=peer in differing,
+            impaired=p.is_impaired,
         )
         for peer, p in driver.core.peers.items()
     }
@@ -239,6 +245,13 @@ def _peers(driver: Driver, now: float) -> dict[NodeId, PeerReplicationStatus]:
 
 def state_of(lifecycle: Lifecycle) -> tuple[State, str]:
     """Returns the member's state and an explanation, which is normally empty for Participating."""
+    state, reason = _state_without_impairment(lifecycle)
+    if state in _READY_STATES and lifecycle.driver is not None and (cause := lifecycle.driver.impairment.cause):
+        return "Lagging", REASONS[cause]
+    return state, reason
+
+
+def _state_without_impairment(lifecycle: Lifecycle) -> tuple[State, str]:
     parts = lifecycle.parts
     appearance, driver = lifecycle.appearance, lifecycle.driver
     if appearance.state is not None:
@@ -317,14 +330,15 @@ def is_ready(lifecycle: Lifecycle) -> bool:
 
     A voter is ready if it is Participating or Isolated. An isolated voter still serves stale reads, and rejects other
     requests with a 503 response that gives the reason. No member is ready until a new cluster has at least `min_voters`
-    voters. A member is also not ready while it lacks the disk space to apply a committed entry.
+    voters. A member is also not ready while it lacks the disk space to apply a committed entry. An impaired voter
+    stays ready unless it cannot serve and the others can.
     """
     driver = lifecycle.running_driver
     if driver is None or driver.state.applying_blocked or driver.core.committed_placed.configuration.min_voters:
         return False
     if lifecycle.parts.machine.class_version and not driver.environment.class_version:
         return False  # No command is accepted before the first version of the state machine class is active.
-    return state_of(lifecycle)[0] in ("Participating", "Isolated")
+    return not driver.impairment.steps_aside and _state_without_impairment(lifecycle)[0] in _READY_STATES
 
 
 def contact_age(lifecycle: Lifecycle, now: float) -> float | None:

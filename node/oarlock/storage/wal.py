@@ -155,6 +155,10 @@ class Wal:
         if not self.is_initialized:
             self.append([Frame(self._hard_state)])
 
+    def probe(self) -> None:
+        """Durably appends an empty frame, to test the disk. Raises OutOfSpace or WalFailed."""
+        self.append([Frame(self._hard_state)])
+
     def raise_format(self) -> None:
         """Durably and permanently switches the log to format 2 (safety rule 47, snapshot policy).
 

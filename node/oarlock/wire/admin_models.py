@@ -8,7 +8,7 @@ the responses of a newer member.
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Annotated, Self
+from typing import Annotated, Literal, Self
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
@@ -175,6 +175,7 @@ class DrainRequest(_Request):
     node_id: str  # The request is rejected if the member has a different node ID.
     delay_seconds: Annotated[float, Field(ge=0, le=600)] = 0  # The time for load balancers to notice the failing probe.
     ttl_seconds: Annotated[float, Field(ge=0, le=3600)] = 60  # The drain ends unless it is renewed within this time.
+    owner: Literal["admin", "health"] | None = None  # Send this only to a member whose status has `drain_owners`.
 
 
 class DrainResponse(_Response):
@@ -328,6 +329,7 @@ class PeerModel(_Response):
     contact_age_seconds: float | None  # The time since the peer's last message, or None before its first message.
     progress: str  # probe | replicate | snapshot
     diverged: bool = False  # Whether the peer's state differs from the leader's after applying the same log.
+    impaired: bool = False  # Whether the peer reports an impairment.
 
 
 class QuarantineModel(_Response):
@@ -503,6 +505,9 @@ class StatusResponse(_Response):
     unknown_variables: dict[str, str] = {}  # The ignored `OARLOCK_*` variables, each with the nearest valid name.
     memory_limit_bytes: int | None = None  # The memory limit of the member's container or systemd unit at its start.
     failed: bool = False  # An embedded member has had a fatal error. Its state is Lagging, but it does not vote.
+    impairment: str | None = None  # disk_slow | disk_hung | not_receiving. An impaired voter is Lagging.
+    # admin | health | member, or None up to release 0.5.0. `drain` shows only the stage of a drain by `admin`.
+    drain_owners: list[str] | None = None
 
     @property
     def has_lost_data(self) -> bool:

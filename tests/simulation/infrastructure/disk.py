@@ -20,7 +20,7 @@ from tests.simulation.infrastructure.state_files import PAGE_BYTES, StateFile, S
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, _File, healthy
 
 from oarlock.raft.types import HardState
-from oarlock.runtime.host.wal_thread import Durable, Item, Submission, WalThread
+from oarlock.runtime.host.wal_thread import Durable, Item, Submission, WalThread, _noop
 from oarlock.storage.compressed import compressed_path, decompress
 from oarlock.storage.snapshots import STATE_FILE
 from oarlock.storage.wal import Wal
@@ -378,7 +378,7 @@ class LogThread(WalThread):
         self._busy = True
         self._taken = list(self._queued)
         self._queued.clear()
-        is_sync = any(isinstance(item, Submission) for item in self._taken)
+        is_sync = any(item is not _noop for item in self._taken)
         self._simulated.after(
             self.disk.write_seconds() + (self.disk.draw_sync_delay() if is_sync else 0), self._written
         )
@@ -390,6 +390,8 @@ class LogThread(WalThread):
         taken, self._taken = self._taken, []
         self.is_routine = all(isinstance(item, Submission) and item.frame.marker is None for item in taken)
         due = self.step(taken)
+        if self.disk.sync_delay and (not taken or any(item is not _noop for item in taken)):
+            self._report(self._on_progress)
         self.is_routine = True
         self._simulated.handover("a write is done")
         if not self._simulated.dead:
@@ -412,16 +414,12 @@ class LogThread(WalThread):
             return
         if self.disk.sync_delay and not self._wal._watermark_is_current and not self.waits_for_space:
             self._busy = True
-            self._simulated.after(self.disk.draw_sync_delay(), self._watermark_written)
+            self._simulated.after(self.disk.draw_sync_delay(), self._written)
         else:
             self._next(self.step(()))
 
     def _timed(self, work: Callable[..., Any], *arguments: int) -> Any:
-        return work(*arguments)  # A step takes no virtual time, so `_watermark_written` reports the progress instead.
-
-    def _watermark_written(self) -> None:
-        self._report(self._on_progress)
-        self._written()
+        return work(*arguments)  # A step takes no virtual time, so `_written` reports the progress instead.
 
     def _end(self) -> None:
         if not self._joined.done() and not self._simulated.dead:

@@ -20,4 +20,5 @@ from oarlock.cluster.transfer_target import choose_transfer_target
 def test_the_target_is_the_most_up_to_date_responding_voter(
     peers: list[tuple[str, int, float | None]], expected: str | None
 ) -> None:
-    assert choose_transfer_target(peers, {"a", "b"}, max_age_seconds=1.0) == expected
+    peers = [(*peer, False) for peer in peers] + [("impaired", 1000, 0.0, True)]
+    assert choose_transfer_target(peers, {"a", "b", "impaired"}, max_age_seconds=1.0) == expected

@@ -36,6 +36,7 @@ from oarlock.peers.handshake import BadHandshake, split_url
 from oarlock.peers.log_page import CLUSTER_HEADER
 from oarlock.raft.types import Member
 from oarlock.runtime.admin.restore import RestoreSource
+from oarlock.runtime.client_gate import ADMIN_DRAIN
 from oarlock.runtime.node import Node
 from oarlock.service.auth import CLUSTER, audit
 from oarlock.tls import peer_names
@@ -201,7 +202,7 @@ async def drain(request: Request, body: DrainRequest) -> Response:
     returns immediately, and `GET /admin/status` reports the progress. The member accepts clients again
     `ttl_seconds` after the latest request, so a TTL of 0 cancels the drain."""
     node = node_of(request)
-    node.drain_clients(body.node_id, body.delay_seconds, body.ttl_seconds)
+    node.drain_clients(body.node_id, body.delay_seconds, body.ttl_seconds, body.owner or ADMIN_DRAIN)
     return json_response(DrainResponse(drain=Drain(node.drain.stage)))
 
 

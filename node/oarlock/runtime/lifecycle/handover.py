@@ -27,7 +27,7 @@ async def transfer_leadership(driver: Driver, timeout_seconds: float) -> None:
         return
     voters = {member.id for member in core.placed.configuration.voters}
     peers = [
-        (peer.id, peer.match, None if peer.contact_at is None else now - peer.contact_at)
+        (peer.id, peer.match, None if peer.contact_at is None else now - peer.contact_at, peer.is_impaired)
         for peer in core.peers.values()
     ]
     target = choose_transfer_target(peers, voters)

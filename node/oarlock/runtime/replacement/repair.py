@@ -189,7 +189,10 @@ class StateRepair:
         core, now = self._replica.core, self._context.now()
         responding = [m.id for m in core.placed.configuration.voters if core.contacts().get(m.id)]
         fitter = fitter_voters(self._fitness, responding, self._peers(), has_waited=has_waited)
-        peers = [(p.id, p.match, None if p.contact_at is None else now - p.contact_at) for p in core.peers.values()]
+        peers = [
+            (p.id, p.match, None if p.contact_at is None else now - p.contact_at, p.is_impaired)
+            for p in core.peers.values()
+        ]
         if (target := choose_transfer_target(peers, fitter)) is not None:
             self._handover_not_before = now + HANDOVER_TIMEOUTS * self._context.settings.election_timeout_seconds
             core.transfer(target, now, TransferReason.DAMAGE)

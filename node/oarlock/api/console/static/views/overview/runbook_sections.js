@@ -15,7 +15,7 @@ export const SECTIONS = {
     {"paragraph": ["These causes point to the previous leader, which the field ", {"code": "leader"}, " names:"]},
     {"list": [[{"code": "leader_silent"}, ": It sent nothing for an election timeout. Its own ", {"code": "leader_lost"}, " says why, unless its host failed."], [{"code": "connection_closed"}, ": Its process exited. Read its previous log, and check whether it ran out of memory."]]},
     {"paragraph": ["These causes point to the member that reports them:"]},
-    {"list": [[{"code": "paused"}, ": Its process did not run, or was blocked. Check its CPU limit, and its host's load, swapping and disk."], [{"code": "disk_hung"}, ": It was the leader, and could not write its log for an election timeout."], [{"code": "majority_lost"}, ": It was the leader, and no majority responded. Check its network, unless the others were down."], [{"code": "isolated"}, ": It lost contact with the leader, and saw no election. Check its network, unless the others were down."]]},
+    {"list": [[{"code": "paused"}, ": Its process did not run, or was blocked. Check its CPU limit, and its host's load, swapping and disk."], [{"code": "disk_hung"}, ": It was the leader, and could not write its log for an election timeout, although the others could."], [{"code": "replication_failed"}, ": It was the leader, and its heartbeats reached a majority, but its entries did not. Check its MTU."], [{"code": "majority_lost"}, ": It was the leader, and no majority responded. Check its network, unless the others were down."], [{"code": "isolated"}, ": It lost contact with the leader, and saw no election. Check its network, unless the others were down."]]},
     {"paragraph": ["These causes indicate no fault:"]},
     {"list": [[{"code": "transfer"}, ": The leadership was transferred. The previous leader logs the ", {"code": "reason"}, "."], [{"code": "removed"}, ": The member is no longer a voter."], [{"code": "superseded"}, ": The member noticed only the next term. The other members have the cause."]]},
     {"paragraph": ["Then remove the cause:"]},
@@ -42,7 +42,7 @@ export const SECTIONS = {
     {"list": [["If the member has just started, wait while it replays its log."], ["If the disk is full, see ", {"link": "OarlockDiskFillingUp", "target": "#oarlockdiskfillingup"}, "."], ["If the log has ", {"code": "command_slow"}, ", make that command of your state machine faster."]]},
   ]},
   oarlockslowdisk: {title: "OarlockSlowDisk", blocks: [
-    {"paragraph": ["A slow disk delays writes, and latency above one second also causes elections. A healthy disk completes the following 200 synchronous writes in less than 2 seconds."]},
+    {"paragraph": ["A slow disk delays writes. A healthy disk completes the following 200 synchronous writes in less than 2 seconds."]},
     {"code": "kubectl exec NAME-1 -- sh -c 'dd if=/dev/zero of=/data/probe bs=4k count=200 oflag=dsync; rm /data/probe'\nsudo sh -c 'cd /var/lib/oarlock && dd if=/dev/zero of=probe bs=4k count=200 oflag=dsync && rm probe'\niostat -x 5"},
     {"paragraph": ["Move other workloads off the disk, or move the member to a faster disk. On Kubernetes, ", {"link": "change the storage class", "target": "run/kubernetes-tasks.md#change-the-storage-class"}, ". On hosts, ", {"link": "replace the member", "target": "run/hosts.md#replace-a-member"}, "."]},
   ]},

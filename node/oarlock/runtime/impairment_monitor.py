@@ -1,0 +1,76 @@
+"""Collects the observations for `impairment.judge`, tests a suspect disk, and publishes the result."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from math import inf
+
+from oarlock.base.event_logging import log
+from oarlock.runtime.context import Context
+from oarlock.runtime.impairment import REASONS, Impairment, Judgment, Observation, judge
+from oarlock.runtime.log_tail import LogTail
+from oarlock.runtime.replica.replica import Replica
+from oarlock.storage.wal import Wal
+
+
+class ImpairmentMonitor:
+    def __init__(self, context: Context, replica: Replica, log_tail: LogTail, on_change: Callable[[], None]) -> None:
+        self.cause: Impairment | None = None
+        self.steps_aside = False  # The member cannot serve, and knows that the others can.
+        self._context, self._replica, self._log_tail, self._on_change = context, replica, log_tail, on_change
+        self._unit_seconds = max(1.0, context.settings.election_timeout_seconds)
+        self._judgment: Judgment | None = None
+        self._probed_at = -inf
+        self._is_probing = self._has_passed_probe = False
+
+    def check(self, now: float) -> None:
+        """Call this method once per heartbeat interval."""
+        core = self._replica.core
+        if self._judgment is None and not core.is_starved and not core.disk_wait_seconds(now):
+            return
+        if now - self._replica.pause.resumed_at < core.options.heartbeat_seconds:
+            return  # The log's thread was paused too, and has had no time to report its write.
+        seen = self._observe(now)
+        judgment = self._judgment = None if self._log_tail.disk_full else judge(self._judgment, seen)
+        if judgment is not None and judgment.concerns_disk:
+            self._probe(now)
+        cause = judgment.cause if judgment is not None and judgment.is_confirmed else None
+        # A slow follower still serves, because it applies committed entries from memory.
+        self._publish(cause, steps_aside=seen.is_spare and cause not in (None, Impairment.DISK_SLOW))
+
+    def _observe(self, now: float) -> Observation:
+        core = self._replica.core
+        has_passed_probe, self._has_passed_probe = self._has_passed_probe, False
+        return Observation(
+            now,
+            self._unit_seconds,
+            write_seconds=core.disk_wait_seconds(now),
+            others_seconds=core.time_others(now),
+            probe_seconds=now - max(self._probed_at, core.disk_progressed_at) if self._is_probing else 0.0,
+            has_passed_probe=has_passed_probe,
+            is_starved=core.is_starved,
+            is_spare=core.is_spare,
+        )
+
+    def _probe(self, now: float) -> None:
+        if not self._is_probing and now - self._probed_at >= self._unit_seconds:
+            self._is_probing, self._probed_at = True, now
+            self._log_tail.writer.call(Wal.probe).add_done_callback(self._probe_ended)
+
+    def _probe_ended(self, result: asyncio.Future[None]) -> None:
+        self._is_probing = False
+        # The log's thread reports a failed or full disk itself.
+        if result.exception() is None and self._judgment is not None:
+            self._has_passed_probe = self._context.now() - self._probed_at < self._unit_seconds
+
+    def _publish(self, cause: Impairment | None, *, steps_aside: bool) -> None:
+        if (cause, steps_aside) == (self.cause, self.steps_aside):
+            return
+        self.cause, self.steps_aside = cause, steps_aside
+        self._replica.core.set_impaired(cause is not None)
+        if cause is None:
+            log.info("member_impairment_ended")
+        else:
+            log.warning("member_impaired", cause=str(cause), why=REASONS[cause], moves_clients=steps_aside)
+        self._on_change()
