@@ -205,7 +205,7 @@ async def test_leader_with_a_slow_disk_stays_leader_and_bounds_memory_in_a_write
                 end = time.monotonic() + FLOOD_SECONDS
                 writers = [Writer(f"flood/{n}", 1 << 20) for n in range(FLOODERS)]
                 flood = asyncio.gather(*(writer.run(url, end) for writer in writers))
-                # The backlog drains at full speed, because a snapshot on the slow disk can still depose the leader.
+                # The backlog drains at full speed, because a snapshot would delay syncs until the leader resigns.
                 await asyncio.wait([flood], timeout=FLOOD_SECONDS + 3)
                 seen.measured("seconds per write", mean_seconds(written, await writes(t, leader)), 0.05)
                 on[leader].throttle_off()

@@ -254,3 +254,22 @@ async def test_a_pause_between_writes_prepares_a_segment_in_steps(monkeypatch: p
     bench = Bench()
     assert [bench.thread.step(()) for _ in range(4)] == [0, 0, 0, None]
     assert bench.wal.bytes() == 1 << 16
+
+
+async def test_slow_watermark_is_reported_as_progress() -> None:
+    bench, now, progress = Bench(), [0.0], []
+    thread = WalThread(
+        bench.wal,
+        asyncio.get_running_loop(),
+        bench.durable,
+        bench.failed,
+        bench.spaced,
+        lambda: now[0],
+        lambda: progress.append(now[0]),
+    )
+    thread.step([submission(1)])
+    bench.files.fail = lambda operation, _: now.__setitem__(0, now[0] + (operation == "sync"))
+    thread.step([])
+    thread.step([])  # The watermark is current, so this step does not use the disk.
+    await asyncio.sleep(0)
+    assert progress == [1.0]
