@@ -392,7 +392,7 @@ class Owner:
 
     @asynccontextmanager
     async def open_stream(
-        self, address: DialAddress, path: str, handshake: Handshake, on_tls_start: object
+        self, address: DialAddress, path: str, handshake: Handshake, on_stage: object
     ) -> AsyncIterator[tuple[Owner, Handshake]]:
         yield self, msgspec.structs.replace(handshake, node_id=handshake.target_node_id)
 

@@ -28,7 +28,7 @@ from oarlock.peers.handshake import (
     in_other_scope,
     split_url,
 )
-from oarlock.peers.stream_client import StreamBroken, StreamConnection, connect
+from oarlock.peers.stream_client import DialStage, StreamBroken, StreamConnection, connect
 from oarlock.peers.tokens import ClusterTokens
 from oarlock.raft.types import NodeId
 from oarlock.tls import client_context_from_file
@@ -127,7 +127,7 @@ class PeerClient:
 
     @asynccontextmanager
     async def open_stream(
-        self, address: DialAddress, path: str, handshake: Handshake, on_tls_start: Callable[[], None]
+        self, address: DialAddress, path: str, handshake: Handshake, on_stage: Callable[[DialStage], None]
     ) -> AsyncIterator[tuple[StreamConnection, Handshake]]:
         """Opens a stream and reads the response headers. Yields the connection and the peer's handshake.
 
@@ -142,7 +142,7 @@ class PeerClient:
         )
         tls = self._tls if address.base_url.startswith("https:") else None
         try:
-            connection = await connect(address.connect_to, address.port, request, tls, address.name, on_tls_start)
+            connection = await connect(address.connect_to, address.port, request, tls, address.name, on_stage)
         except ConnectionRefusedError as error:
             raise PeerGone(f"{address.base_url}: {error}") from error
         except OSError as error:

@@ -15,7 +15,7 @@ import asyncio
 from collections.abc import Collection
 from contextlib import suppress
 from random import Random
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from oarlock.peers.client import (
     DialAddress,
@@ -31,10 +31,15 @@ from oarlock.peers.frames import FrameError, FrameReader
 from oarlock.peers.handshake import Handshake, HandshakeKind, Process
 from oarlock.peers.messages import KINDS, PeerMessage, StreamKind, Undecodable, decode_message
 from oarlock.peers.options import TLS_TIMEOUT_FACTOR, PeerCounters, PeerOptions
-from oarlock.peers.stream_client import StreamBroken
+from oarlock.peers.stream_client import DialStage, StreamBroken
 from oarlock.raft.types import NodeId
 
 BULK_BYTES = 1024  # Empty frames and empty appends stay far below this size per heartbeat interval.
+
+
+class PeerError(NamedTuple):
+    cause: str  # lookup_failed | rejected | unreachable
+    message: str
 
 
 class LinkOwner(Protocol):
@@ -69,6 +74,10 @@ class Link:
         self.process: Process | None = None  # the process that sends on the stream, valid while `connected`
         self.last_failure = ""  # why the stream is not open, for the transport's status
         self._owner = owner
+        self._stage = DialStage.TCP  # of the latest connection attempt
+        self._error: PeerError | None = None  # None until an attempt has failed since the stream was last open
+        self._failing_since = 0.0
+        self._has_lasted = False
         self._reader = FrameReader()
         self.is_receiving_bulk = False  # whether the last heartbeat interval brought at least BULK_BYTES
         self._received_bytes = 0  # since the last tick
@@ -78,6 +87,10 @@ class Link:
         self._dial_timeout: asyncio.Timeout | None = None
         self._retry_requested = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
+
+    @property
+    def lasting_error(self) -> PeerError | None:
+        return self._error if self._has_lasted else None
 
     def start(self) -> None:
         self._task = asyncio.create_task(self._run(), name=f"hear-{self.kind}-{self.peer}")
@@ -145,6 +158,7 @@ class Link:
         """Tries each of the peer's addresses once. Stops early if a stream opens or the addresses change."""
         addresses = self._owner.addresses_of(self.peer)
         refused = []
+        errors: dict[str, PeerError] = {}  # by host name
         for address in addresses:
             if self._owner.addresses_of(self.peer) != addresses:
                 return
@@ -154,6 +168,7 @@ class Link:
                     return
             except HandshakeRejected as rejection:
                 self.last_failure = str(rejection)
+                errors[address.name] = PeerError("rejected", f"{address.base_url}: {rejection.code}")
                 self._owner.counters.refused[rejection.code] += 1
                 reporter = removed_by(handshake, rejection)
                 if reporter is not None:
@@ -162,10 +177,20 @@ class Link:
                     self._owner.reported_stale(self.peer)
             except PeerUnreachable as error:
                 self.last_failure = str(error)
+                cause = "lookup_failed" if self._stage is DialStage.LOOKUP else "unreachable"
+                errors[address.name] = PeerError(cause, self.last_failure)
                 self._owner.counters.dial_failures += 1
                 if isinstance(error, PeerGone):
                     refused.append(address)
+        if addresses:  # The first name is the configured name. The others may belong to different members.
+            self._record_error(errors.get(addresses[0].name))
         self._owner.connections_refused(refused, self.peer)
+
+    def _record_error(self, error: PeerError | None) -> None:
+        now = asyncio.get_running_loop().time()
+        if self._error is None:
+            self._failing_since = now
+        self._error, self._has_lasted = error, now - self._failing_since >= self._owner.options.lasting_seconds
 
     async def _read_stream(self, address: DialAddress, handshake: Handshake) -> bool:
         """Opens the stream, and reads it until it ends. Returns True if it was opened."""
@@ -173,7 +198,7 @@ class Link:
         timeout = self._dial_timeout = asyncio.timeout(self._owner.options.dial_timeout_seconds)
         try:
             opening = self._owner.client.open_stream(
-                address, f"/raft/stream?kind={self.kind}", handshake, self._extend_timeout_for_tls
+                address, f"/raft/stream?kind={self.kind}", handshake, self._enter_stage
             )
             async with timeout, opening as (stream, response):
                 check_response(handshake, response)
@@ -184,7 +209,8 @@ class Link:
                 self.last_failure = "the peer ended the stream"
         except TimeoutError:
             if not opened:
-                raise PeerUnreachable(f"{address.base_url}: no response within the timeout") from None
+                source = " to the name lookup" if self._stage is DialStage.LOOKUP else ""
+                raise PeerUnreachable(f"{address.base_url}: no response{source} within the timeout") from None
             self._owner.counters.streams_silent += 1
             self.last_failure = "the peer stopped sending data"
         except FrameError as error:
@@ -207,9 +233,14 @@ class Link:
         self._quiet_ticks = 0
         self._opened_at = asyncio.get_running_loop().time()
         self.connected, self.process = True, response.process
-        self.last_failure = ""
+        self.last_failure, self._error = "", None
         self._owner.counters.streams_opened += 1
         self._owner.received_handshake(response)
+
+    def _enter_stage(self, stage: DialStage) -> None:
+        self._stage = stage
+        if stage is DialStage.TLS:
+            self._extend_timeout_for_tls()
 
     def _extend_timeout_for_tls(self) -> None:
         """Allows more time once the peer's host has accepted the connection.

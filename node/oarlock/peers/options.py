@@ -33,6 +33,11 @@ class PeerOptions:
     max_snapshot_streams: int = 8
     duplicate_seconds: float = 300.0  # how long a rejected duplicate is remembered and reported
 
+    @property
+    def lasting_seconds(self) -> float:
+        """The time for which a stream must fail to open before the member's status reports the error."""
+        return 10 * max(1.0, self.silence_seconds)
+
 
 @dataclass(slots=True)
 class PeerCounters:

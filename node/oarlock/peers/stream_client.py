@@ -13,13 +13,22 @@ and an asyncio task has to wake up three times. This client needs 5 µs and no t
 from __future__ import annotations
 
 import asyncio
+import ipaddress
+import socket
 import ssl
 from collections.abc import Callable
+from enum import Enum, auto
 from typing import cast
 
 import httptools
 
 MAX_HEADER_BYTES = 16 * 1024
+
+
+class DialStage(Enum):
+    LOOKUP = auto()
+    TCP = auto()
+    TLS = auto()  # The host has accepted the connection.
 
 
 class StreamBroken(Exception):
@@ -133,20 +142,53 @@ class StreamConnection(asyncio.Protocol):
 
 
 async def connect(
-    host: str, port: int, request: bytes, tls: ssl.SSLContext | None, server_name: str, on_tls_start: Callable[[], None]
+    host: str,
+    port: int,
+    request: bytes,
+    tls: ssl.SSLContext | None,
+    server_name: str,
+    on_stage: Callable[[DialStage], None],
 ) -> StreamConnection:
-    """Connects and sends `request`. With TLS, `on_tls_start` is called when the host has accepted the connection.
+    """Connects and sends `request`. `on_stage` is called at the start of each stage.
 
     The DNS lookup does not block the event loop. Raises OSError for network, DNS and TLS errors.
     """
     loop, connection = asyncio.get_running_loop(), StreamConnection(request)
     if tls is None:
-        await loop.create_connection(lambda: connection, host, port)
+        await _open_tcp(lambda: connection, host, port, on_stage)
         return connection
-    tcp, _ = await loop.create_connection(asyncio.Protocol, host, port)
-    on_tls_start()
+    tcp = await _open_tcp(asyncio.Protocol, host, port, on_stage)
+    on_stage(DialStage.TLS)
     encrypted = None if tcp.is_closing() else await loop.start_tls(tcp, connection, tls, server_hostname=server_name)
     if encrypted is None or tcp.is_closing():
         raise ConnectionResetError("the peer closed the connection during the TLS handshake")
     connection.connection_made(encrypted)
     return connection
+
+
+async def _open_tcp(
+    protocol: Callable[[], asyncio.Protocol], host: str, port: int, on_stage: Callable[[DialStage], None]
+) -> asyncio.Transport:
+    """Looks the name up separately, so that the caller can tell a hanging lookup from a silent host."""
+    on_stage(DialStage.LOOKUP)
+    ips = await _look_up(host, port)
+    on_stage(DialStage.TCP)
+    failure: OSError | None = None
+    for ip in ips:
+        try:
+            return (await asyncio.get_running_loop().create_connection(protocol, ip, port))[0]
+        except OSError as error:
+            # A refusal shows that the peer's process is gone only if every address refuses.
+            if failure is None or isinstance(failure, ConnectionRefusedError):
+                failure = error
+    raise failure or OSError(f"{host} has no address")
+
+
+async def _look_up(host: str, port: int) -> list[str]:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        # A link-local IPv6 address needs its scope.
+        return [f"{at[0]}%{at[3]}" if len(at) == 4 and at[3] else str(at[0]) for *_, at in found]
+    return [host]  # Hanging lookups can occupy all of the resolver's threads, so an IP address must not need one.

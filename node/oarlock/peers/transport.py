@@ -39,7 +39,7 @@ from oarlock.peers.handshake import (
     is_duplicate,
     make_handshake,
 )
-from oarlock.peers.incoming import Link
+from oarlock.peers.incoming import Link, PeerError
 from oarlock.peers.messages import KINDS, Forward, PeerMessage, StreamKind, encode_message
 from oarlock.peers.options import NARROW_LINK_FACTOR, PeerCounters, PeerOptions
 from oarlock.peers.outgoing import Outbox
@@ -270,6 +270,11 @@ class Transport:
             )
             for peer in self._peers.values()
         ]
+
+    def lasting_errors(self) -> dict[NodeId, PeerError]:
+        """Returns the last error for each configured peer whose control stream has long been failing to open."""
+        links = (peer.links.get(StreamKind.CONTROL) for peer in self._peers.values() if peer.configured)
+        return {link.peer: error for link in links if link is not None and (error := link.lasting_error) is not None}
 
     def addresses_for(self, member: Member) -> list[DialAddress]:
         """Returns the addresses of `member` in the order in which to try them.

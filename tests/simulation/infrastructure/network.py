@@ -343,7 +343,7 @@ class Client(PeerClient):
 
     @asynccontextmanager
     async def open_stream(
-        self, address: DialAddress, path: str, handshake: Handshake, on_tls_start: object
+        self, address: DialAddress, path: str, handshake: Handshake, on_stage: object
     ) -> AsyncIterator[tuple[Any, Handshake]]:
         async with self._open(address, path, handshake, {}) as (connection, response):
             yield connection, response
