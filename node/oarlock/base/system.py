@@ -20,8 +20,8 @@ import resource
 import signal
 import socket
 import struct
-from collections.abc import Callable, Sequence
-from pathlib import Path
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path, PurePosixPath
 
 COPY_CHUNK_BYTES = 16 << 20
 MAX_BUFFERS = 512  # in one vectored write; IOV_MAX is 1024 on Linux and macOS
@@ -406,3 +406,32 @@ def usable_cores(cgroup: Path = Path("/sys/fs/cgroup")) -> int:
             if quota > 0:
                 cores = min(cores, max(1, quota // period))
     return cores
+
+
+def cgroup_files(root: Path, controller: str, v1_name: str, v2_name: str) -> Iterator[Path]:
+    """Yields the possible paths of a file in the process's cgroup and its ancestors. Raises OSError or ValueError.
+
+    A container may see its own cgroup at the top of the mount, whatever its path is.
+    """
+    mount = root / "sys/fs/cgroup"
+    for line in (root / "proc/self/cgroup").read_text().splitlines():
+        _, controllers, name = line.split(":", 2)
+        if not controllers or controller in controllers.split(","):
+            path = PurePosixPath(name.lstrip("/"))
+            for group in (path, *path.parents):
+                yield mount / controller / group / v1_name if controllers else mount / group / v2_name
+
+
+def throttled_seconds(root: Path = Path("/")) -> float | None:
+    """Returns for how long a CPU limit has stopped the process's cgroup in total, or None if that is unknown.
+
+    The read can wait for a lock in the kernel, so do not call this function on the event loop.
+    """
+    with contextlib.suppress(OSError, ValueError):
+        for file in cgroup_files(root, "cpu", "cpu.stat", "cpu.stat"):
+            with contextlib.suppress(FileNotFoundError):
+                counters = dict(line.split() for line in file.read_text().splitlines())
+                for name, per_second in (("throttled_usec", 1e6), ("throttled_time", 1e9)):  # cgroup v2, and cgroup v1
+                    if name in counters:
+                        return int(counters[name]) / per_second
+    return None

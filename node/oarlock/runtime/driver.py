@@ -51,6 +51,7 @@ from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabl
 from oarlock.runtime.event_history import EventHistory
 from oarlock.runtime.execution.coordinator import ExecutionCoordinator
 from oarlock.runtime.host.injected_dependencies import Host
+from oarlock.runtime.host.slowness import SlownessMeter
 from oarlock.runtime.host.timer import Timer
 from oarlock.runtime.host.wal_thread import Durable, Submission
 from oarlock.runtime.impairment_monitor import ImpairmentMonitor
@@ -145,6 +146,7 @@ class Driver:
         self.state: StateFile = self.data.state
         self.impairment = ImpairmentMonitor(context, replica, self.data.log_tail, callbacks.changed)
         self.admission = WriteAdmission(replica, lambda: self.state.applier.is_working, settings.admission_seconds)
+        self.slowness = SlownessMeter(context.host, context.metrics, settings.election_timeout_seconds)
         self._leader_requests = LeaderRequests(
             context, replica, lambda: self.state.environment, partial(self.submit, grows=False)
         )

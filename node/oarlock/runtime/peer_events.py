@@ -143,6 +143,7 @@ class PeerEvents:
                 driver.core.receiving(self._ticked_at)
             if not driver.halted:
                 driver.impairment.check(self._ticked_at)
+                driver.slowness.tick(driver.core, self._ticked_at)
 
     def _received(self, message: PeerMessage) -> None:
         if (driver := self._lifecycle.driver) is not None:

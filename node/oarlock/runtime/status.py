@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from oarlock.cluster.remedies import CORRUPT_MEMBER, DISK_IS_FULL
+from oarlock.peers.incoming import PeerError
 from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import NodeId, PlacedConfiguration, SnapshotMeta
@@ -99,6 +100,10 @@ class NodeStatus:
     memory_limit_bytes: int | None = None
     failed: bool = False
     impairment: str | None = None
+    sync_seconds: float = 0.0
+    cpu_throttled_ratio: float = 0.0
+    commit_stall_seconds: float = 0.0
+    peer_errors: dict[NodeId, PeerError] | None = None
 
 
 def status_of(lifecycle: Lifecycle) -> NodeStatus:
@@ -175,6 +180,12 @@ def status_of(lifecycle: Lifecycle) -> NodeStatus:
         known_cluster=parts.bootstrap_guard.known_cluster,
         impairment=running.impairment.cause if (running := lifecycle.running_driver) is not None else None,
         failed=lifecycle.participation.failure is not None,
+        sync_seconds=running.slowness.sync_seconds if running is not None else 0.0,
+        cpu_throttled_ratio=running.slowness.cpu_throttled_ratio if running is not None else 0.0,
+        commit_stall_seconds=running.slowness.commit_stall_seconds(running.core) if running is not None else 0.0,
+        peer_errors=lifecycle.transport.lasting_errors()
+        if running is not None and running.slowness.running_seconds >= lifecycle.transport.options.lasting_seconds
+        else None,
         unknown_variables=dict(parts.settings.unknown_variables),
         memory_limit_bytes=parts.settings.memory_limit_bytes,
         duplicates=lifecycle.transport.duplicates.recent if lifecycle.participation.copied_from is None else (),

@@ -332,6 +332,13 @@ class PeerModel(_Response):
     impaired: bool = False  # Whether the peer reports an impairment.
 
 
+class PeerErrorModel(_Response):
+    """The reason why a member cannot connect to a peer."""
+
+    cause: str  # lookup_failed | rejected | unreachable
+    message: str = ""
+
+
 class QuarantineModel(_Response):
     """Old data that a reset or a quorum recovery moved into quarantine in the member's data directory."""
 
@@ -508,6 +515,13 @@ class StatusResponse(_Response):
     impairment: str | None = None  # disk_slow | disk_hung | not_receiving. An impaired voter is Lagging.
     # admin | health | member, or None up to release 0.5.0. `drain` shows only the stage of a drain by `admin`.
     drain_owners: list[str] | None = None
+    sync_seconds: float = 0.0  # The typical duration of a log write in the last 25 s, or 0 if there were few writes.
+    cpu_throttled_ratio: float = 0.0  # The typical share of that time for which a CPU limit stopped the member.
+    # The time for which this leader has committed nothing although entries wait. It is 0 below 15 election timeouts.
+    commit_stall_seconds: float = 0.0
+    # The peers to which connections have failed for ten election timeouts. None if the member itself has not been
+    # running for that long, or runs a release up to 0.5.0.
+    peer_errors: dict[str, PeerErrorModel] | None = None
 
     @property
     def has_lost_data(self) -> bool:

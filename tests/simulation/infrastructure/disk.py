@@ -318,7 +318,8 @@ class LogThread(WalThread):
             ):
                 loop.world.reach("raft: a persist token of an old term")
             self.written += durable.submissions
-            on_durable(durable)
+            # The delay passes before the step, so the writer's own measurement lacks it.
+            on_durable(Durable(durable.submissions, durable.seconds + self.disk.sync_delay, durable.wal_bytes))
 
         super().__init__(wal, loop, check_and_report, *rest)
         self.written: list[Submission] = []  # The oracles consume these durable writes.

@@ -256,6 +256,7 @@ class Process:
             monotonic=loop.time,
             work_clock=work_clock,
             major_faults=lambda: 0,
+            throttled_seconds=None,
             wall_ms=lambda: self.world.wall_ms() + self.wall_offset_ms,
             rng=self.world.rng,
             election_rng=self.world.rng,

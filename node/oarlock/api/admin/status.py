@@ -30,6 +30,7 @@ from oarlock.wire.admin_models import (
     FrozenResponse,
     KnownClusterModel,
     MemberModel,
+    PeerErrorModel,
     PeerModel,
     QuarantineModel,
     ReplayModel,
@@ -63,6 +64,9 @@ def member_status(node: Node) -> StatusResponse:
         role=_role(status),
         configuration=_latest_configuration_model(status),
         peers={peer: _convert(PeerModel, progress) for peer, progress in status.peers.items()},
+        peer_errors=None
+        if status.peer_errors is None
+        else {peer: _convert(PeerErrorModel, error) for peer, error in status.peer_errors.items()},
         replay=_replay_model(status),
         storage=_convert(StorageModel, status.storage, quarantines=quarantines),
         snapshot=_snapshot_model(status),

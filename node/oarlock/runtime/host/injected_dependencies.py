@@ -74,6 +74,7 @@ class Host:
     monotonic: Callable[[], float] = time.monotonic  # seconds; the member's clock
     work_clock: Callable[[], float] = time.perf_counter  # seconds; measures the duration of work
     major_faults: Callable[[], int] = system.major_faults  # the page faults for which this thread has waited
+    throttled_seconds: Callable[[], float | None] | None = system.throttled_seconds  # called in a thread
     wall_ms: Callable[[], int] = read_wall_ms
     rng: random.Random = field(default_factory=random.SystemRandom)
     # A follower picks a new election timeout for each message from the leader. `rng` would make a system call for that.
