@@ -25,6 +25,7 @@ from charts.elections import elections
 
 from oarlock.cluster import problems
 from oarlock.cluster.problems import Problem
+from oarlock.wire.health_rules import THROTTLED_RATIO
 from oarlock_operator.api.archive import INACTIVE_REASONS
 
 GAP = "3m"  # The time for which the last value of a missing series still counts.
@@ -104,6 +105,12 @@ MEMBER_DOWN = f"""\
 or ({by_cluster("max", f"last_over_time(oarlock_raft_peer_in_contact[{GAP}])", "peer")} == 0
   unless on (namespace, cluster) {by_cluster("count", "oarlock_raft_voters")})"""
 
+PEER_UNREACHABLE = f"""\
+{by_member("max", "oarlock_member_peer_unreachable", "peer")} > 0
+# A peer that is down has its own alert.
+and on (namespace, peer) label_replace(oarlock_build_info and on (job, instance) oarlock_member_ready == 1,
+  "peer", "$1", "node_id", "(.+)")"""
+
 SNAPSHOT_FAILING = f"""\
 {by_member("max", "increase(oarlock_snapshot_failures_total[5m])")} > 0
 # A new Pod's failures can precede its first scrape.
@@ -147,6 +154,14 @@ ALERTS = (
         "A cluster has no leader, or none of its members is reachable.",
     ),
     Alert(
+        problems.COMMIT_STALLED,
+        "critical",
+        2,
+        f"{by_cluster('max', 'oarlock_raft_commit_stall_seconds')} > 0",
+        f"Cluster {CLUSTER} has a leader, but has committed no write for {{{{ $value | humanizeDuration }}}}.",
+        "A leader commits nothing, although writes are waiting.",
+    ),
+    Alert(
         problems.LEADER_CHANGES,
         "warning",
         5,
@@ -162,6 +177,30 @@ ALERTS = (
         MEMBER_DOWN,
         "Member {{ $labels.peer }} of cluster " + CLUSTER + " has not responded to the leader for 10 minutes.",
         "A member does not respond to the leader.",
+    ),
+    Alert(
+        problems.MEMBER_IMPAIRED,
+        "warning",
+        5,
+        f"{by_member('max', 'oarlock_member_impaired')} > 0",
+        f"Member {MEMBER} has a slow or hung disk, or receives no entries, so it adds no fault tolerance.",
+        "A member's disk hangs or is much slower than the others, or the leader's entries do not reach the member.",
+    ),
+    Alert(
+        problems.PEER_UNREACHABLE,
+        "warning",
+        5,
+        PEER_UNREACHABLE,
+        f"Member {MEMBER} cannot connect to {{{{ $labels.peer }}}}, although that member is running.",
+        "A member cannot connect to a running peer, or cannot look up its name.",
+    ),
+    Alert(
+        problems.CPU_THROTTLED,
+        "warning",
+        10,
+        f"{by_member('max', 'oarlock_member_cpu_throttled_ratio')} > {THROTTLED_RATIO}",
+        f"A CPU limit stops member {MEMBER} for {{{{ $value | humanizePercentage }}}} of the time.",
+        "A CPU limit stops a member for more than half of the time.",
     ),
     Alert(
         problems.QUORUM_AT_RISK,

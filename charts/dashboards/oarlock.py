@@ -17,6 +17,10 @@ NAME = "oarlock-dashboard"
 LEFT_OUT = {
     "oarlock_operator_condition": "It exists for alerts. `kubectl raft status` shows the conditions with messages.",
     "oarlock_peer_duplicates": "It is zero unless the alert OarlockDuplicateMember fires.",
+    "oarlock_member_impaired": "It exists for the alert OarlockMemberImpaired. The panels show the member as Lagging.",
+    "oarlock_member_peer_unreachable": "It exists for the alert OarlockPeerUnreachable.",
+    "oarlock_member_cpu_throttled_ratio": "It exists for the alert OarlockCpuThrottled.",
+    "oarlock_raft_commit_stall_seconds": "It exists for an alert. The panel 'Commit latency' shows the oldest write.",
     "oarlock_archive_last_gap_timestamp_seconds": "It exists for the alert OarlockArchiveGap.",
     "oarlock_access_rights": "It is a setting, which the member's status also shows.",
     "oarlock_operator_backup_due_timestamp_seconds": "It exists for the alert OarlockBackupTooOld.",

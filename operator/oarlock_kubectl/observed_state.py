@@ -144,9 +144,11 @@ class ObservedCluster:
         return tuple(member.node_id for member in self.status.members if member.suffrage == "Voter")
 
     def is_participating(self, node_id: str) -> bool:
-        """Returns True if the member responds with this node ID, has a healthy disk, and can reach a leader."""
+        """Returns True if the member responds with this node ID, is not impaired, and can reach a leader."""
         status = self.statuses.get(names.member_name(node_id))
-        return status is not None and status.node_id == node_id and status.state in (State.PARTICIPATING, State.LAGGING)
+        if status is None or status.impairment:
+            return False
+        return status.node_id == node_id and status.state in (State.PARTICIPATING, State.LAGGING)
 
     def list_pod_names(self) -> Iterator[str]:
         """Yields the cluster's Pod names, sorted by ordinal.

@@ -28,6 +28,11 @@ MEMBER = {
     "oarlock_raft_leader_contact_age_seconds": "0.1",
     "oarlock_raft_leader_changes_total": "1",
     "oarlock_raft_commit_wait_seconds": "0",
+    "oarlock_raft_commit_stall_seconds": "0",
+    'oarlock_member_impaired{cause="disk_hung"}': "0",
+    "oarlock_member_cpu_throttled_ratio": "0.2",
+    'oarlock_member_peer_unreachable{peer="gone-c0ffee",cause="unreachable"}': "1",  # A dead peer fires no alert.
+    'oarlock_build_info{node_id="other-c0ffee"}': "1",
     "oarlock_raft_applied_index": "0+100",
     "oarlock_raft_apply_lag_entries": "0",
     'oarlock_wal_fsync_seconds_bucket{le="0.01"}': "0+99",

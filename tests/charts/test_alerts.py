@@ -108,6 +108,32 @@ CASES = {
         {**gone(2), 0: {'oarlock_raft_peer_in_contact{peer="db-2-c0ffee"}': "0"}},
         {**CLUSTER, "peer": "db-2-c0ffee"},
     ),
+    "commits stall": Case(
+        *("CommitStalled", "critical", 2),
+        "Cluster shop/db has a leader, but has committed no write for 40s.",
+        {0: {"oarlock_raft_commit_stall_seconds": "40"}},
+    ),
+    "a hung disk": Case(
+        *("MemberImpaired", "warning", 5),
+        "Member shop/db-1 has a slow or hung disk, or receives no entries, so it adds no fault tolerance.",
+        {1: {'oarlock_member_impaired{cause="disk_hung"}': "1"}},
+        of(1),
+    ),
+    "a running peer is unreachable": Case(
+        *("PeerUnreachable", "warning", 5),
+        "Member shop/db-1 cannot connect to db-2-c0ffee, although that member is running.",
+        {
+            1: {'oarlock_member_peer_unreachable{peer="db-2-c0ffee",cause="lookup_failed"}': APPEARS},
+            2: {'oarlock_build_info{node_id="db-2-c0ffee"}': APPEARS},
+        },
+        {**of(1), "peer": "db-2-c0ffee"},
+    ),
+    "a throttled member": Case(
+        *("CpuThrottled", "warning", 10),
+        "A CPU limit stops member shop/db-1 for 90% of the time.",
+        {1: {"oarlock_member_cpu_throttled_ratio": "0.9"}},
+        of(1),
+    ),
     "no more may fail": Case(
         *("QuorumAtRisk", "warning", 15),
         "Only a bare majority of the 3 voters in cluster shop/db is responding. "

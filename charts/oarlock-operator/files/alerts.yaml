@@ -19,6 +19,15 @@ groups:
           summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has had no leader for 2 minutes and cannot serve writes or linearizable reads."
           runbook_url: docs/runbook.md#oarlocknoleader
           description: "Too few voters are running and can reach each other, so writes and linearizable reads fail. On Kubernetes: Bring back the missing Pods or their Nodes, and keep their volumes. On hosts: Start the missing members with their data directories, and check that they can reach each other's peer ports."
+      - alert: OarlockCommitStalled
+        expr: |-
+          max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_commit_stall_seconds, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has a leader, but has committed no write for {{ $value | humanizeDuration }}."
+          runbook_url: docs/runbook.md#oarlockcommitstalled
+          description: "The cluster has a leader, but no majority of the voters stores its entries, so writes fail. On Kubernetes: Check the voters' volumes, and the MTU of the network between their Nodes. Keep every volume. On hosts: Check the voters' disks, and the MTU of the network between them. Keep every data directory."
       - alert: OarlockLeaderChanges
         expr: |-
           ((clamp_min(max by (namespace, cluster) (label_replace(label_replace(max_over_time(oarlock_raft_term[10m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
@@ -48,6 +57,36 @@ groups:
           summary: "Member {{ $labels.peer }} of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has not responded to the leader for 10 minutes."
           runbook_url: docs/runbook.md#oarlockmemberdown
           description: "A member is not running, or the network does not reach it. On Kubernetes: Inspect the member's Pod and its Node. On hosts: Start the member, or restart it if its process hangs. If its host is permanently lost, replace the member."
+      - alert: OarlockMemberImpaired
+        expr: |-
+          max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_member_impaired, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} has a slow or hung disk, or receives no entries, so it adds no fault tolerance."
+          runbook_url: docs/runbook.md#oarlockmemberimpaired
+          description: "A member responds, but does not store new entries in time, so it adds no fault tolerance. On Kubernetes: Repair the member's volume or its Node's network, or move its Pod to a different Node. On hosts: Repair the member's disk or its network, or replace the member."
+      - alert: OarlockPeerUnreachable
+        expr: |-
+          max by (namespace, job, pod, instance, peer) (label_replace(label_replace(oarlock_member_peer_unreachable, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0
+          # A peer that is down has its own alert.
+          and on (namespace, peer) label_replace(oarlock_build_info and on (job, instance) oarlock_member_ready == 1,
+            "peer", "$1", "node_id", "(.+)")
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} cannot connect to {{ $labels.peer }}, although that member is running."
+          runbook_url: docs/runbook.md#oarlockpeerunreachable
+          description: "A member cannot connect to a peer, although that peer is running. On Kubernetes: Check the network and the NetworkPolicies for port 2380 between these Pods, and their tokens and certificates. On hosts: Check the network and the firewalls between these members' peer ports, and their tokens and certificates."
+      - alert: OarlockCpuThrottled
+        expr: |-
+          max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_member_cpu_throttled_ratio, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A CPU limit stops member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} for {{ $value | humanizePercentage }} of the time."
+          runbook_url: docs/runbook.md#oarlockcputhrottled
+          description: "A CPU limit stops a member for most of the time, which delays its requests and heartbeats. On Kubernetes: Raise or remove spec.resources.limits.cpu. On hosts: Raise or remove the CPU limit of the container or systemd unit."
       - alert: OarlockQuorumAtRisk
         expr: |-
           ((max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_voters, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
@@ -306,8 +345,8 @@ groups:
           description: "A member holds back a new version of the custom state machine. On Kubernetes: To activate the version, remove spec.holdClassVersion. On hosts: To activate the version, restart the members without --hold-class-version."
       - alert: OarlockClusterDegraded
         expr: |-
-          (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|QuorumUncertain|MembersUnhealthy|StatesDiffer|StateDamaged|RepairChangedResults|DuplicateMember|DiskFull|CertificateExpires|SnapshotFailed|MigrationFailed|TablesRestricted|TimersFailed|PeriodicCommandFails|RolledBack|StorageClassDiffers"})
-            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|QuorumUncertain|MembersUnhealthy|StatesDiffer|StateDamaged|RepairChangedResults|DuplicateMember|DiskFull|CertificateExpires|SnapshotFailed|MigrationFailed|TablesRestricted|TimersFailed|PeriodicCommandFails|RolledBack|StorageClassDiffers"}[3m])))
+          (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|QuorumUncertain|CommitStalled|MembersUnhealthy|MemberImpaired|NameLookupFailed|PeerUnreachable|StatesDiffer|StateDamaged|RepairChangedResults|DuplicateMember|DiskFull|CertificateExpires|CpuThrottled|SnapshotFailed|MigrationFailed|TablesRestricted|TimersFailed|PeriodicCommandFails|SlowDisk|RolledBack|StorageClassDiffers"})
+            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|QuorumUncertain|CommitStalled|MembersUnhealthy|MemberImpaired|NameLookupFailed|PeerUnreachable|StatesDiffer|StateDamaged|RepairChangedResults|DuplicateMember|DiskFull|CertificateExpires|CpuThrottled|SnapshotFailed|MigrationFailed|TablesRestricted|TimersFailed|PeriodicCommandFails|SlowDisk|RolledBack|StorageClassDiffers"}[3m])))
         for: 30m
         labels: {severity: warning}
         annotations:

@@ -42,6 +42,16 @@ NO_LEADER: Final = Problem(
     reasons=("NoLeader", "QuorumUncertain"),
     findings=("QuorumUncertain",),
 )
+COMMIT_STALLED: Final = Problem(
+    "commit_stalled",
+    "critical",
+    "OarlockCommitStalled",
+    "The cluster has a leader, but no majority of the voters stores its entries, so writes fail.",
+    "Check the voters' volumes, and the MTU of the network between their Nodes. Keep every volume.",
+    "Check the voters' disks, and the MTU of the network between them. Keep every data directory.",
+    reasons=("CommitStalled",),
+    findings=("CommitStalled",),
+)
 MEMBER_UNREACHABLE: Final = Problem(
     "member_unreachable",
     "warning",
@@ -68,6 +78,36 @@ MEMBER_DISABLED: Final = Problem(
     "Follow the member's reason. The operator replaces the member if that is safe.",
     "Follow the member's reason, which `oarlock member status` shows.",
 )
+MEMBER_IMPAIRED: Final = Problem(
+    "member_impaired",
+    "warning",
+    "OarlockMemberImpaired",
+    "A member responds, but does not store new entries in time, so it adds no fault tolerance.",
+    "Repair the member's volume or its Node's network, or move its Pod to a different Node.",
+    "Repair the member's disk or its network, or replace the member.",
+    reasons=("MemberImpaired",),
+    findings=("MemberImpaired",),
+)
+NAME_LOOKUP_FAILED: Final = Problem(
+    "name_lookup_failed",
+    "warning",
+    "OarlockPeerUnreachable",
+    "A member's lookups of a running peer's host name fail or get no response.",
+    "Check the cluster's DNS service, and that no NetworkPolicy blocks port 53 for the members.",
+    "Check the DNS settings of the member's host, and the host name in the peer's URL.",
+    reasons=("NameLookupFailed",),
+    findings=("NameLookupFailed",),
+)
+PEER_UNREACHABLE: Final = Problem(
+    "peer_unreachable",
+    "warning",
+    "OarlockPeerUnreachable",
+    "A member cannot connect to a peer, although that peer is running.",
+    "Check the network and the NetworkPolicies for port 2380 between these Pods, and their tokens and certificates.",
+    "Check the network and the firewalls between these members' peer ports, and their tokens and certificates.",
+    reasons=("PeerUnreachable",),
+    findings=("PeerUnreachable",),
+)
 MEMBER_ISOLATED: Final = Problem(
     "member_isolated",
     "warning",
@@ -90,7 +130,8 @@ MEMBER_CRASHED: Final = Problem(
     "warning",
     "OarlockMemberDown",
     "A member's process has exited unexpectedly.",
-    "Correct the cause that its output names. `kubectl logs POD --previous` shows more.",
+    "Correct the cause that its output names. `kubectl logs POD --previous` shows more. After an I/O error or with a "
+    "read-only volume, delete the Pod but not its PVC, so that the volume is mounted again.",
     "Correct the cause that the end of its log names.",
     findings=("MemberCrashed",),
 )
@@ -172,6 +213,16 @@ CERTIFICATE_EXPIRES: Final = Problem(
     "Replace the certificate files. The member loads them without a restart.",
     reasons=("CertificateExpires",),
     findings=("CertificateExpires",),
+)
+CPU_THROTTLED: Final = Problem(
+    "cpu_throttled",
+    "warning",
+    "OarlockCpuThrottled",
+    "A CPU limit stops a member for most of the time, which delays its requests and heartbeats.",
+    "Raise or remove spec.resources.limits.cpu.",
+    "Raise or remove the CPU limit of the container or systemd unit.",
+    reasons=("CpuThrottled",),
+    findings=("CpuThrottled",),
 )
 APPLY_LAG: Final = Problem(
     "apply_lag",
@@ -277,6 +328,16 @@ SLOW_DISK: Final = Problem(
     "The disks or the network of the voters are slow.",
     "Move other workloads off the disks, or change spec.storage.storageClassName to a faster class.",
     "Move other workloads off the disks, or move the members to faster disks.",
+)
+SLOW_SYNCS: Final = Problem(
+    "slow_syncs",
+    "warning",
+    SLOW_DISK.alert,
+    "A member's disk takes more than half a second for a typical write to the log.",
+    SLOW_DISK.on_kubernetes,
+    SLOW_DISK.on_hosts,
+    reasons=("SlowDisk",),
+    findings=("SlowDisk",),
 )
 LEADER_CHANGES: Final = Problem(
     "leader_changes",

@@ -6,18 +6,27 @@ have the same statuses. Any token may read the overview, so no symptom quotes st
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from oarlock.cluster import problems
 from oarlock.cluster.problems import Problem, Severity
 from oarlock.cluster.quorum_size import quorum
 from oarlock.cluster.remedies import DISK_IS_FULL
-from oarlock.wire.admin_models import State, StatusResponse
+from oarlock.wire.admin_models import State, StatusResponse, name_of
 from oarlock.wire.machine_summary import describe_failed_timers, describe_restriction
 
 _STATES_WITH_STORAGE = (State.PARTICIPATING, State.LAGGING, State.ISOLATED, State.REPLAYING)
 """In the other states, and on a failed member, `storage.failure` only repeats the reason for the member's state."""
+
+SLOW_SYNC_SECONDS = 0.5
+THROTTLED_RATIO = 0.5
+_IMPAIRMENTS = {
+    "disk_slow": "has a much slower disk than the other members",
+    "disk_hung": "has a hung disk",
+    "not_receiving": "receives the leader's heartbeats, but not its entries",
+}
+_PEER_ERRORS = {"lookup_failed": "cannot look up the address of", "rejected": "is rejected by"}
 
 
 class Symptom(NamedTuple):
@@ -79,6 +88,75 @@ def examine_duplicates(statuses: Iterable[StatusResponse]) -> Iterator[Symptom]:
         summary = f"A second process claims to be {node_id.rpartition('-')[0] or node_id}"
         detail = f"It runs on a copy of the data of {node_id}, and the members reject it."
         yield Symptom(problems.DUPLICATE_MEMBER, node_id, summary, detail)
+
+
+def examine_commits(leader: StatusResponse | None, statuses: Iterable[StatusResponse]) -> Symptom | None:
+    """Reports a leader that cannot commit, although its heartbeats and linearizable reads may succeed.
+
+    An idle cluster has no waiting entry that shows this. There, the evidence is that every quorum needs a voter that is
+    unreachable, or that is stuck before an entry which is already committed.
+    """
+    if leader is None or leader.configuration is None:
+        return None
+    hung = {status.node_id for status in statuses if status.impairment == "disk_hung"}
+    stuck = {id_ for id_, peer in leader.peers.items() if id_ in hung and peer.match_index < leader.commit_index}
+    unable = stuck | set(leader.peer_errors or ())
+    halves = filter(None, (leader.configuration.voters, leader.configuration.outgoing))
+    lacks_quorum = any(sum(voter.id not in unable for voter in half) < quorum(len(half)) for half in halves)
+    if leader.commit_stall_seconds:
+        unable = {id_ for id_, peer in leader.peers.items() if peer.match_index <= leader.commit_index}
+    elif not (stuck and lacks_quorum):
+        return None
+    lacking = sorted(map(name_of, unable.intersection(leader.configuration.voter_ids)))
+    detail = f"It is waiting for {', '.join(lacking) or 'its own disk'}."
+    return Symptom(problems.COMMIT_STALLED, None, f"The leader {leader.name} cannot commit writes", detail)
+
+
+def examine_partial_failures(statuses: Iterable[StatusResponse]) -> list[Symptom]:
+    """Names the running members that have trouble with their disk, CPU or network, with the most urgent cause first.
+
+    The symptoms contain no measurements, so a condition's message stays the same for as long as the cause does.
+    """
+    running = {
+        status.node_id: status
+        for status in sorted(statuses, key=lambda status: status.node_id)
+        if status.state in _STATES_WITH_STORAGE
+    }
+    symptoms = [symptom for status in running.values() for symptom in _examine_speed(status)]
+    return sorted([*symptoms, *_examine_links(running)], key=lambda found: problems.CATALOG.index(found.problem))
+
+
+def _examine_speed(status: StatusResponse) -> Iterator[Symptom]:
+    member, name = status.node_id, status.name
+    if status.impairment:
+        summary = f"{name} {_IMPAIRMENTS.get(status.impairment, f'is impaired ({status.impairment})')}"
+        detail = "Check the MTU of its network." if status.impairment == "not_receiving" else ""
+        yield Symptom(problems.MEMBER_IMPAIRED, member, summary, detail)
+    elif status.sync_seconds > SLOW_SYNC_SECONDS:
+        yield Symptom(problems.SLOW_SYNCS, member, f"{name} has a slow disk", "")
+    if status.cpu_throttled_ratio > THROTTLED_RATIO and status.state is not State.REPLAYING:
+        yield Symptom(problems.CPU_THROTTLED, member, f"{name} is throttled by its CPU limit", "")
+
+
+def _examine_links(running: Mapping[str, StatusResponse]) -> Iterator[Symptom]:
+    """Ignores errors about a peer that is down or has only just returned, because that peer explains them.
+
+    If two members cannot reach each other, only the member with more broken links is named, or both in a tie.
+    """
+    settled = {member: status.peer_errors for member, status in running.items() if status.peer_errors is not None}
+    broken = {
+        member: {peer: error.cause for peer, error in errors.items() if peer in settled}
+        for member, errors in settled.items()
+    }
+    for member, causes in broken.items():
+        peers_by_cause: dict[str, list[str]] = {}
+        for peer, cause in sorted(causes.items()):
+            if cause == "lookup_failed" or member not in broken[peer] or len(broken[peer]) <= len(causes):
+                peers_by_cause.setdefault(cause, []).append(running[peer].name)
+        for cause, peers in peers_by_cause.items():
+            problem = problems.NAME_LOOKUP_FAILED if cause == "lookup_failed" else problems.PEER_UNREACHABLE
+            summary = f"{running[member].name} {_PEER_ERRORS.get(cause, 'cannot reach')} {', '.join(peers)}"
+            yield Symptom(problem, member, summary, "")
 
 
 def rejects_puts(statuses: Iterable[StatusResponse], voters: Collection[str]) -> bool:

@@ -8,7 +8,14 @@ from datetime import datetime, timedelta
 from oarlock.cluster import problems
 from oarlock.cluster.quorum_size import quorum
 from oarlock.wire.admin_models import State
-from oarlock.wire.health_rules import examine_duplicates, examine_machine, examine_storage, rejects_puts
+from oarlock.wire.health_rules import (
+    examine_commits,
+    examine_duplicates,
+    examine_machine,
+    examine_partial_failures,
+    examine_storage,
+    rejects_puts,
+)
 from oarlock_kubectl.doctor.finding import Finding, finding_for, finding_of, format_kubectl, format_kubectl_raft
 from oarlock_kubectl.doctor.object_checks import explain_deeper_cause
 from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
@@ -45,12 +52,17 @@ def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
         status_command = f"exec {ready[0]} -- oarlock member status {TOKEN_FILE} --peer={own_url(pod)}"
         why = observed.query_errors.get(ready[0], "no reason was given")
         what = "The members are running but could not be queried, so the state of the quorum and the disks is unknown."
+        if observed.managed and (available := observed.condition("Available")):
+            what = (
+                "The members could not be queried, so this report relies on the operator, which reports that "
+                f"Available is {available.status} ({available.reason})."
+            )
         yield Finding(
             "NotAsked",
             what,
             why,
             (format_kubectl(observed, status_command),),
-            "docs/run/kubernetes-tasks.md#grant-permissions-for-the-plugin",
+            "docs/runbook.md#where-to-start",
         )
     backups = format_kubectl(observed, "get raftbackups --sort-by=.metadata.creationTimestamp")
     if has_only_corrupt_data(observed.statuses.values(), max(len(observed.pods), len(voters))):
@@ -188,6 +200,16 @@ def check_contact(observed: ObservedCluster) -> Iterator[Finding]:
             format_kubectl(observed, f"describe pod {pod}"),
             format_kubectl(observed, f"logs {pod} --since=10m"),
         )
+
+
+def check_partial_failures(observed: ObservedCluster) -> Iterator[Finding]:
+    """Reports a leader that cannot commit, and running members that have trouble with their disk, CPU or network."""
+    if stall := examine_commits(observed.leader, observed.statuses.values()):
+        yield finding_of(stall, format_kubectl_raft(observed, "status"))
+    for symptom in examine_partial_failures(observed.statuses.values()):
+        pod = names.member_name(symptom.member or "")
+        commands = f"describe pod {pod}", f"logs {pod} --since=10m"
+        yield finding_of(symptom, *(format_kubectl(observed, command) for command in commands))
 
 
 def check_disks(observed: ObservedCluster) -> Iterator[Finding]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from oarlock.cluster.problems import CATALOG
+from oarlock.cluster.problems import CATALOG, COMMIT_STALLED
 from oarlock_kubectl.doctor import (
     backup_and_user_checks,
     eviction_checks,
@@ -26,6 +26,7 @@ CHECKS: tuple[Check, ...] = (
     member_checks.check_restored,
     object_checks.check_nodes,
     object_checks.check_crashes,
+    member_checks.check_partial_failures,
     member_checks.check_quorum,
     member_checks.check_states,
     member_checks.check_contact,
@@ -67,7 +68,7 @@ NEEDS_HELP = (
 FINDINGS_BY_REASON: dict[str, tuple[str, ...]] = {
     **{reason: problem.findings for problem in CATALOG for reason in problem.reasons},
     **{reason: (reason,) for reason in ("AuthLeftEnabled", "VolumesRestored", "DataLost", "QuorumLost")},
-    "MembersUnhealthy": ("MemberAway", "NodeNotReady", "OutOfMemory", "MemberCrashed"),
+    "MembersUnhealthy": ("MemberAway", "MemberImpaired", "NodeNotReady", "OutOfMemory", "MemberCrashed"),
     "MembersRestarted": ("OutOfMemory", "MemberCrashed"),
     "PodCreationBlocked": ("VolumeTerminating",),
     "EvictionRefused": ("EvictionBlocked",),
@@ -87,7 +88,11 @@ def examine(observed: ObservedCluster) -> list[Finding]:
     ]
     if observed.managed and (degraded := observed.condition("Degraded")) and degraded.reason == PLANNED_RESTART:
         findings = [finding for finding in findings if finding.code not in ("MemberAway", "PodNotRunning")]
-    findings += _check_conditions(observed, {finding.code for finding in findings})
+    codes = {finding.code for finding in findings}
+    if observed.query_errors:  # The operator may know the cause from a member that did not respond here.
+        codes -= {"MemberAway", "QuorumUncertain"}
+    findings += _check_conditions(observed, codes)
+    findings.sort(key=lambda finding: finding.code == "NotAsked")
     return [*findings, *(finding for check in DEPENDENT_CHECKS for finding in check(observed))]
 
 
@@ -135,6 +140,8 @@ def _repeats_another(condition: Condition, conditions: tuple[Condition, ...]) ->
         sources: tuple[str, ...] = ("Available", "Progressing", "Degraded")
     elif condition.type == "Degraded" and condition.reason in ("RolledBack", "MigrationFailed"):
         sources = ("Progressing",)
+    elif condition.type == "Degraded" and condition.reason in COMMIT_STALLED.reasons:
+        sources = ("Available",)
     else:
         return False
     return any(

@@ -15,7 +15,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from oarlock.cluster.problems import DISK_FULL
+from oarlock.cluster.problems import COMMIT_STALLED, DISK_FULL
 from oarlock.wire.machine_summary import MachineSummary
 
 from .archive import ArchiveStatus
@@ -462,4 +462,4 @@ def read_machine(status: Status) -> MachineSummary | None:
 
 def serves_reads(available: Condition) -> bool:
     """Returns whether the condition Available shows a cluster that can be read, and therefore backed up."""
-    return available.status == "True" or available.reason in DISK_FULL.reasons
+    return available.status == "True" or available.reason in (*DISK_FULL.reasons, *COMMIT_STALLED.reasons)

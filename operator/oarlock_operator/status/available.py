@@ -1,7 +1,7 @@
 """Lists the rules of the condition Available. The first rule that applies decides. This module is pure.
 
 The condition is True if the leader has proven its quorum with a barrier (a linearizable read), the cluster accepts
-writes, and its Service exists and has a Ready Pod.
+and commits writes, and its Service exists and has a Ready Pod.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from ..planner.children import explain_name_conflicts
 from ..planner.rules import wait_for_detach
 from ..state.disk_evidence import ONLY_CORRUPT_DATA, has_only_corrupt_data
 from ..state.observed import ObservedState, voters_of
-from .verdicts import HIBERNATED, Verdict, describe_full_disks, join
+from .verdicts import HIBERNATED, Verdict, describe_commit_stall, describe_full_disks, describe_partial_failures, join
 
 Rule = Callable[[ObservedState, Diagnosis, Decision], Verdict | None]
 
@@ -62,6 +62,8 @@ def _with_leader(world: ObservedState, diagnosis: Diagnosis, decision: Decision)
     if rejects_puts((status for _, status in iter_statuses(world)), voters_of(configuration)):
         effect = "The cluster rejects writes, except for deletes. Reads still work."
         return Verdict(False, problems.DISK_FULL.reasons[0], join(effect, describe_full_disks(world, diagnosis)))
+    if why := describe_commit_stall(world, diagnosis):
+        return Verdict(False, problems.COMMIT_STALLED.reasons[0], why)
     if not any(pod.ready for pod in world.pods):
         causes = describe_unready(world, [pod for pod in world.pods if pod.is_overdue(world.now)])
         summary = f"{leader.pod.name} is the leader, but no Pod is Ready for clients{'' if causes else ' yet'}."
@@ -115,7 +117,11 @@ def _without_leader(world: ObservedState, diagnosis: Diagnosis, decision: Decisi
         case ClusterHealth.QUORUM_LOST:
             return Verdict(False, "QuorumLost", f"{_describe_voters(world, diagnosis)} {_suggest_recovery(world)}")
         case _:
-            causes = describe_unreachable(world), describe_full_disks(world, diagnosis)
+            causes = (
+                describe_unreachable(world),
+                describe_full_disks(world, diagnosis),
+                describe_partial_failures(world),
+            )
             return Verdict(False, "QuorumUncertain", join("The cluster has no leader with a quorum.", *causes))
 
 

@@ -34,9 +34,12 @@ from ..state.observed import RESTART_SECONDS, ObservedState, voters_of
 from .verdicts import (
     HIBERNATED,
     Verdict,
+    describe_commit_stall,
     describe_expansions,
     describe_full_disks,
+    describe_partial_failures,
     join,
+    list_partial_failures,
     list_storage_symptoms,
     list_used_volumes,
     report,
@@ -114,8 +117,14 @@ def _storage_rule(problem: Problem) -> Rule:
 def _no_leader(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
     if diagnosis.leader is not None:
         return None
-    causes = describe_unreachable(world), describe_full_disks(world, diagnosis)
+    causes = describe_unreachable(world), describe_full_disks(world, diagnosis), describe_partial_failures(world)
     return Verdict(True, "NoLeader", join("The cluster has no leader with a quorum.", *causes))
+
+
+def _commit_stalled(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
+    """A stall beside a full disk is left to the rule for that cause."""
+    why = "" if describe_full_disks(world, diagnosis) else describe_commit_stall(world, diagnosis)
+    return Verdict(True, problems.COMMIT_STALLED.reasons[0], why) if why else None
 
 
 def _members_unhealthy(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
@@ -131,6 +140,7 @@ def _members_unhealthy(world: ObservedState, diagnosis: Diagnosis) -> Verdict | 
         f"{', '.join(absent)} {verb} not participating.",
         _describe_tolerance(voters, diagnosis),
         explain_absence(world, [ordinal for ordinal in map(world.ordinal, absent) if ordinal is not None]),
+        describe_partial_failures(world),
         describe_full_disks(world, diagnosis) or describe_expansions(world, diagnosis),
         world.surroundings.hidden if world.surroundings is not None else "",
     )
@@ -185,7 +195,13 @@ def migration_failed(world: ObservedState, diagnosis: Diagnosis) -> Verdict | No
 
 
 def _members_restarted(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
-    return Verdict(True, "MembersRestarted", why) if (why := describe_crashes(world)) else None
+    why = describe_crashes(world)
+    return Verdict(True, "MembersRestarted", join(why, describe_partial_failures(world))) if why else None
+
+
+def _partial_failure(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
+    symptoms = list_partial_failures(world)
+    return Verdict(True, symptoms[0].problem.reasons[0], describe_partial_failures(world)) if symptoms else None
 
 
 def _sidecar_not_ready(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
@@ -308,6 +324,7 @@ RULES: tuple[Rule, ...] = (
     _storage_rule(problems.STATE_DAMAGED),
     _storage_rule(problems.STORAGE_FAILED),
     _no_leader,
+    _commit_stalled,
     _members_unhealthy,
     _disk_full,
     _voters_missing,
@@ -316,6 +333,7 @@ RULES: tuple[Rule, ...] = (
     _storage_rule(problems.REPAIR_CHANGED_RESULTS),
     migration_failed,
     _members_restarted,
+    _partial_failure,
     _sidecar_not_ready,
     _pods_not_ready,
     _volumes_growing,

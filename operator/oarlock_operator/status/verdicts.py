@@ -6,9 +6,10 @@ from typing import NamedTuple
 
 from oarlock.cluster import problems
 from oarlock.cluster.problems import Problem
-from oarlock.wire.health_rules import Symptom, examine_storage
+from oarlock.wire.health_rules import Symptom, examine_commits, examine_partial_failures, examine_storage
 
 from ..diagnosis.diagnose import Diagnosis, iter_statuses
+from ..diagnosis.pod_diagnostics import describe_unreachable
 from ..remedies import format_expansion_command
 from ..resources.pvc import describe_expansion
 from ..state.observed import ObservedState, Volume
@@ -38,6 +39,26 @@ def report(problem: Problem, *evidence: str) -> Verdict:
 def list_storage_symptoms(world: ObservedState, problem: Problem) -> list[Symptom]:
     symptoms = (symptom for _, status in iter_statuses(world) for symptom in examine_storage(status))
     return [symptom for symptom in symptoms if symptom.problem is problem]
+
+
+def list_partial_failures(world: ObservedState) -> list[Symptom]:
+    return examine_partial_failures(status for _, status in iter_statuses(world))
+
+
+def describe_partial_failures(world: ObservedState) -> str:
+    """Names each member that has trouble with its disk, CPU or network, and then gives the remedies."""
+    symptoms = list_partial_failures(world)
+    remedies = dict.fromkeys(symptom.problem.on_kubernetes for symptom in symptoms)
+    return join(*(symptom.text for symptom in symptoms), *remedies)
+
+
+def describe_commit_stall(world: ObservedState, diagnosis: Diagnosis) -> str:
+    leading = diagnosis.leader.status if diagnosis.leader is not None else None
+    stall = examine_commits(leading, (status for _, status in iter_statuses(world)))
+    if stall is None:
+        return ""
+    causes = join(describe_partial_failures(world), describe_full_disks(world, diagnosis))
+    return join(stall.text, causes or stall.problem.on_kubernetes, describe_unreachable(world))
 
 
 def describe_full_disks(world: ObservedState, diagnosis: Diagnosis) -> str:

@@ -35,7 +35,7 @@ from tests.operator.kubectl.support import (
 
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
 from oarlock.cluster.problems import CATALOG
-from oarlock.wire.admin_models import CertificateModel, PeerModel, State, StatusResponse, StorageModel
+from oarlock.wire.admin_models import CertificateModel, PeerErrorModel, PeerModel, State, StatusResponse, StorageModel
 from oarlock_kubectl.create_backup import find_destination, wait_for_backup
 from oarlock_kubectl.doctor.report import examine
 from oarlock_kubectl.kubectl import FoundObjects, KubectlResult, kubectl_error, parse_denials, parse_member_error
@@ -60,6 +60,11 @@ def away(*numbers: int, leader: int | None = 0, **changes: Any) -> dict[str, Sta
 def without_pod(number: int, status: dict[str, Any], **more: Any) -> ObservedCluster:
     """The pod is there, with this status, and its member does not answer."""
     return replace(HEALTHY, pods=swapped(HEALTHY.pods, number, pod(number, status)), statuses=away(number), **more)
+
+
+def with_peer_error(cause: str) -> ObservedCluster:
+    failing = away(0, 2, peer_errors={node_id(2): PeerErrorModel(cause=cause)})
+    return replace(HEALTHY, statuses=away(peer_errors={}) | failing)
 
 
 def waiting(reason: str) -> dict[str, Any]:
@@ -109,6 +114,12 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
         *("VolumesRestored", "raft recover"),
     ),
     "a duplicate": (replace(HEALTHY, statuses=away(duplicates=[node_id(1)])), "DuplicateMember", f"logs {NAME}-0"),
+    "stalled commits": (replace(HEALTHY, statuses=away(commit_stall_seconds=20)), "CommitStalled", "raft status"),
+    "hung disks": (replace(HEALTHY, statuses=away(impairment="disk_hung")), "MemberImpaired", f"logs {NAME}-2"),
+    "slow disks": (replace(HEALTHY, statuses=away(sync_seconds=1.5)), "SlowDisk", f"logs {NAME}-2"),
+    "throttling": (replace(HEALTHY, statuses=away(cpu_throttled_ratio=0.9)), "CpuThrottled", "describe pod"),
+    "a failed lookup": (with_peer_error("lookup_failed"), "NameLookupFailed", f"logs {NAME}-1"),
+    "a broken link": (with_peer_error("unreachable"), "PeerUnreachable", f"logs {NAME}-1"),
     "members that cannot be asked": (
         replace(HEALTHY, statuses={}, query_errors={f"{NAME}-0": "the kubelet does not answer"}),
         *("NotAsked", f"exec {NAME}-0 -- oarlock member status"),

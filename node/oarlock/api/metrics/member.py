@@ -15,6 +15,7 @@ from oarlock.kv import KvMachine
 from oarlock.kv.leases.leases import read_lease_metadata
 from oarlock.kv.reads.key_count import stored_key_count
 from oarlock.raft.errors import REMOTE_ERRORS
+from oarlock.runtime.impairment import Impairment
 from oarlock.version import __version__
 from oarlock.wire.admin_models import Role, State
 
@@ -81,6 +82,30 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
             "Whether the member's readiness probe succeeds.",
             unit=FLAG,
             read=lambda scrape: scrape.status.ready,
+        ),
+        Metric(
+            "oarlock_member_impaired",
+            "gauge",
+            "Whether the member is impaired, by cause: `disk_slow`, `disk_hung` or `not_receiving`.",
+            unit=FLAG,
+            labels=("cause",),
+            read=lambda scrape: {cause: cause == scrape.status.impairment for cause in Impairment},
+        ),
+        Metric(
+            "oarlock_member_cpu_throttled_ratio",
+            "gauge",
+            "Typical share of the last 25 seconds for which a CPU limit stopped the member.",
+            unit="0 to 1",
+            read=lambda scrape: scrape.status.cpu_throttled_ratio,
+        ),
+        Metric(
+            "oarlock_member_peer_unreachable",
+            "gauge",
+            "The peers to which the member's connections have failed for ten election timeouts, with the cause: "
+            "`lookup_failed`, `rejected` or `unreachable`.",
+            unit="always 1",
+            labels=("peer", "cause"),
+            read=lambda scrape: {(peer, error.cause): 1 for peer, error in (scrape.status.peer_errors or {}).items()},
         ),
         Metric(
             "oarlock_certificate_expires_timestamp_seconds",
@@ -252,6 +277,12 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
             read=lambda scrape: (
                 scrape.leader.replica.writes.commit_wait_seconds(scrape.leader.now()) if scrape.leader else 0
             ),
+        ),
+        Metric(
+            "oarlock_raft_commit_stall_seconds",
+            "gauge",
+            "Leader only. Time for which entries have waited without any commit. It is 0 below 15 election timeouts.",
+            read=lambda scrape: scrape.status.commit_stall_seconds,
         ),
     ),
     Section.COMMANDS: (

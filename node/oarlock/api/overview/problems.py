@@ -17,7 +17,15 @@ from oarlock.cluster.problems import Severity
 from oarlock.cluster.remedies import WITHOUT_QUORUM, is_negation, replace_command
 from oarlock.cluster.request_limits import MIN_MEMORY_LIMIT_BYTES
 from oarlock.wire.admin_models import State, StatusResponse
-from oarlock.wire.health_rules import Symptom, examine_duplicates, examine_machine, examine_storage, sentence
+from oarlock.wire.health_rules import (
+    Symptom,
+    examine_commits,
+    examine_duplicates,
+    examine_machine,
+    examine_partial_failures,
+    examine_storage,
+    sentence,
+)
 from oarlock.wire.overview_models import OverviewEvent, OverviewProblem, OverviewSample
 
 LAG_ENTRIES: Final = 1000
@@ -54,6 +62,7 @@ def find_problems(
             symptoms += [*_state_problems(observation, status), *_resource_problems(observation.time_ms, status)]
             symptoms += _unknown_variables(status)
     symptoms += examine_duplicates(observation.statuses.values())
+    symptoms += examine_partial_failures(observation.statuses.values())
     symptoms.sort(key=lambda found: (_SEVERITIES.index(found.severity), _NAMES.index(found.problem.name)))
     return [_describe(symptom, is_in_pod=bool(observation.own.pod_uid)) for symptom in symptoms]
 
@@ -85,6 +94,8 @@ def _quorum_problems(observation: Observation) -> Iterator[Symptom]:
         if observation.spare_voters < 0:
             detail += " Bring back the unavailable voters with their data, and the cluster resumes automatically."
         yield Symptom(problems.NO_LEADER, None, "The cluster has no leader", detail)
+    elif stall := examine_commits(observation.leader_status, observation.statuses.values()):
+        yield stall
     elif (
         observation.spare_voters <= 0
         and len(observation.voters) >= 3
@@ -127,6 +138,9 @@ def _notices(now_ms: int, events: Sequence[OverviewEvent], samples: Sequence[Ove
 
 def _missing_status(observation: Observation, report: MemberReport) -> Symptom:
     cause = f"{observation.own.name} cannot get the status of {report.name}: {report.failure}."
+    error = (observation.own.peer_errors or {}).get(report.id)
+    if error is not None and error.cause == "lookup_failed":  # The request for the status may only have timed out.
+        cause += f" Its name lookups for {report.name} keep failing."
     if report.empty_at is not None:
         if not observation.own.pod_uid and not observation.needs_recovery:
             cause += f" Replace it with `{replace_command(report.id, report.empty_at, observation.own.peer_url)}`."
@@ -159,8 +173,8 @@ def _state_problems(observation: Observation, status: StatusResponse) -> Iterato
         yield Symptom(problems.MEMBER_DATA_LOST, member, f"{name} has lost its data", reason)
     elif status.state in _DISABLED:
         yield Symptom(problems.MEMBER_DISABLED, member, f"{name} {_DISABLED[status.state]}", reason)
-    elif status.storage.integrity != "intact":
-        return  # The member's storage problem explains its state.
+    elif status.storage.integrity != "intact" or status.impairment:
+        return  # The member's storage problem or impairment explains its state.
     elif status.state is State.ISOLATED:
         if observation.leader is not None:  # Without a leader, every voter is isolated.
             detail = "The member is running, but receives no heartbeats. Check the network between the members."

@@ -110,9 +110,8 @@ def _verdict_of(observation: Observation, problems: Sequence[OverviewProblem]) -
     # The verdict describes the quorum itself, so it does not repeat that problem.
     relevant = [problem for problem in problems if problem.severity != "notice" and problem.code != "quorum_at_risk"]
     level, text = _assess(observation, relevant)
-    return Verdict(
-        level=level, text=text, tolerated_failures=max(0, observation.spare_voters) if observation.leader else 0
-    )
+    commits = observation.leader and not any(problem.code == "commit_stalled" for problem in problems)
+    return Verdict(level=level, text=text, tolerated_failures=max(0, observation.spare_voters) if commits else 0)
 
 
 def _assess(observation: Observation, problems: Sequence[OverviewProblem]) -> tuple[Level, str]:
@@ -142,6 +141,8 @@ def _assess(observation: Observation, problems: Sequence[OverviewProblem]) -> tu
     low = sum(status.storage.low_on_space for member, status in observation.statuses.items() if member in new_voters)
     if 2 * low >= len(new_voters):
         return "critical", f"Rejecting puts: {_format_share(low, len(new_voters))} low on disk space"
+    if stalled := [problem for problem in problems if problem.code == "commit_stalled"]:
+        return "critical", f"Stalled: {stalled[0].summary.replace('The', 'the', 1)}"
     if differing := [problem for problem in problems if problem.code == "states_differ"]:
         return "critical", f"Inconsistent: {differing[0].summary}"
     spare = max(0, observation.spare_voters)

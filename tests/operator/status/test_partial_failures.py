@@ -1,0 +1,48 @@
+"""Checks that the conditions name slow and half-broken members, in messages that do not follow the measurements."""
+
+from __future__ import annotations
+
+import pytest
+from tests.operator.fake.cluster import NAME
+from tests.operator.status.support import Observed
+
+from oarlock.wire.admin_models import PeerErrorModel, Role, State
+
+
+def failing_links(cause: str):
+    def fields(status, now):
+        peers = set(status.configuration.voter_ids) - {status.node_id}
+        return {"peer_errors": dict.fromkeys(peers, PeerErrorModel(cause=cause, message=str(now)))}
+
+    return fields
+
+
+def hung_follower(status, now):
+    is_hung = status.role is not Role.LEADER and status.name == f"{NAME}-2"
+    return {"state": State.LAGGING, "impairment": "disk_hung"} if is_hung else {}
+
+
+CASES = {
+    "CommitStalled": (lambda _, now: {"commit_stall_seconds": now}, "cannot commit writes"),
+    "SlowDisk": (lambda _, now: {"sync_seconds": 1 + 1 / now}, f"{NAME}-1 has a slow disk"),
+    "CpuThrottled": (lambda _, now: {"cpu_throttled_ratio": 1 - 1 / now}, f"{NAME}-1 is throttled"),
+    "NameLookupFailed": (failing_links("lookup_failed"), f"{NAME}-1 cannot look up the address of {NAME}-0, {NAME}-2"),
+    "PeerUnreachable": (failing_links("unreachable"), f"{NAME}-1 cannot reach {NAME}-0, {NAME}-2"),
+    "MembersUnhealthy": (hung_follower, f"{NAME}-2 has a hung disk"),
+}
+
+
+@pytest.mark.parametrize("reason", CASES)
+async def test_conditions_name_the_member_and_the_cause(reason: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    sim, (fields, words) = await Observed(3, nodes=3).start(), CASES[reason]
+    with monkeypatch.context() as patch:
+        patch.setattr(sim, "deliver_status", lambda _, status: status.model_copy(update=fields(status, sim.now)))
+        await sim.wait(2)
+        degraded = dict(sim.condition("Degraded"))
+        assert (degraded["status"], degraded["reason"]) == ("True", reason)
+        assert words in degraded["message"]
+        assert sim.condition("Available")["status"] == str(reason != "CommitStalled")
+        await sim.wait(2)
+        assert sim.condition("Degraded") == degraded
+    await sim.wait(2)
+    assert (sim.column("Status"), sim.column("Health")) == ("QuorumHealthy", "AllHealthy")
