@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any, TypeVar
 
 from pydantic import ValidationError
@@ -16,7 +16,7 @@ from pydantic import ValidationError
 from oarlock.cli.output import USAGE, CommandError
 from oarlock.wire.admin_models import StatusResponse
 from oarlock_kubectl.doctor.backup_and_user_checks import list_orphans
-from oarlock_kubectl.kubectl import CLUSTERS, FoundObjects, Kubectl, missing_permission
+from oarlock_kubectl.kubectl import CLUSTERS, EXEC_SECONDS, FoundObjects, Kubectl, missing_permission
 from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, OutsideNamespace, explain_pod_absence, is_ready
 from oarlock_operator import names
@@ -27,6 +27,8 @@ Result = TypeVar("Result")
 
 DEPENDENTS = (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL, names.USER_PLURAL)
 OPERATOR = "app.kubernetes.io/name=oarlock-operator"
+FIRST_QUERY_SECONDS = 4.0  # If the first member takes longer, the others are queried without waiting for it.
+DOCTOR_EXEC_SECONDS = 10.0  # After this time, `doctor` relies on the conditions that the operator has published.
 
 
 def observe_cluster(kubectl: Kubectl, name: str | None, *, with_surroundings: bool = False) -> ObservedCluster:
@@ -58,7 +60,7 @@ def observe_cluster(kubectl: Kubectl, name: str | None, *, with_surroundings: bo
         denied = {**more, **dependents.denied, **denied}
     name = cluster["metadata"]["name"]
     pods = _select_children(objects, "Pod", name)
-    statuses, silent = query_members(kubectl, pods)
+    statuses, silent = query_members(kubectl, pods, DOCTOR_EXEC_SECONDS if with_surroundings else EXEC_SECONDS)
     if not statuses and any(why.reason == "forbidden" for why in silent.values()):
         denied[EXEC] = "you may not run commands in pods (kubectl exec), so no member was queried"
     leases = [item for item in objects if item["kind"] == "Lease" and item["metadata"]["name"] == names.lease(name)]
@@ -152,49 +154,44 @@ def read_surroundings(kubectl: Kubectl) -> tuple[OutsideNamespace, dict[str, str
 
 
 def query_members(
-    kubectl: Kubectl, pods: Iterable[ReadOnlyManifest]
+    kubectl: Kubectl, pods: Iterable[ReadOnlyManifest], seconds: float
 ) -> tuple[dict[str, StatusResponse], dict[str, CommandError]]:
     """Returns the status of each member, and an error for each running Pod that returned no status.
 
-    Both results are keyed by Pod name.
+    Both results are keyed by Pod name. `seconds` is the timeout of each `kubectl exec`.
     """
     running = {
         pod["metadata"]["name"]: pod for pod in sorted(pods, key=is_ready, reverse=True) if not explain_pod_absence(pod)
     }
     statuses: dict[str, StatusResponse] = {}
     silent: dict[str, CommandError] = {}
-    first = next(iter(running), None)
-    rounds = [[first], [pod_name for pod_name in running if pod_name != first]] if first else []
-    for pods_of_round in rounds:
-        missing = [pod_name for pod_name in pods_of_round if pod_name not in statuses]
-        if any(why.reason == "forbidden" for why in silent.values()):
-            break  # The permission is missing for the other Pods too.
-        for name, result in zip(
-            missing,
-            run_concurrently([_make_status_query(kubectl, running[pod_name]) for pod_name in missing]),
-            strict=True,
-        ):
-            if isinstance(result, CommandError):
-                silent[name] = result
-            else:
-                statuses = {**result, **statuses}
+    with ThreadPoolExecutor(max(1, len(running))) as threads:
+        queries = {}
+        for name, pod in running.items():
+            if name in statuses:
+                continue
+            query = queries[name] = threads.submit(_query_status, kubectl, pod, seconds)
+            if len(queries) == 1 and wait([query], FIRST_QUERY_SECONDS + kubectl.extra_seconds).done:
+                if not isinstance(result := query.result(), CommandError):
+                    statuses = result
+                elif result.reason == "forbidden":
+                    break  # The permission is missing for the other Pods too.
+    for name, query in queries.items():
+        if isinstance(result := query.result(), CommandError):
+            silent[name] = result
+        else:
+            statuses = {**result, **statuses}
     return statuses, {name: why for name, why in silent.items() if name not in statuses}
 
 
-def _make_status_query(
-    kubectl: Kubectl, pod: ReadOnlyManifest
-) -> Callable[[], dict[str, StatusResponse] | CommandError]:
-    def query_status() -> dict[str, StatusResponse] | CommandError:
-        name = pod["metadata"]["name"]
-        timeout = f"--timeout={timing_of_pod(pod).read_seconds - 1:g}"  # for each member that does not respond
-        try:
-            return parse_statuses(
-                kubectl.member(name, "member", "status", TOKEN_FILE, timeout, f"--peer={own_url(pod)}")
-            )
-        except CommandError as e:
-            return e
-
-    return query_status
+def _query_status(kubectl: Kubectl, pod: ReadOnlyManifest, seconds: float) -> dict[str, StatusResponse] | CommandError:
+    name, read_seconds = pod["metadata"]["name"], timing_of_pod(pod).read_seconds
+    timeout = f"--timeout={read_seconds - 1:g}"  # for each member that does not respond
+    arguments = "member", "status", TOKEN_FILE, timeout, f"--peer={own_url(pod)}"
+    try:
+        return parse_statuses(kubectl.member(name, *arguments, seconds=max(seconds, 2 * read_seconds)))
+    except CommandError as e:
+        return e
 
 
 def parse_statuses(output: Any) -> dict[str, StatusResponse]:
