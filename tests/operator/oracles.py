@@ -195,12 +195,13 @@ def _identified(operator_view: OperatorView) -> list[admin.StatusResponse]:
 
 
 def check_drain(sim: Sim, operator_view: OperatorView, request: admin.DrainRequest) -> None:
-    """Checks that a drain belongs to a recorded operation and, in the operator's view, leaves a Ready Pod."""
+    """Checks that a removal's drain is recorded, and that every drain leaves a Ready Pod in the operator's view."""
     _check_may_act(operator_view)
     if not request.ttl_seconds:
         return
-    _require_recorded_intent(operator_view, f"drains {request.node_id}")
-    operator_view.waits_for_drain(sim)
+    if request.owner != "health":
+        _require_recorded_intent(operator_view, f"drains {request.node_id}")
+        operator_view.waits_for_drain(sim)
     operator_view.asked_to_drain.add(request.node_id)
     endpoints = {
         name
@@ -278,6 +279,8 @@ def check_transfer(sim: Sim, operator_view: OperatorView, group: Group, target: 
     made_from = pod.get("metadata", {}).get("labels", {}).get("controller-revision-hash")
     update = operator_view.objects.get(("StatefulSet", NAME), {}).get("status", {}).get("updateRevision")
     leader = operator_view.objects.get(("Pod", names.member_name(group.leader)), {})
+    if names.member_name(group.leader) in sim.impaired:
+        return  # An impaired leader is restarted first.
     containers = leader.get("status", {}).get("containerStatuses", ())
     if any(container["name"] != names.MEMBER_CONTAINER and not container["ready"] for container in containers):
         return  # The disruption budget may forbid every other restart while this Pod is unready.

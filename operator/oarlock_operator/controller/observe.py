@@ -93,11 +93,9 @@ async def read_objects(kube: Kube, namespace: str, name: str, uid: str) -> Obser
     copy = present.get(f"Secret/{names.admin_copy(name)}")
     token = tokens_in(present.get(f"Secret/{names.admin_secret(name)}")).get(TOKEN, "")
     spare = tokens_in(copy).get(TOKEN, "") if is_copy(copy) else ""
-    found_cluster = parse_cluster(raw)
     found_pods = [pod for pod in (parse_pod(name, item) for item in pods) if pod is not None]
     live = present.get(f"StatefulSet/{name}")
-    if awaits_backup(found_cluster, live):
-        found_cluster = replace(found_cluster, deleting=False, awaits_final_backup=True)
+    found_cluster = _with_final_backup(parse_cluster(raw), live)
     world = ObservedState(
         cluster=found_cluster,
         statefulset=live,
@@ -117,6 +115,31 @@ async def read_objects(kube: Kube, namespace: str, name: str, uid: str) -> Obser
         if found_cluster.spec.tls or uses_tls or needs_certificate(world)
         else world
     )
+
+
+async def reread_cluster_and_pods(kube: Kube, world: ObservedState) -> ObservedState | None:
+    """Updates the RaftCluster and the Pods in `world`, and drops the responses of Pods that no longer exist.
+
+    Returns None if the RaftCluster is gone. Raises KubeError.
+    """
+    name, namespace = world.cluster.name, world.cluster.namespace
+    raw = await kube.get(names.API_VERSION, names.KIND, namespace, name)
+    if raw is None or raw["metadata"]["uid"] != world.cluster.uid:
+        return None
+    listed = await kube.list("v1", "Pod", namespace, f"{names.CLUSTER_LABEL}={name}")
+    pods = {pod.uid: pod for item in listed if (pod := parse_pod(name, item)) is not None}
+    return replace(
+        world,
+        cluster=_with_final_backup(parse_cluster(raw), world.statefulset),
+        pods=tuple(sorted(pods.values(), key=lambda pod: pod.ordinal)),
+        observations=tuple(
+            replace(seen, pod=pods[seen.pod.uid]) for seen in world.observations if seen.pod.uid in pods
+        ),
+    )
+
+
+def _with_final_backup(cluster: Cluster, live: Manifest | None) -> Cluster:
+    return replace(cluster, deleting=False, awaits_final_backup=True) if awaits_backup(cluster, live) else cluster
 
 
 async def _read_neighbor(kube: Kube, world: ObservedState) -> str:

@@ -33,6 +33,7 @@ from .auth import AuthReconciler
 from .context import ClusterKey, OperatorContext
 from .deadline import AFTER_ACTION, AFTER_EVENTS, AFTER_REVOCATIONS, AFTER_USER_STATUSES, Deadline
 from .eviction import ActionDeferred
+from .health_drainer import HealthDrainer
 from .observer import Freshness, Observation, ObserveArchiver, Observer
 
 log = structlog.get_logger(__name__)
@@ -62,13 +63,19 @@ class Reconciler:
     """Reconciles one RaftCluster. The reconciler's in-memory state is safe to lose."""
 
     def __init__(
-        self, context: OperatorContext, cluster: ClusterKey, lease: ClusterLease, observe_archiver: ObserveArchiver
+        self,
+        context: OperatorContext,
+        cluster: ClusterKey,
+        lease: ClusterLease,
+        observe_archiver: ObserveArchiver,
+        health_drainer: HealthDrainer,
     ):
         self._context, self._cluster, self._lease = context, cluster, lease
         self._auth = AuthReconciler(context.kube, context.members, context.watch_namespace, context.monotonic)
         self._observer = Observer(context, cluster, self._auth, observe_archiver)
         self._acquisitions = 0  # identifies the tenure of the Lease that the observations and timers belong to
         self._backoff = Backoff()
+        self._health_drainer = health_drainer
         self._drain_timer = DrainTimer()
         self._progress = stall_detection.ProgressTracker()
         self._failing_since: float | None = None
@@ -97,6 +104,7 @@ class Reconciler:
     async def close(self) -> None:
         """Releases the `RolloutLimiter` slot and the Lease, so that another operator can take over immediately."""
         self._context.rollout_limiter.release(self._cluster.uid)
+        self._health_drainer.stop()
         await self._lease.release()
 
     async def _observe_and_act(self, woken: bool, deadline: Deadline) -> float | None:
@@ -117,6 +125,9 @@ class Reconciler:
             return None
         if isinstance(planned.decision, WriteOperation) and _is_rolling_update(planned.decision.operation):
             self._context.rollout_limiter.hold(self._cluster.uid)
+        await self._health_drainer.update(
+            planned.world, planned.diagnosis, is_direct=planned.freshness is Freshness.DIRECT
+        )
         if planned.freshness is Freshness.DIRECT and self._lease.held:
             with suppress(TimeoutError):  # A later reconcile writes the remaining statuses.
                 async with deadline.earlier_by(AFTER_USER_STATUSES).enforce():

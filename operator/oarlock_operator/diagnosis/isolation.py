@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from oarlock.cluster.quorum_size import quorum
-from oarlock.wire.admin_models import State
+from oarlock.wire.admin_models import State, StatusResponse
 
 from ..state.observed import MemberObservation, ObservedState, voters_of
+from ..state.timing import Timing
 from .diagnose import Diagnosis
 
+HEALTH_OWNER: Final = "health"  # the owner of the drains of `planner/health_drain.py`
 ELECTION_GRACE_SECONDS = 10.0  # After the election timeout, this allows for new connections and repeated elections.
 
 
@@ -31,9 +35,22 @@ def cannot_elect(world: ObservedState, diagnosis: Diagnosis) -> bool:
 
 
 def has_stayed_isolated(world: ObservedState, member: MemberObservation) -> bool:
-    """Returns True if the member is Ready, but has had no leader for much longer than an election takes."""
-    if member.status is None or member.status.state is not State.ISOLATED or not member.pod.ready:
+    """Returns True if the member is Ready or drained, and has had no leader for much longer than an election."""
+    if member.status is None or not is_isolated(member.status, world.timing):
         return False
     seconds = world.timing.election_seconds + ELECTION_GRACE_SECONDS
     contact_age = member.status.leader_contact_age_seconds
-    return world.now - member.pod.ready_since > seconds and (contact_age is None or contact_age > seconds)
+    has_started = has_health_drain(member.status) or (member.pod.ready and world.now - member.pod.ready_since > seconds)
+    return has_started and (contact_age is None or contact_age > seconds)
+
+
+def is_isolated(status: StatusResponse, timing: Timing) -> bool:
+    """Returns True if the member has no contact with a leader. An impaired member then still reports Lagging."""
+    if not status.impairment:
+        return status.state is State.ISOLATED
+    contact_age = status.leader_contact_age_seconds
+    return status.state is State.LAGGING and (contact_age is None or contact_age > timing.election_seconds)
+
+
+def has_health_drain(status: StatusResponse) -> bool:
+    return HEALTH_OWNER in (status.drain_owners or ())

@@ -24,6 +24,7 @@ from ..archiver.observe import ArchiverObserver, fetch_status_over_http
 from ..backups.observe import fetch_progress_over_http
 from ..backups.reconcile import BackupReconciler
 from ..controller.context import ClusterKey, OperatorContext
+from ..controller.health_drainer import HealthDrainer
 from ..controller.reconcile import Reconciler
 from ..controller.rollout_limiter import RolloutLimiter
 from ..controller.unserved_users import UnservedUsersReconciler
@@ -224,7 +225,8 @@ async def operate(settings: Settings) -> None:
             in_background=True,
         )
         archiver = ArchiverObserver(kube, settings.image, partial(fetch_status_over_http, http), time.monotonic)
-        return Reconciler(context, ClusterKey(namespace, name, uid), lease, archiver)
+        drainer = HealthDrainer(context, lease, in_background=True)
+        return Reconciler(context, ClusterKey(namespace, name, uid), lease, archiver, drainer)
 
     loops = Loops(
         make, monotonic=time.monotonic, rng=random.Random(), on_count=metrics.clusters.set, on_gone=metrics.forget

@@ -9,7 +9,8 @@ from __future__ import annotations
 from oarlock.cluster.quorum_size import quorum
 
 from ..diagnosis.diagnose import Diagnosis, list_blocked_claims
-from ..state.observed import RESTART_SECONDS, MemberObservation, ObservedState, Pod, voters_of
+from ..diagnosis.isolation import has_health_drain, is_isolated
+from ..state.observed import RESTART_SECONDS, MemberObservation, ObservedState, voters_of
 from ..state.working_voters import explain_not_working
 from .rules.scale_up import find_joining_pods
 
@@ -52,13 +53,18 @@ def _count_misleading_pods(world: ObservedState, diagnosis: Diagnosis, voters: f
     """Counts the Pods that are Ready, or may soon be, although they do not contribute to a quorum of `voters`.
 
     A voter that has just started is included. If it is isolated, it becomes Ready anyway, and a waiting drain could
-    evict the next Pod before the operator reacts.
+    evict the next Pod before the operator reacts. So is a voter that the operator has drained. It becomes Ready when
+    the operator stops, for example because the same Node drain evicts the operator.
     """
     assert diagnosis.configuration is not None
     leader = diagnosis.leader.status if diagnosis.leader is not None else None
     voter_ordinals = {world.ordinal(member.id) for member in diagnosis.configuration.all_voters}
 
-    def may_be_counted(pod: Pod) -> bool:
+    def may_be_counted(member: MemberObservation) -> bool:
+        pod, status = member.pod, member.status
+        is_cut_off = status is not None and (has_health_drain(status) or is_isolated(status, world.timing))
+        if is_cut_off and pod.ordinal in voter_ordinals:
+            return not pod.terminating
         is_starting = pod.ordinal in voter_ordinals and world.now - pod.running_since <= RESTART_SECONDS
         return not pod.terminating and (pod.ready or is_starting)
 
@@ -66,4 +72,4 @@ def _count_misleading_pods(world: ObservedState, diagnosis: Diagnosis, voters: f
         is_voter = member.status is None or member.status.node_id in voters
         return is_voter and not explain_not_working(member.status, leader, world.timing)
 
-    return sum(may_be_counted(member.pod) and not contributes(member) for member in world.observations)
+    return sum(may_be_counted(member) and not contributes(member) for member in world.observations)

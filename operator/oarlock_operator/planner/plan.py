@@ -24,7 +24,8 @@ The rules run in this order:
 12. If none of the rules above has work to do, the rolling update restarts the participating members.
 13. The cluster token is rotated.
 
-If a rule removes a member that may have clients, that member is drained first (see `drain.py`).
+If a rule removes a member that may have clients, that member is drained first (see `drain.py`). Cut-off members
+are drained independently of these rules (see `health_drain.py`).
 
 Authentication is reconciled whenever these rules return a `Wait`. A client token can therefore be revoked without
 delay, even while the rules are waiting for a Pod that cannot start. If an action fails or is refused, the reconciler

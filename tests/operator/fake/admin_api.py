@@ -141,6 +141,11 @@ class FakeMembers(AccessCalls):
         if disk.node_id != request.node_id:
             raise MemberError("another identity", "wrong_node", 409)
         name, uid = pod["metadata"]["name"], pod["metadata"]["uid"]
+        assert request.owner is None or self.sim.knows_drain_owners, "release 0.5.0 rejects the field `owner`"
+        if request.owner == "health":
+            self.sim.health_drains[uid] = self.sim.now + request.ttl_seconds
+            self._done(f"{'health drain' if request.ttl_seconds else 'end health drain'} {name}")
+            return admin_models.DrainResponse(drain=Drain.ANNOUNCED if request.ttl_seconds else Drain.NONE)
         renewed = self.sim.drain_of(name) is not Drain.NONE
         delay = min(request.delay_seconds, self.sim.max_drain_delay)
         starts = self.sim.drains[uid][0] if renewed else self.sim.now + delay
@@ -259,7 +264,10 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
             role, configuration = Role.LEADER, group.model()
             peers = {
                 other.node_id: admin_models.PeerModel(
-                    match_index=other.log, contact_age_seconds=0.1, progress="replicate"
+                    match_index=other.log,
+                    contact_age_seconds=0.1,
+                    progress="replicate",
+                    impaired=names.member_name(other.node_id) in sim.impaired,
                 )
                 for _, other in sim.running()
                 if other.node_id in group.ids() and other.node_id != disk.node_id
@@ -270,8 +278,10 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
                 peers[silent] = admin_models.PeerModel(match_index=0, contact_age_seconds=age, progress="probe")
         else:
             configuration = group.model_at(disk.log)
+    impairment = sim.impaired.get(name) if state in (State.PARTICIPATING, State.ISOLATED) else None
     return admin_models.StatusResponse(
-        state=state,
+        state=State.LAGGING if impairment else state,
+        impairment=impairment,
         cluster_id=disk.cluster_id or None,
         node_id=disk.node_id,
         name=name,
@@ -301,6 +311,7 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
         recovered_from=disk.recovered_from or None,
         copied_from=disk.copied_from or None if sim.knows_copies else None,
         drain=sim.drain_of(name) if sim.knows_drains else None,
+        drain_owners=sim.drain_owners(name) if sim.knows_drains and sim.knows_drain_owners else None,
         duplicates=sim.duplicates,
         certificate=tls.certificate_model(sim.certificates.get(pod["metadata"]["uid"])),
         client_authorities=tls.client_authorities(sim, pod),

@@ -33,6 +33,7 @@ from oarlock_operator import names
 from oarlock_operator.admin_client import MemberClient
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller.context import ClusterKey, OperatorContext
+from oarlock_operator.controller.health_drainer import HealthDrainer
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.controller.rollout_limiter import RolloutLimiter
 from oarlock_operator.diagnosis.copies import scope_of_pod
@@ -82,6 +83,9 @@ class Sim:
         self.max_drain_delay = 1.0  # A shorter delay than the requested one saves reconciles that only wait.
         self.drains_hang = False  # If this is True, no drain finishes.
         self.drains: dict[str, tuple[float, float]] = {}  # When the delay ends and when the drain expires, by Pod UID
+        self.knows_drain_owners = True  # If this is False, the members run release 0.5.0.
+        self.health_drains: dict[str, float] = {}  # when the drain of the owner `health` expires, by Pod UID
+        self.impaired: dict[str, str] = {}  # the impairment that a voter reports, by Pod name
         self.duplicates: list[str] = []  # node ids of second processes that the members have rejected
         self.archiver_pod: Manifest = READY_POD  # the status of the archiver's Pod
         self.archiver_status: ArchiverStatus | None = None
@@ -309,7 +313,22 @@ class Sim:
             return False
         state = state_of(self, name, disk, group)
         voter = disk.node_id in {m.id for m in group.voters}
-        return voter and state in (State.PARTICIPATING, State.ISOLATED) and self.drain_of(name) is Drain.NONE
+        return voter and state in (State.PARTICIPATING, State.ISOLATED) and not self.drain_owners(name)
+
+    def drain_owners(self, name: str) -> list[str]:
+        owners = {
+            "admin": self.drain_of(name) is not Drain.NONE,
+            "health": self.now < self.health_drains.get(self.objects[("Pod", name)]["metadata"]["uid"], 0.0),
+            "member": self.impaired.get(name) in ("disk_hung", "not_receiving") and self._is_spare(name),
+        }
+        return [owner for owner, is_draining in owners.items() if is_draining]
+
+    def _is_spare(self, name: str) -> bool:
+        """Returns whether a leader reports to this impaired member that a quorum works without it."""
+        group = self.group()
+        if group is None or not group.leader or name in self.cut_off or names.member_name(group.leader) == name:
+            return False
+        return group.has_quorum({id_ for id_ in self.up(group) if names.member_name(id_) not in self.impaired})
 
     def drain_of(self, name: str) -> Drain:
         """Returns the drain state of the member in this Pod. Its clients need one second to leave."""
@@ -492,7 +511,9 @@ class Sim:
             default_image=image,
             keeps_repositories=keeps_repositories,
         )
-        return Reconciler(context, ClusterKey(NAMESPACE, NAME, uid), lease, archiver_observer(self))
+        return Reconciler(
+            context, ClusterKey(NAMESPACE, NAME, uid), lease, archiver_observer(self), HealthDrainer(context, lease)
+        )
 
     async def run(self, passes: int = 30, reconciler: Reconciler | None = None) -> Reconciler:
         """Runs `passes` reconciles, one second apart, and lets the cluster settle before each of them."""

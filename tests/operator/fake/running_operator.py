@@ -6,6 +6,7 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import replace
 
 from tests.operator.controller.support import AuthSim
 from tests.operator.fake.archiver import archiver_observer
@@ -17,6 +18,7 @@ from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.backups.reconcile import BackupReconciler
 from oarlock_operator.controller.context import ClusterKey, OperatorContext
+from oarlock_operator.controller.health_drainer import HealthDrainer
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.controller.rollout_limiter import RolloutLimiter
 from oarlock_operator.controller.unserved_users import UnservedUsersReconciler
@@ -49,8 +51,10 @@ class RunningOperator:
             connect(view), FakeMembers(sim, view), metrics, RolloutLimiter(1), clock, sim.wall, "oarlock/node:test"
         )
         lease = ClusterLease(FakeKube(sim), NAMESPACE, NAME, uid, view.identity, clock, in_background=True)
+        # The drainer's concurrent reads must not change the view against which a reconcile is checked.
+        drainer = HealthDrainer(replace(context, kube=connect(), members=FakeMembers(sim)), lease, in_background=True)
         reconcilers = (
-            Reconciler(context, ClusterKey(NAMESPACE, NAME, uid), lease, archiver_observer(sim)),
+            Reconciler(context, ClusterKey(NAMESPACE, NAME, uid), lease, archiver_observer(sim), drainer),
             BackupReconciler(
                 NAMESPACE, kube=connect(), image="a:1", metrics=metrics, wall=sim.wall, fetch_progress=fetch_progress
             ),
