@@ -4,7 +4,7 @@
   have completed a barrier (a linearizable read) in this reconcile. The operator changes the membership or lowers the
   number of replicas only if the configuration is confirmed.
 * A voter of this cluster is **participating** if it reports the state Participating, follows the current leader, and
-  has a healthy disk. Safety checks count only participating voters.
+  has a healthy disk. An impaired voter is not participating. Safety checks count only participating voters.
 * A member is **lost** if there is proof that its disk is lost. `disk_evidence.py` lists what counts as proof. Being
   unreachable is never proof. A member also counts as lost if it is *given up*, which means that it is marked for
   replacement. Such a member can be lost and participating at the same time.
@@ -230,7 +230,8 @@ def _find_participating(
 ) -> Iterator[str]:
     if leader is None or leader.status is None:
         return
-    voters = voters_of(configuration)
+    # The leader's response may be newer than the member's own.
+    voters = voters_of(configuration) - {id_ for id_, peer in leader.status.peers.items() if peer.impaired}
     for observation, status in iter_statuses(world):
         if (
             status.state is State.PARTICIPATING

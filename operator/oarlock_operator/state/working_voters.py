@@ -1,6 +1,6 @@
 """Decides whether a member contributes to the quorum, which its Pod's readiness does not show. This module is pure.
 
-An isolated member stays Ready, because it still serves stale reads. The operator therefore corrects the
+An isolated or impaired member can be Ready, because it still serves reads. The operator therefore corrects the
 PodDisruptionBudget with this module, and `kubectl raft doctor` uses it to explain that budget.
 """
 
@@ -30,4 +30,4 @@ def explain_not_working(status: StatusResponse | None, leader: StatusResponse | 
     peer = leader.peers.get(status.node_id)
     if peer is None or peer.contact_age_seconds is None or peer.contact_age_seconds > timing.election_seconds:
         return "the leader receives nothing from its member"
-    return ""
+    return "its member is impaired" if peer.impaired else ""

@@ -85,6 +85,14 @@ async def follower_is_isolated(sim):
     sim.cut_off.add(follower(sim))
 
 
+async def disk_slows_down(sim):
+    sim.impaired[follower(sim)] = "disk_slow"
+
+
+async def disk_hangs(sim):
+    sim.impaired[follower(sim)] = "disk_hung"
+
+
 async def leader_stops(sim):
     sim.down.add(names.member_name(sim.group().leader))
 
@@ -109,6 +117,8 @@ EVENTS = (
     operator_dies,
     response_is_lost,
     follower_is_isolated,
+    disk_slows_down,
+    disk_hangs,
     leader_stops,
     node_is_drained,
     similar_request_overtakes,
@@ -122,7 +132,7 @@ def check_budget(sim):
     ]
     allowed = allowed_disruptions(sim.objects["PodDisruptionBudget", NAME], pods)
     for evicted in combinations([pod["metadata"]["name"] for pod in pods if ready(pod)], allowed) if allowed else ():
-        remaining = {id_ for id_ in sim.up(group) if names.member_name(id_) not in evicted}
+        remaining = {id_ for id_ in sim.up(group) if names.member_name(id_) not in (*evicted, *sim.impaired)}
         assert group.has_quorum(remaining), f"the budget permits the eviction of {evicted}"
 
 
@@ -154,6 +164,7 @@ async def finish(sim):
         if disturbed_reconciles == FAULT_RECONCILES:
             sim.down.clear()
             sim.cut_off.clear()
+            sim.impaired.clear()
             for node in sim.node_names():
                 sim.uncordon(node)
         if disturbed_reconciles > FAULT_RECONCILES and sim.count == before and outcome(sim) == "Current":

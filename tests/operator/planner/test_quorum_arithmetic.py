@@ -19,6 +19,7 @@ from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner import pod_templates
 from oarlock_operator.planner.actions import Configure, RemovePod
 from oarlock_operator.planner.disruption_budget import compute_min_available
+from oarlock_operator.planner.health_drain import plan_health_drains
 from oarlock_operator.planner.plan import plan
 from oarlock_operator.status.cluster_status import build_status
 
@@ -26,6 +27,8 @@ from oarlock_operator.status.cluster_status import build_status
 WORKING, UNREADY, ISOLATED, UNHEARD, UNREACHABLE, STARTING, DOWN, LOST = CONDITIONS = (
     *("working", "working but unready", "isolated", "unheard", "Ready but unreachable", "starting", "down", "lost"),
 )
+# A slow member is Ready, and a hung member is not. A drained member is isolated, and unready until its drain expires.
+SLOW, HUNG, DRAINED = "disk_slow", "disk_hung", "drained"
 SIZES = [*range(1, 6), *(pytest.param(size, marks=pytest.mark.long) for size in range(6, 10))]
 
 
@@ -52,7 +55,7 @@ class Case:
 
     @property
     def ready(self):
-        return self.having(WORKING, ISOLATED, UNHEARD, UNREACHABLE)
+        return self.having(WORKING, ISOLATED, UNHEARD, UNREACHABLE, SLOW)
 
     def observe(self):
         config = configuration(
@@ -63,21 +66,30 @@ class Case:
         )
         leader = 0 if self.has_quorum() else None
         statuses = dict.fromkeys(self.having(UNREACHABLE, STARTING, DOWN))
-        for ordinal in self.having(WORKING, UNREADY, UNHEARD, ISOLATED):
-            follows = leader is not None and self.conditions[ordinal] != ISOLATED
+        for ordinal in self.having(WORKING, UNREADY, UNHEARD, ISOLATED, DRAINED):
+            follows = leader is not None and self.conditions[ordinal] not in (ISOLATED, DRAINED)
             state = State.PARTICIPATING if follows else State.ISOLATED
-            statuses[ordinal] = member_status(ordinal, config, leader if follows else None, state=state)
+            statuses[ordinal] = member_status(
+                ordinal,
+                config,
+                leader if follows else None,
+                state=state,
+                leader_contact_age_seconds=0.1 if follows else 9.0,
+                drain_owners=["health"] if self.conditions[ordinal] == DRAINED else [],
+            )
+        for n in self.having(SLOW, HUNG):
+            statuses[n] = member_status(n, config, leader, state=State.LAGGING, impairment=self.conditions[n])
         statuses |= {n: member_status(n, None, None, node_id=node_id(n, 2)) for n in self.having(LOST)}
         statuses |= {n: member_status(n, config, leader, state=State.LAGGING) for n in self.learners}
         heard = statuses[0].peers[node_id(0)]
         for ordinal in statuses:
-            age = 0.1 if ordinal in self.having(WORKING, UNREADY) else 9.0
+            age = 0.1 if ordinal in self.having(WORKING, UNREADY, SLOW, HUNG) else 9.0
             statuses[0].peers[node_id(ordinal)] = heard.model_copy(update={"contact_age_seconds": age})
         pods = {n: {"ready": n in self.ready, "running_since": NOW * (n in self.having(STARTING))} for n in statuses}
         return world(spec=self.requested, config=config, leader=leader, statuses=statuses, pods=pods)
 
 
-def list_conditions(size, conditions=CONDITIONS):
+def list_conditions(size, conditions=(*CONDITIONS, SLOW, DRAINED)):
     """Yields every combination of the followers' conditions, with the faulty members both last and first."""
     for followers in combinations_with_replacement(conditions, size - 1):
         yield from dict.fromkeys([(WORKING, *followers), (WORKING, *reversed(followers))])
@@ -101,8 +113,8 @@ def budget_of(case):
 
 
 def list_permitted_evictions(case, min_available):
-    """Yields the largest sets of Pods that Kubernetes would evict, even if starting Pods become Ready first."""
-    for ready in (case.ready, case.ready | case.having(STARTING)):
+    """Yields the largest sets of Pods that Kubernetes would evict, even if starting or drained Pods turn Ready."""
+    for ready in (case.ready, case.ready | case.having(STARTING, DRAINED)):
         if len(ready) >= min_available:
             unready = set(range(len(case.conditions))) - ready
             yield from ({*evicted, *unready} for evicted in combinations(ready, len(ready) - min_available))
@@ -121,7 +133,7 @@ def test_no_permitted_eviction_ends_the_quorum(size):
 
 @pytest.mark.parametrize("size", SIZES)
 def test_budget_permits_every_eviction_that_the_quorum_can_spare(size):
-    for conditions in list_conditions(size, (WORKING, ISOLATED, UNHEARD, DOWN, LOST)):
+    for conditions in list_conditions(size, (WORKING, ISOLATED, UNHEARD, DOWN, LOST, SLOW, HUNG)):
         case = Case(max(3, size), conditions, range(size))
         if case.has_quorum():
             assert len(case.ready) - budget_of(case) == len(case.having(WORKING)) - size // 2 - 1, case
@@ -149,7 +161,9 @@ def test_budget_is_neither_raised_nor_lowered_if_only_the_operator_cannot_reach_
 
 @pytest.mark.parametrize("size", SIZES)
 def test_members_are_removed_exactly_when_the_others_can_continue(size):
-    for conditions, requested in product(list_conditions(size, (WORKING, ISOLATED, DOWN, LOST)), range(1, size + 1)):
+    for conditions, requested in product(
+        list_conditions(size, (WORKING, ISOLATED, DOWN, LOST, HUNG)), range(1, size + 1)
+    ):
         case = Case(requested, conditions, range(size))
         observed, working, lost = case.observe(), case.having(WORKING), case.having(LOST)
         decision = plan(observed, diagnose(observed))
@@ -163,7 +177,7 @@ def test_members_are_removed_exactly_when_the_others_can_continue(size):
 
 @pytest.mark.parametrize("size", SIZES[2:])
 def test_working_member_is_restarted_exactly_when_the_quorum_can_spare_it(size):
-    for conditions in list_conditions(size, (WORKING, ISOLATED, UNREACHABLE, DOWN)):
+    for conditions in list_conditions(size, (WORKING, ISOLATED, UNREACHABLE, DOWN, SLOW, HUNG)):
         case = Case(size, conditions, range(size))
         if not case.has_quorum():
             continue
@@ -178,7 +192,22 @@ def test_working_member_is_restarted_exactly_when_the_quorum_can_spare_it(size):
             pods=tuple(replace(pod, revision="outdated") for pod in observed.pods),
         )
         decision = plan(observed, diagnose(observed))
-        assert isinstance(decision, RemovePod) == case.has_quorum(without=[0]), (case, decision)
+        if impaired := case.having(SLOW, HUNG):
+            assert decision.pod.ordinal in impaired, (case, decision)
+        else:
+            assert isinstance(decision, RemovePod) == case.has_quorum(without=[0]), (case, decision)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", SIZES)
+def test_cut_off_members_are_drained_exactly_when_the_others_can_serve(size):
+    for conditions in list_conditions(size, (WORKING, ISOLATED, UNHEARD, DRAINED, HUNG)):
+        for case in list_memberships(conditions):
+            observed = case.observe()
+            drained = {
+                drain.pod.ordinal for drain in plan_health_drains(observed, diagnose(observed)) if drain.ttl_seconds
+            }
+            assert drained == (case.having(ISOLATED, UNHEARD, DRAINED) if case.has_quorum() else set()), case
 
 
 def conditions_of(observed):

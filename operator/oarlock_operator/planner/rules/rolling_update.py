@@ -6,7 +6,7 @@ time, the operator records the template as failed. It then rolls out the last go
 
 * `repair_pods` needs no quorum, because it only recreates Pods whose members are not participating anyway. If a bad
   template has broken a cluster, a corrected template can therefore still be rolled out.
-* `roll_pods` recreates Pods whose members are participating: first the followers, then the leader.
+* `roll_pods` recreates the other Pods: first those of impaired members, then the followers, then the leader.
 * Only one Pod is removed at a time, even if several Pods look broken. A member that the operator cannot reach may still
   be part of a quorum.
 * No Pod is removed while another Pod is missing or terminating. A Pod is never removed if Kubernetes would be unable to
@@ -26,7 +26,7 @@ from oarlock.wire.admin_models import State
 from ...api.spec import Resources
 from ...api.status import OperationStatus, RolloutStatus
 from ...diagnosis.diagnose import Diagnosis, list_blocked_claims
-from ...diagnosis.isolation import cannot_elect, has_stayed_isolated
+from ...diagnosis.isolation import cannot_elect, has_health_drain, has_stayed_isolated, is_isolated
 from ...diagnosis.pod_names import explain_stale_names
 from ...state.observed import MemberObservation, ObservedState, Pod, voters_of
 from ...state.pod_status import find_member_container
@@ -80,18 +80,30 @@ def repair_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 
 
 def find_exempt_pod(world: ObservedState, diagnosis: Diagnosis) -> str:
-    """Returns the name of the Pod that the budget must release for `repair_pods`, or an empty string.
+    """Returns the name of the Pod that the budget must release for an update, or an empty string.
 
-    That Pod is Ready, but is part of no quorum. A lower `minAvailable` would let a drain evict a different Pod instead.
+    That Pod is Ready, but no quorum needs it. A lower `minAvailable` would let a drain evict a different Pod instead.
     """
     repair = repair_pods(world, diagnosis)
+    if repair is None:
+        return _find_exempt_impaired_pod(world, diagnosis)
     if not isinstance(repair, RemovePod) or not repair.pod.ready:
         return ""
     return repair.pod.name if cannot_elect(world, diagnosis) or _is_left_behind(world, diagnosis, repair.pod) else ""
 
 
+def _find_exempt_impaired_pod(world: ObservedState, diagnosis: Diagnosis) -> str:
+    if not diagnosis.confirmed or not any(_is_impaired(world, pod) for pod in world.pods):
+        return ""
+    assert diagnosis.configuration is not None
+    step = roll_pods(world, diagnosis)
+    if not isinstance(step, RemovePod) or not step.pod.ready or not _is_impaired(world, step.pod):
+        return ""
+    return step.pod.name if len(diagnosis.participating) >= quorum(len(diagnosis.configuration.voters)) else ""
+
+
 def roll_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Recreates outdated Pods whose members are participating. This rule runs after membership and volume changes."""
+    """Recreates the outdated Pods of participating or impaired members, after any membership and volume changes."""
     if world.statefulset is None or diagnosis.configuration is None or diagnosis.leader is None:
         return None
     pods = pod_templates.list_outdated(world)
@@ -203,7 +215,7 @@ def _mark_template_failed(world: ObservedState, diagnosis: Diagnosis) -> Decisio
     new = [pod for pod in world.pods if pod_templates.is_updated(world, pod)]
     if rollout is None or rollout.good_hash in ("", desired_hash) or not pod_templates.is_recorded(world):
         return None
-    if any(_has_stayed_ready(world, pod) for pod in new):
+    if any(_has_stayed_ready(world, pod) or _has_stepped_aside(world, pod) for pod in new):
         return None
     none_participates = not any(_is_participating(world, diagnosis, pod) for pod in new)
     reasons = (
@@ -222,6 +234,15 @@ def _mark_template_failed(world: ObservedState, diagnosis: Diagnosis) -> Decisio
 def _has_stayed_ready(world: ObservedState, pod: Pod) -> bool:
     """Returns True if the Pod has been Ready for at least `spec.minReadySeconds`."""
     return pod.ready and world.now - pod.ready_since >= world.cluster.spec.min_ready_seconds
+
+
+def _has_stepped_aside(world: ObservedState, pod: Pod) -> bool:
+    """Returns True if the member has run for `spec.minReadySeconds`, and is impaired or drained for its health."""
+    member = world.member_at(pod.ordinal)
+    if member is None or member.status is None or pod.unready_sidecar:
+        return False
+    has_kept_running = world.now - pod.running_since >= world.cluster.spec.min_ready_seconds
+    return has_kept_running and (_is_impaired(world, pod) or has_health_drain(member.status))
 
 
 def _describe_crash(pod: Pod) -> str | None:
@@ -279,16 +300,17 @@ def _plan_next_pod(world: ObservedState, diagnosis: Diagnosis, pods: list[Pod]) 
     if (why := explain_unsettled(world, diagnosis) or next(_describe_unready_pods(world, diagnosis), None)) is not None:
         return _wait(world, why)
     participating_pods = [pod for pod in pods if _is_participating(world, diagnosis, pod)]
-    # A Pod with a broken sidecar goes first, because the disruption budget protects the others while it is unready.
-    participating_pods = [pod for pod in participating_pods if pod.unready_sidecar] or participating_pods
-    followers = [pod for pod in participating_pods if pod.uid != leader.pod.uid]
-    if not participating_pods:
+    # A Pod with an impaired member or a broken sidecar goes first, because the disruption budget protects the others.
+    impaired = [pod for pod in pods if _is_impaired(world, pod)]
+    next_pods = impaired or [pod for pod in participating_pods if pod.unready_sidecar] or participating_pods
+    followers = [pod for pod in next_pods if pod.uid != leader.pod.uid]
+    if not next_pods:
         silent = ", ".join(f"{pod.name} ({_describe_state(world, pod)})" for pod in pods)
         return _wait(
             world, f"the update is waiting for {silent} to participate again, or for Kubernetes to report an error"
         )
     pod = max(followers, key=lambda pod: pod.ordinal, default=leader.pod)
-    voters, left = len(voters_of(configuration)), len(diagnosis.participating) - 1
+    voters, left = len(voters_of(configuration)), len(diagnosis.participating) - (pod in participating_pods)
     if voters > 2 and left < quorum(voters):
         why = f"without it, {left} of {voters} voters would participate, but a quorum needs {quorum(voters)}"
         return _wait(world, f"{pod.name} cannot be restarted: {why}")
@@ -302,7 +324,7 @@ def _plan_next_pod(world: ObservedState, diagnosis: Diagnosis, pods: list[Pod]) 
         )
     candidates = diagnosis.participating - {leader.status.node_id}
     target = max(sorted(candidates), key=lambda id_: _read_match_index(leader, id_))
-    order = "next" if pod.unready_sidecar else "last"
+    order = "next" if impaired or pod.unready_sidecar else "last"
     return Transfer(
         leader.pod,
         target,
@@ -379,7 +401,7 @@ def _is_safe_to_remove(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> 
         return False  # The member passes its readiness probe.
     if observation.status is None:
         return not pod.ready and (bool(pod.why) or pod_templates.uses_failed_template(world, pod))
-    if observation.status.state is State.ISOLATED:
+    if is_isolated(observation.status, world.timing):
         if diagnosis.leader is not None:
             return _is_left_behind(world, diagnosis, pod)
         return not _awaits_election(world, pod, observation.status.leader_contact_age_seconds)
@@ -411,6 +433,11 @@ def _is_participating(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> b
         and observation.status is not None
         and observation.status.node_id in diagnosis.participating
     )
+
+
+def _is_impaired(world: ObservedState, pod: Pod) -> bool:
+    observation = world.member_at(pod.ordinal)
+    return observation is not None and observation.status is not None and bool(observation.status.impairment)
 
 
 def _read_match_index(leader: MemberObservation, node_id: str) -> int:
