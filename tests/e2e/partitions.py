@@ -38,9 +38,9 @@ def isolate(kube: Kubernetes, pod: str, spared_namespace: str = "") -> pathlib.P
 
 
 @contextlib.contextmanager
-def cut_off(kube: Kubernetes, pod: str) -> Iterator[None]:
+def cut_off(kube: Kubernetes, pod: str, spared_namespace: str = "") -> Iterator[None]:
     """Isolates a member for the duration of the context."""
-    netns = isolate(kube, pod)
+    netns = isolate(kube, pod, spared_namespace)
     try:
         yield
     finally:

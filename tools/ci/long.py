@@ -53,6 +53,7 @@ E2E = {  # These are pytest's arguments for each scenario. Each scenario gets it
     "nodes": ("tests/e2e/scenarios/nodes.py", "-k", "not killed"),
     "nodes, operator killed": ("tests/e2e/scenarios/nodes.py", "-k", "killed"),
     "evictions": ("tests/e2e/scenarios/evictions.py",),
+    "impairments": ("tests/e2e/scenarios/impairments.py",),
     "diagnosis": ("tests/e2e/scenarios/diagnosis.py",),
     "recovery": ("tests/e2e/scenarios/recovery.py",),
     "copies": ("tests/e2e/scenarios/copies.py", "-k", "today or deleted"),
