@@ -16,7 +16,7 @@ from benchmarks import programs
 from benchmarks.harness.clusters import NAMES, Etcd, Oarlock, System, compile_sources, python, running
 from benchmarks.harness.commits import python_at
 from benchmarks.large_store.systems import CHECKOUT, ETCD, LOOP_TIMER, TITLES
-from tests.chaos.memory_limits import MemoryLimit, memory_limit
+from tests.chaos.cgroups import MemoryLimit, memory_limit
 from tests.support.process_cluster import MemberProcess, ProcessCluster
 
 MEMBERS = NAMES[:3]

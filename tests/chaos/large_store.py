@@ -26,7 +26,7 @@ from benchmarks.etcd_api.clients import output_of, started
 from benchmarks.harness.probes import disk_usage
 from benchmarks.large_store.objects import Objects, keys_for
 from benchmarks.large_store.usage import longest_iteration, sync_files
-from tests.chaos.memory_limits import MemoryLimit, memory_limit
+from tests.chaos.cgroups import MemoryLimit, memory_limit
 from tests.support.process_cluster import OARLOCK, MemberProcess, ProcessCluster
 from tests.support.waiting import async_wait_until
 from tools.ci import tiers

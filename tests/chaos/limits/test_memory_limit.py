@@ -12,9 +12,9 @@ from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
 
 import pytest
+from tests.chaos.cgroups import MemoryLimit, memory_limit
 from tests.chaos.limits.clients import TXN, Http, codes, disconnect, put_txn, start_calls
 from tests.chaos.limits.support import MIB
-from tests.chaos.memory_limits import MemoryLimit, memory_limit
 from tests.support import raw_http2
 from tests.support.metrics import metric
 from tests.support.process_cluster import MemberProcess, ProcessCluster, pause, resume
