@@ -50,9 +50,38 @@ CLOUD_VOLUME = Model(iops=3000, bytes_per_second=125_000_000)  # It has no volat
 
 
 @dataclass(frozen=True)
+class Counters:
+    """The kernel's statistics of a disk."""
+
+    flushes: int
+    flush_seconds: float  # the total of all finished flushes
+    requests_in_flight: int
+
+
+@dataclass(frozen=True)
 class Disk:
     root: pathlib.Path
-    server_pid: int
+    model: Model
+    server: subprocess.Popen[bytes]
+
+    @property
+    def server_pid(self) -> int:
+        return self.server.pid
+
+    @contextlib.contextmanager
+    def slowed(self, flush_seconds: float, jitter: float = 0) -> Iterator[None]:
+        """Changes the time of a flush, which varies by the share `jitter`. With `math.inf`, all I/O hangs."""
+        assert self.server.stdin is not None
+        try:
+            self.server.stdin.write(f"{flush_seconds} {jitter}\n".encode())
+            yield
+        finally:
+            self.server.stdin.write(f"{self.model.flush_seconds} 0\n".encode())
+
+    def counters(self) -> Counters:
+        device = self.root.stat().st_dev
+        fields = pathlib.Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text().split()
+        return Counters(int(fields[15]), int(fields[16]) / 1000, int(fields[8]))
 
 
 @contextlib.contextmanager
@@ -69,7 +98,7 @@ def attached(model: Model) -> Iterator[Disk]:
         image, root = directory / "image", directory / "disk"
         root.mkdir()
         size_bytes = shutil.disk_usage(DATA).free * 9 // 10 // MIB * MIB
-        server_pid = stack.enter_context(_limited_image(image, size_bytes, model))
+        server = stack.enter_context(_limited_image(image, size_bytes, model))
         device = pathlib.Path(run("losetup", "--find", "--show", "--direct-io=on", image).strip())
         stack.enter_context(device.open("rb"))
         run("losetup", "--detach", device)  # The kernel defers this until the device is closed and unmounted.
@@ -81,7 +110,7 @@ def attached(model: Model) -> Iterator[Disk]:
         run("mount", "-o", "noinit_itable", device, root)
         # The child of a killed member may still have a file open. Otherwise, even a lazy unmount waits for the disk.
         stack.callback(run, "umount", "--lazy", root, seconds=300)
-        yield Disk(root, server_pid)
+        yield Disk(root, model, server)
 
 
 @contextlib.contextmanager
@@ -95,8 +124,8 @@ def _temporary_directory() -> Iterator[pathlib.Path]:
 
 
 @contextlib.contextmanager
-def _limited_image(image: pathlib.Path, size_bytes: int, model: Model) -> Iterator[int]:
-    """Formats `image` at full speed, mounts a limited view of the file over it, and yields the server's process ID."""
+def _limited_image(image: pathlib.Path, size_bytes: int, model: Model) -> Iterator[subprocess.Popen[bytes]]:
+    """Formats `image` at full speed, mounts a limited view of the file over it, and yields the server's process."""
     with image.open("w+b") as backing, open("/dev/fuse", "r+b", buffering=0) as fuse:
         backing.truncate(size_bytes)
         journal = "has_journal" if model.journal else "^has_journal"
@@ -106,16 +135,17 @@ def _limited_image(image: pathlib.Path, size_bytes: int, model: Model) -> Iterat
         mount = ["mount", "--internal-only", "--no-mtab", "-t", "fuse", "-o", options, "limited", image]
         subprocess.run(mount, pass_fds=descriptors, check=True, timeout=20)
         arguments = map(str, (*descriptors, model.iops, model.bytes_per_second, model.flush_seconds))
-        server = subprocess.Popen([sys.executable, limited_file.__file__, *arguments], pass_fds=descriptors)
+        command = [sys.executable, limited_file.__file__, *arguments]
+        server = subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0, pass_fds=descriptors)
     try:
         prioritize(server.pid)
-        yield server.pid
+        yield server
     finally:
         try:
             run("umount", "--lazy", image)
         finally:
             server.kill()
-            server.wait()
+            server.communicate()
 
 
 def sync_seconds(directory: pathlib.Path, count: int, size_bytes: int) -> tuple[list[float], list[float]]:

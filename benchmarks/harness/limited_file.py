@@ -4,12 +4,20 @@
 
 Reads, writes and flushes share one queue, and are served in order. A flush takes a fixed time, and does not sync the
 backing file. The process exits when the file is unmounted. The structures are those of <linux/fuse.h>, version 7.31.
+
+A line "FLUSH_SECONDS JITTER" on the standard input changes the time of a flush, which then varies by that share in
+either direction. The time "inf" blocks all I/O until the next line. The end of the input restores the original speed,
+so a killed benchmark never leaves a hung disk behind.
 """
 
 from __future__ import annotations
 
 import errno
+import io
+import math
 import os
+import random
+import select
 import signal
 import stat
 import struct
@@ -31,11 +39,15 @@ TRANSFER = struct.Struct("=8xQI20x")  # offset, size
 class LimitedFile:
     def __init__(self, backing: int, iops: float, bytes_per_second: float, flush_seconds: float) -> None:
         self._backing, self._iops, self._bytes_per_second = backing, iops, bytes_per_second
-        self._flush_seconds = flush_seconds
+        self._flush_seconds = self._original_flush_seconds = flush_seconds
+        self._jitter, self._random = 0.0, random.Random()
+        self._commands = io.FileIO(sys.stdin.fileno(), closefd=False)  # A buffer would hide lines from select.
         self._busy_until = 0.0
 
     def respond(self, operation: int, body: memoryview) -> bytes:
         """Returns the body of the response. Raises OSError."""
+        if operation in (READ, WRITE, FSYNC):
+            self._read_commands()
         if operation in (READ, WRITE):
             offset, size = TRANSFER.unpack_from(body)
             self._wait(size)
@@ -43,7 +55,7 @@ class LimitedFile:
                 return os.pread(self._backing, size, offset)
             return struct.pack("=I4x", os.pwrite(self._backing, body[TRANSFER.size :], offset))
         if operation == FSYNC and self._flush_seconds:
-            time.sleep(self._flush_seconds)
+            time.sleep(self._flush_seconds * self._random.uniform(1 - self._jitter, 1 + self._jitter))
         if operation in (FSYNC, FLUSH, RELEASE):
             return b""
         if operation == INIT:
@@ -57,6 +69,13 @@ class LimitedFile:
         if operation == STATFS:
             return struct.pack("=40xI36x", 4096)
         raise OSError(errno.ENOSYS, "the operation is not supported")
+
+    def _read_commands(self) -> None:
+        while math.isinf(self._flush_seconds) or select.select([self._commands], [], [], 0)[0]:
+            if not (line := self._commands.readline()):
+                self._flush_seconds, self._jitter = self._original_flush_seconds, 0
+                return
+            self._flush_seconds, self._jitter = map(float, line.split())
 
     def _wait(self, size: int) -> None:
         now = time.monotonic()

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import math
 import os
 import pathlib
 import socket
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from benchmarks.harness import delayed_network, limited_disk
@@ -20,8 +22,9 @@ pytestmark = pytest.mark.long
 HOLD_EMULATION = """
 from benchmarks.harness import delayed_network, limited_disk, production
 with delayed_network.entered(1) as relay_pid, limited_disk.attached(production.DISK) as disk:
-    print(relay_pid, disk.server_pid, disk.root.parent, flush=True)
-    input()
+    with disk.slowed(float("inf")):  # Even a hung disk must be removed.
+        print(relay_pid, disk.server_pid, disk.root.parent, flush=True)
+        input()
 """
 COMPUTE_OUTSIDE_MAIN_THREAD = """
 import os, threading, time
@@ -81,6 +84,16 @@ def test_every_sync_waits_for_a_flush() -> None:
         appends, overwrites = limited_disk.sync_seconds(disk.root, 3, 5000)
     assert min(appends + overwrites) >= 0.02
     assert not disk.root.parent.exists()
+
+
+def test_sync_on_a_hung_disk_finishes_only_after_the_fault() -> None:
+    with limited_disk.attached(limited_disk.Model(journal=False)) as disk, ThreadPoolExecutor() as pool:
+        with disk.slowed(math.inf):
+            syncs = pool.submit(limited_disk.sync_seconds, disk.root, 1, 5000)
+            wait_until(lambda: disk.counters().requests_in_flight > 0)
+            with pytest.raises(TimeoutError):
+                syncs.result(timeout=0.5)
+        syncs.result(timeout=30)
 
 
 def test_emulation_is_removed_after_the_benchmark_is_killed() -> None:
