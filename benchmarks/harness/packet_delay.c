@@ -1,10 +1,13 @@
-// Returns each packet of a TUN device to that device after a fixed delay, in order. See delayed_network.py.
+// Returns each packet of a TUN device to that device after a delay, in order. See delayed_network.py.
 //
-//     packet_delay TUN_DESCRIPTOR MICROSECONDS
+//     packet_delay TUN_DESCRIPTOR MICROSECONDS JITTER
 //
 // Waking twice for each packet would take CPU time from the members, and would penalize the system that sends more
 // packets. While many packets are in flight, the program therefore handles them in batches. A packet's delay then varies
 // by about a fifth, or at most 0.1 ms, in either direction, with the same mean.
+//
+// If JITTER is not 0, the delay varies by that share in either direction, and there are no batches. The delay changes
+// with time and not with each packet, because packets stay in order, so a busier sender would have a higher mean.
 //
 // The descriptor must be nonblocking. The program runs until it is killed.
 
@@ -23,6 +26,7 @@
 #define SECOND_NS INT64_C(1000000000)
 #define BATCH_FROM_PACKETS 5
 #define MAX_TICK_NS 200000
+#define JITTER_PERIOD_NS (SECOND_NS / 2)
 
 struct packet {
     STAILQ_ENTRY(packet) link;
@@ -87,10 +91,20 @@ static void relay_in_batches(int tun, int64_t delay_ns) {
     }
 }
 
+static void relay_with_jitter(int tun, int64_t delay_ns, double jitter) {
+    srand48(now_ns());
+    for (;;) {
+        int64_t until_ns = now_ns() + JITTER_PERIOD_NS, current_ns = delay_ns * (1 + jitter * (2 * drand48() - 1));
+        while (now_ns() < until_ns) relay_precisely(tun, current_ns);
+    }
+}
+
 int main(int count, char **arguments) {
-    if (count != 3) errx(2, "usage: packet_delay TUN_DESCRIPTOR MICROSECONDS");
+    if (count != 4) errx(2, "usage: packet_delay TUN_DESCRIPTOR MICROSECONDS JITTER");
     int tun = atoi(arguments[1]);
     int64_t delay_ns = atoll(arguments[2]) * 1000;
+    double jitter = atof(arguments[3]);
+    if (jitter > 0) relay_with_jitter(tun, delay_ns, jitter);
     for (;;) {
         relay_precisely(tun, delay_ns);
         relay_in_batches(tun, delay_ns);

@@ -8,13 +8,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import itertools
 import json
 import os
 import subprocess
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Self
 
@@ -41,6 +42,11 @@ def some(percent: int) -> str:
 def beyond(mebibytes_per_second: int) -> str:
     """Returns an nftables expression that matches the packets that exceed this rate."""
     return f"limit rate over {mebibytes_per_second} mbytes/second"
+
+
+def larger_than(size_bytes: int) -> str:
+    """Returns an nftables expression that matches the packets that exceed this size."""
+    return f"meta length > {size_bytes}"
 
 
 # -- which links a partition cuts --------------------------------------------------------------------------------------
@@ -115,6 +121,16 @@ class Host:
     def wrapper(self) -> tuple[str, ...]:
         """The prefix that runs a command in this namespace."""
         return ("nsenter", f"--net=/proc/{self.holder.pid}/ns/net", "--")
+
+    @contextlib.contextmanager
+    def entered(self) -> Iterator[None]:
+        """Keeps the calling thread in this namespace until the block exits."""
+        with open("/proc/thread-self/ns/net") as original, open(f"/proc/{self.holder.pid}/ns/net") as own:
+            _checked(_libc.setns(own.fileno(), CLONE_NEWNET), "setns")
+            try:
+                yield
+            finally:
+                _checked(_libc.setns(original.fileno(), CLONE_NEWNET), "setns")
 
 
 class Network:
