@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import pathlib
 import time
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 
 import httpx
@@ -41,14 +42,14 @@ async def measure(system: System, plan: Plan, logs: pathlib.Path) -> Run:
     sizes = (f"--total={scenario.stored_keys}", f"--val-size={scenario.value_bytes}")
     await output_of(load_program(), "fill", f"--endpoints={urls[0]}", *sizes)
 
-    first_term, started_at, memory = await _highest_term(urls), time.monotonic(), [0]
+    first_term, started_at, memory = await highest_term(urls), time.monotonic(), [0]
     sampler = asyncio.create_task(_sample_memory(system, memory))
     try:
         async with asyncio.timeout(plan.seconds + FIXED_WORK_SECONDS + 60):
             noisy, quiet = await run_clients(urls, plan, logs)
     finally:
         sampler.cancel()
-    last_term = await _highest_term(urls)
+    last_term = await highest_term(urls)
     iterations = [usage.longest_iteration(iterations_file(logs, name), started_at) for name in names]
     return Run(
         leader=leader,
@@ -79,19 +80,33 @@ async def _run_noisy(urls: list[str], plan: Plan) -> Noisy | None:
 
 
 async def _run_both(urls: list[str], plan: Plan, logs: pathlib.Path) -> tuple[Noisy | None, Quiet]:
-    async with started(load_program(), "quiet", f"--endpoints={','.join(urls)}", f"--source={QUIET_ADDRESS}") as quiet:
-        assert quiet.stdin is not None
-        assert quiet.stdout is not None
-        if (line := await quiet.stdout.readline()) != b"ready\n":
-            raise LoadFailed(f"the quiet client did not start: {line.decode()}")
+    async with quiet_client(urls, logs, f"--source={QUIET_ADDRESS}") as finish:
         noisy = await _run_noisy(urls, plan)
         await asyncio.sleep(CLEANUP_SECONDS)
+        return noisy, summarize(await finish())
+
+
+@contextlib.asynccontextmanager
+async def quiet_client(
+    urls: list[str], logs: pathlib.Path, *flags: str
+) -> AsyncIterator[Callable[[], Awaitable[QuietOutput]]]:
+    """Starts the quiet client, and yields a function that stops it and returns its output. Raises LoadFailed."""
+
+    async def finish() -> QuietOutput:
+        assert quiet.stdin is not None
+        assert quiet.stdout is not None
         quiet.stdin.close()
         output = await quiet.stdout.read()
         if await quiet.wait():
             raise LoadFailed(f"the quiet client failed: {output.decode()}")
-    (logs / "quiet.json").write_bytes(output)
-    return noisy, summarize(msgspec.json.decode(output.splitlines()[-1], type=QuietOutput))
+        (logs / "quiet.json").write_bytes(output)
+        return msgspec.json.decode(output.splitlines()[-1], type=QuietOutput)
+
+    async with started(load_program(), "quiet", f"--endpoints={','.join(urls)}", *flags) as quiet:
+        assert quiet.stdout is not None
+        if (line := await quiet.stdout.readline()) != b"ready\n":
+            raise LoadFailed(f"the quiet client did not start: {line.decode()}")
+        yield finish
 
 
 async def _sample_memory(system: System, samples: list[int]) -> None:
@@ -100,7 +115,7 @@ async def _sample_memory(system: System, samples: list[int]) -> None:
         await asyncio.sleep(SAMPLE_SECONDS)
 
 
-async def _highest_term(urls: list[str]) -> int:
+async def highest_term(urls: list[str]) -> int:
     """Returns 0 if no member reports its term."""
 
     async def term_of(url: str) -> int:

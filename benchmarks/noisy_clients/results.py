@@ -20,11 +20,14 @@ class Observation(Struct):
     kind: str  # put, get, list or event
     milliseconds: float
     error: str = ""
+    member: int = 0  # the number of the connection
+    at_seconds: float = 0  # the start of the request, or of an event's put, relative to `began_unix_seconds`
 
 
 class QuietOutput(Struct):
     observations: list[Observation]
     lost_leases: int
+    began_unix_seconds: float = 0
 
 
 class Quiet(Struct):

@@ -1,9 +1,10 @@
-// This file has the quiet client of benchmarks/noisy_clients.
+// This file has the quiet client of benchmarks/noisy_clients and benchmarks/partial_failures.
 
 package main
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"io"
 	"log"
@@ -24,9 +25,14 @@ const (
 	quietKey        = quietPrefix + "key"
 	quietListPrefix = quietPrefix + "list/"
 	quietListKeys   = 20
-	quietInterval   = 10 * time.Millisecond
-	quietTimeout    = 5 * time.Second
-	leaseSeconds    = 3
+)
+
+var (
+	quietInterval = flag.Duration("interval", 10*time.Millisecond, "the time between two requests of the quiet client")
+	quietTimeout  = flag.Duration("timeout", 5*time.Second, "the timeout of each request of the quiet client")
+	quietKinds    = flag.String("kinds", "put,get,list", "the requests that the quiet client sends in rotation")
+	leaseSeconds  = flag.Int("lease-seconds", 3, "the TTL of the quiet client's leases")
+	failover      = flag.Bool("failover", false, "let each connection of the quiet client use all endpoints, with the default retries")
 )
 
 // observation is a request or an event. If it failed, its duration is the time until the client gave up.
@@ -58,6 +64,9 @@ type quietClient struct {
 
 // quiet prints "ready", sends requests until its standard input is closed, and then prints its observations. A request
 // never waits for an earlier request, so a stall affects as many samples as its length warrants.
+//
+// With --failover, a connection receives the other endpoints only after its streams are open. Each member therefore
+// starts with exactly one watch and one lease, instead of a random share.
 func quiet() {
 	client := &quietClient{deletedKeys: map[string]bool{}}
 	for number, url := range strings.Split(*endpoints, ",") {
@@ -69,11 +78,15 @@ func quiet() {
 	}
 	client.began = time.Now()
 	for number, member := range client.members {
-		responses := member.Watch(background, quietPrefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
-		if first := <-responses; !first.Created || first.Err() != nil {
+		responses := member.watch(clientv3.WithCreatedNotify())
+		first := <-responses
+		if !first.Created || first.Err() != nil {
 			log.Fatalf("a watcher was not created: %v", first.Err())
 		}
-		go client.receive(number, responses)
+		go client.follow(number, responses, first.Header.Revision)
+		if *failover {
+			member.SetEndpoints(strings.Split(*endpoints, ",")...)
+		}
 	}
 	running, stop := context.WithCancel(background)
 	go func() {
@@ -83,28 +96,31 @@ func quiet() {
 	fmt.Println("ready")
 
 	var requests sync.WaitGroup
-	kinds := []string{"put", "get", "list"}
+	kinds := strings.Split(*quietKinds, ",")
 	for number := 0; running.Err() == nil; number++ {
 		requests.Go(func() { client.request(kinds[number%len(kinds)], number/len(kinds)%len(client.members)) })
-		time.Sleep(time.Duration(number+1)*quietInterval - time.Since(client.began))
+		time.Sleep(time.Duration(number+1)*(*quietInterval) - time.Since(client.began))
 	}
-	deadline := time.Now().Add(quietTimeout)
+	deadline := time.Now().Add(*quietTimeout)
 	requests.Wait()
 	for len(client.missingEvents()) > 0 && time.Now().Before(deadline) {
-		time.Sleep(quietInterval)
+		time.Sleep(*quietInterval)
 	}
 	client.print()
 }
 
 func connectAndLock(number int, url string) quietMember {
-	connection, err := clientv3.New(clientv3.Config{
-		Endpoints:       []string{url},
-		DialOptions:     []grpc.DialOption{grpc.WithContextDialer(dialFromSource)},
-		MaxUnaryRetries: 1, // This is the number of attempts. A retry would hide a failed read.
-		Logger:          zap.NewNop(),
-	})
+	config := clientv3.Config{
+		Endpoints:   []string{url},
+		DialOptions: []grpc.DialOption{grpc.WithContextDialer(dialFromSource)},
+		Logger:      zap.NewNop(),
+	}
+	if !*failover {
+		config.MaxUnaryRetries = 1 // This is the number of attempts. A retry would hide a failed read.
+	}
+	connection, err := clientv3.New(config)
 	check(err)
-	session, err := concurrency.NewSession(connection, concurrency.WithTTL(leaseSeconds))
+	session, err := concurrency.NewSession(connection, concurrency.WithTTL(*leaseSeconds))
 	check(err)
 	lock := concurrency.NewMutex(session, fmt.Sprint(quietPrefix, "lock/", number))
 	check(lock.Lock(background))
@@ -120,7 +136,7 @@ func (c *quietClient) observe(kind string, member int, start time.Duration, err 
 }
 
 func (c *quietClient) request(kind string, member int) {
-	ctx, cancel := context.WithTimeout(background, quietTimeout)
+	ctx, cancel := context.WithTimeout(background, *quietTimeout)
 	defer cancel()
 	start := time.Since(c.began)
 	response, err := c.members[member].Do(ctx, map[string]clientv3.Op{
@@ -139,10 +155,30 @@ func (c *quietClient) request(kind string, member int) {
 	}
 }
 
-func (c *quietClient) receive(member int, responses clientv3.WatchChan) {
+// watch opens a watch. With --failover, a member without a leader must cancel it, as kube-apiserver also demands.
+func (m quietMember) watch(option clientv3.OpOption) clientv3.WatchChan {
+	ctx := background
+	if *failover {
+		ctx = clientv3.WithRequireLeader(ctx)
+	}
+	return m.Watch(ctx, quietPrefix, clientv3.WithPrefix(), option)
+}
+
+// follow records the events after `revision`. With --failover, it resumes a canceled watch.
+func (c *quietClient) follow(member int, responses clientv3.WatchChan, revision int64) {
+	revision = c.receive(member, responses, revision)
+	for *failover {
+		time.Sleep(*quietInterval)
+		revision = c.receive(member, c.members[member].watch(clientv3.WithRev(revision+1)), revision)
+	}
+}
+
+// receive records events until the watch ends, and returns the revision that it has reached.
+func (c *quietClient) receive(member int, responses clientv3.WatchChan, revision int64) int64 {
 	for response := range responses {
 		c.Lock()
 		for _, event := range response.Events {
+			revision = event.Kv.ModRevision
 			if event.Type == clientv3.EventTypeDelete {
 				c.deletedKeys[string(event.Kv.Key)] = true
 			} else if string(event.Kv.Key) == quietKey {
@@ -154,6 +190,7 @@ func (c *quietClient) receive(member int, responses clientv3.WatchChan) {
 		}
 		c.Unlock()
 	}
+	return revision
 }
 
 func (c *quietClient) missingEvents() (missing []observation) {
@@ -178,5 +215,9 @@ func (c *quietClient) print() {
 			lostLeases++
 		}
 	}
-	printJSON(map[string]any{"observations": append(c.observations, missing...), "lost_leases": lostLeases})
+	printJSON(map[string]any{
+		"observations":       append(c.observations, missing...),
+		"lost_leases":        lostLeases,
+		"began_unix_seconds": float64(c.began.UnixMicro()) / 1e6,
+	})
 }
