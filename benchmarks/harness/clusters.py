@@ -155,8 +155,8 @@ class Etcd:
         await self.leader()
 
     def start(self, name: str) -> None:
-        peer, client = f"{self._origin}:{self._peers[name]}", self.url(name)
-        initial = ",".join(f"{other}={self._origin}:{port}" for other, port in self._peers.items())
+        peer, client = f"{self._origin_of(name)}:{self._peers[name]}", self.url(name)
+        initial = ",".join(f"{other}={self._origin_of(other)}:{port}" for other, port in self._peers.items())
         command = [*self._wrapper, str(self._program.path), "--name", name, "--data-dir", str(self.directory(name))]
         command += ["--initial-cluster", initial, *self.options]
         command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
@@ -180,7 +180,10 @@ class Etcd:
                 await asyncio.sleep(0.1)
 
     def url(self, name: str) -> str:
-        return f"{self._origin}:{self._clients[name]}"
+        return f"{self._origin_of(name)}:{self._clients[name]}"
+
+    def _origin_of(self, name: str) -> str:
+        return self._origin
 
     def pid(self, name: str) -> int:
         return self._processes[name].pid
