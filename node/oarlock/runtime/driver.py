@@ -50,11 +50,11 @@ from oarlock.runtime.driver_callbacks import ChangeNotifier, DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabled_by, stopping
 from oarlock.runtime.event_history import EventHistory
 from oarlock.runtime.execution.coordinator import ExecutionCoordinator
+from oarlock.runtime.health.impairment_monitor import ImpairmentMonitor
+from oarlock.runtime.health.slowness import SlownessMeter
 from oarlock.runtime.host.injected_dependencies import Host
-from oarlock.runtime.host.slowness import SlownessMeter
 from oarlock.runtime.host.timer import Timer
 from oarlock.runtime.host.wal_thread import Durable, Submission
-from oarlock.runtime.impairment_monitor import ImpairmentMonitor
 from oarlock.runtime.leadership_reporter import LeadershipReporter
 from oarlock.runtime.local_data import DataCallbacks, LocalData
 from oarlock.runtime.metrics import Counters

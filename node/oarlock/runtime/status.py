@@ -14,7 +14,7 @@ from oarlock.raft.state import Role
 from oarlock.raft.types import NodeId, PlacedConfiguration, SnapshotMeta
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState
-from oarlock.runtime.impairment import REASONS
+from oarlock.runtime.health.impairment import REASONS
 from oarlock.runtime.lifecycle.owner import Lifecycle
 from oarlock.runtime.lifecycle.participation import Participation, State
 from oarlock.runtime.startup.log_summary import LogSummary

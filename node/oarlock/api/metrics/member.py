@@ -15,7 +15,7 @@ from oarlock.kv import KvMachine
 from oarlock.kv.leases.leases import read_lease_metadata
 from oarlock.kv.reads.key_count import stored_key_count
 from oarlock.raft.errors import REMOTE_ERRORS
-from oarlock.runtime.impairment import Impairment
+from oarlock.runtime.health.impairment import Impairment
 from oarlock.version import __version__
 from oarlock.wire.admin_models import Role, State
 

@@ -8,7 +8,7 @@ from math import inf
 
 from oarlock.base.event_logging import log
 from oarlock.runtime.context import Context
-from oarlock.runtime.impairment import REASONS, Impairment, Judgment, Observation, judge
+from oarlock.runtime.health.impairment import REASONS, Impairment, Judgment, Observation, judge
 from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.replica.replica import Replica
 from oarlock.storage.wal import Wal
