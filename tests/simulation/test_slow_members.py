@@ -195,8 +195,21 @@ def test_impaired_member_serves_stale_reads_again_once_the_majority_is_down() ->
         cluster.until(lambda: hung.node.drain.has_started)
         leader.kill()
         healthy.kill()
-        cluster.until(lambda: hung.node.ready, 3)
+        cluster.until(lambda: hung.node.ready, 7)
         assert cluster.call(hung, "GET", "/v1/kv/k?consistency=stale").status == 200
+
+
+def test_impaired_member_stays_unready_during_an_election() -> None:
+    with running_cluster(0) as cluster:
+        hung, healthy = cluster.followers
+        impair(cluster, hung, "disk_hung")
+        use(cluster, [healthy], 1)
+        cluster.until(lambda: hung.node.drain.has_started)
+        stages = set()
+        hung.node.clients.on_change.append(lambda: stages.add(hung.node.drain.stage))
+        cluster.transfer(healthy)
+        cluster.sleep(10)
+        assert stages == {"draining"}
 
 
 def test_brief_stalls_and_pauses_impair_no_member() -> None:

@@ -7,11 +7,14 @@ from collections.abc import Callable
 from math import inf
 
 from oarlock.base.event_logging import log
+from oarlock.raft.state import Role
 from oarlock.runtime.context import Context
 from oarlock.runtime.health.impairment import REASONS, Impairment, Judgment, Observation, judge
 from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.replica.replica import Replica
 from oarlock.storage.wal import Wal
+
+ELECTION_UNITS = 4
 
 
 class ImpairmentMonitor:
@@ -21,7 +24,7 @@ class ImpairmentMonitor:
         self._context, self._replica, self._log_tail, self._on_change = context, replica, log_tail, on_change
         self._unit_seconds = max(1.0, context.settings.election_timeout_seconds)
         self._judgment: Judgment | None = None
-        self._probed_at = -inf
+        self._probed_at = self._spare_at = -inf
         self._is_probing = self._has_passed_probe = False
 
     def check(self, now: float) -> None:
@@ -36,8 +39,13 @@ class ImpairmentMonitor:
         if judgment is not None and judgment.concerns_disk:
             self._probe(now)
         cause = judgment.cause if judgment is not None and judgment.is_confirmed else None
+        if seen.is_spare:
+            self._spare_at = now
+        # A brief election must not bring the clients back.
+        was_spare = self.steps_aside and now - self._spare_at < ELECTION_UNITS * self._unit_seconds
+        is_spare = seen.is_spare or (was_spare and core.role is not Role.LEADER)
         # A slow follower still serves, because it applies committed entries from memory.
-        self._publish(cause, steps_aside=seen.is_spare and cause not in (None, Impairment.DISK_SLOW))
+        self._publish(cause, steps_aside=is_spare and cause not in (None, Impairment.DISK_SLOW))
 
     def _observe(self, now: float) -> Observation:
         core = self._replica.core

@@ -89,7 +89,7 @@ class Fetcher:
                 self._failed_at = None
 
     async def _fetch(self, source: NodeId, meta: SnapshotMeta, transfer: Transfer, on_end: FetchEnded) -> None:
-        inventory = self._inventory
+        inventory, task = self._inventory, asyncio.current_task()
         try:
             log.info("snapshot_fetch_started", source=source, index=meta.index, bytes=meta.size_bytes)
             await inventory.thread.run(inventory.store.discard_downloads, meta)
@@ -102,7 +102,7 @@ class Fetcher:
             on_end(meta, why)
             return
         finally:
-            if asyncio.current_task() is self.task:
+            if task is self.task:
                 self.task = None
         self._on_result(None)
         on_end(meta, None)
