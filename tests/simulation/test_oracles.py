@@ -444,6 +444,6 @@ def test_oracle_detects_a_false_report_of_divergence(quiet: Scenario) -> None:
         quiet.oracles.check_no_false_alarms(quiet.processes)
     quiet.world.ever_diverged.add("m9-1")
     quiet.oracles.check_no_false_alarms(quiet.processes)
-    process.node.lifecycle.disable(disabled_by(StateDiverged(5, "x", "y")))
+    process.node.lifecycle._update(disabled=disabled_by(StateDiverged(5, "x", "y")))
     with found_by("false alarm"):
         quiet.oracles.check_no_false_alarms(quiet.processes)
