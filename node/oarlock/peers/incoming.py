@@ -30,7 +30,7 @@ from oarlock.peers.client import (
 from oarlock.peers.frames import FrameError, FrameReader
 from oarlock.peers.handshake import Handshake, HandshakeKind, Process
 from oarlock.peers.messages import KINDS, PeerMessage, StreamKind, Undecodable, decode_message
-from oarlock.peers.options import TLS_TIMEOUT_FACTOR, PeerCounters, PeerOptions
+from oarlock.peers.options import SLOW_STAGE_FACTOR, PeerCounters, PeerOptions
 from oarlock.peers.stream_client import DialStage, StreamBroken
 from oarlock.raft.types import NodeId
 
@@ -238,19 +238,16 @@ class Link:
         self._owner.received_handshake(response)
 
     def _enter_stage(self, stage: DialStage) -> None:
-        self._stage = stage
-        if stage is DialStage.TLS:
-            self._extend_timeout_for_tls()
+        """Gives each stage its own timeout, because their sum exceeds one timeout on a slow link.
 
-    def _extend_timeout_for_tls(self) -> None:
-        """Allows more time once the peer's host has accepted the connection.
-
-        A TLS handshake needs several round trips and CPU time on both sides. A member that is short of CPU time would
-        otherwise abort and repeat its handshakes forever.
+        A TLS handshake needs several round trips and CPU time on both sides, so it gets more. So does a lookup that
+        keeps failing. Either could otherwise be aborted and repeated forever.
         """
-        timeout = self._dial_timeout
+        self._stage, timeout, error = stage, self._dial_timeout, self.lasting_error
+        is_slow_lookup = stage is DialStage.LOOKUP and error is not None and error.cause == "lookup_failed"
         if timeout is not None and not timeout.expired():
-            seconds = TLS_TIMEOUT_FACTOR * self._owner.options.dial_timeout_seconds
+            factor = SLOW_STAGE_FACTOR if stage is DialStage.TLS or is_slow_lookup else 1
+            seconds = factor * self._owner.options.dial_timeout_seconds
             timeout.reschedule(asyncio.get_running_loop().time() + seconds)
 
     def _receive_chunk(self, chunk: bytes) -> None:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from oarlock.base.metric_declarations import Section, metric_field
 
 NARROW_LINK_FACTOR = 60  # A write to a live peer may be blocked for this many times `silence_seconds`.
-TLS_TIMEOUT_FACTOR = 5  # Opening a stream with TLS may take this many dial timeouts after the TCP connection is made.
+SLOW_STAGE_FACTOR = 5  # A TLS handshake, or a name lookup that keeps failing, may take this many dial timeouts.
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,6 +29,7 @@ class DialStage(Enum):
     LOOKUP = auto()
     TCP = auto()
     TLS = auto()  # The host has accepted the connection.
+    REQUEST = auto()  # The same, without TLS.
 
 
 class StreamBroken(Exception):
@@ -156,6 +157,7 @@ async def connect(
     loop, connection = asyncio.get_running_loop(), StreamConnection(request)
     if tls is None:
         await _open_tcp(lambda: connection, host, port, on_stage)
+        on_stage(DialStage.REQUEST)
         return connection
     tcp = await _open_tcp(asyncio.Protocol, host, port, on_stage)
     on_stage(DialStage.TLS)

@@ -1,11 +1,13 @@
-"""Tests a stream whose writes block beyond the silence limit, although data moves (rule 31, peer handshake)."""
+"""Tests streams on links that are slow, but work (safety rule 57, slow members)."""
 
 import asyncio
 import contextlib
 import socket
 
-from tests.support.transport_harness import TestMember, meet, running, until
+import pytest
+from tests.support.transport_harness import FAST, TestMember, meet, running, until
 
+from oarlock.peers.options import PeerOptions
 from oarlock.raft.messages import Append
 from oarlock.raft.types import Entry, EntryKind
 
@@ -37,3 +39,25 @@ async def test_stream_stays_open_while_a_narrow_link_moves_data() -> None:
             widened.set()
             assert a.transport.counters.streams_stalled == 0
             await until(lambda: len(b.got) == 7)
+
+
+@pytest.mark.parametrize("lookup_timeouts", [0.6, 1.5])
+async def test_stream_opens_although_its_stages_together_exceed_the_timeout(monkeypatch, lookup_timeouts) -> None:
+    a, b = TestMember("a", ip=""), TestMember("b")
+    decide = a.decide_handshake
+
+    async def look_up(host, port, **_):
+        await asyncio.sleep(lookup_timeouts * FAST.dial_timeout_seconds)
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", ("127.0.0.1", port))]
+
+    async def decide_slowly(handshake):
+        await asyncio.sleep(0.6 * FAST.dial_timeout_seconds)
+        return await decide(handshake)
+
+    a.decide_handshake = decide_slowly
+    monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", look_up)
+    monkeypatch.setattr(PeerOptions, "lasting_seconds", 0 if lookup_timeouts > 1 else 100)
+    async with running(a, b):
+        a.peer_url = f"http://localhost:{a.port}"
+        b.transport.set_peers([a.member])
+        await until(lambda: b.transport.counters.streams_opened >= 2, "both streams open")
