@@ -242,3 +242,35 @@ def test_drains_of_different_owners_do_not_cancel_each_other() -> None:
         assert drain("admin", 0) == (False, "none")
         assert drain("admin", 60) == (False, "draining")  # The other drain has expired meanwhile.
         assert drain("admin", 0) == (True, "none")
+
+
+def test_leader_with_a_hung_disk_resigns_although_it_reaches_only_one_follower() -> None:
+    with running_cluster(0) as cluster:
+        leader, followers = cluster.leader, cluster.followers
+        cluster.network.cut = {(leader.name, followers[0].name), (followers[0].name, leader.name)}
+        impair(cluster, leader, "disk_hung")
+        cluster.send(leader, "PUT", "/v1/kv/k", b"v")
+        cluster.sleep(9)
+        assert use(cluster, followers, 2) == []
+
+
+def test_disk_that_changes_from_hung_to_slow_is_never_reported_as_healthy() -> None:
+    with running_cluster(0) as cluster:
+        leader, follower = cluster.leader, cluster.followers[0]
+        impair(cluster, follower, "disk_hung")
+        use(cluster, [leader], 7)
+        impair(cluster, follower, "disk_slow")
+        for _ in range(30):
+            use(cluster, [leader], 0.5)
+            assert follower.name in impairments(cluster)
+        assert impairments(cluster) == {follower.name: "disk_slow"}
+
+
+def test_follower_does_not_count_while_its_log_waits_for_space() -> None:
+    with running_cluster(0) as cluster:
+        leader, full = cluster.leader, cluster.followers[0]
+        capacity, full.disk.capacity_bytes = full.disk.capacity_bytes, 0
+        use(cluster, [leader], 15, bytes(3000))
+        assert (leader.node.driver.core.failure_tolerance, impairments(cluster)) == (0, {})
+        full.disk.capacity_bytes = capacity
+        cluster.until(lambda: leader.node.driver.core.failure_tolerance == 1, 5)

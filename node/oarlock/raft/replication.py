@@ -243,8 +243,9 @@ def on_heartbeat_reply(state: RaftState, message: HeartbeatReply) -> None:
         return
     if message.round > state.round:
         raise RemoteError("echoes a heartbeat that was never sent")
-    _note_starvation(state, peer, is_idle=message.is_idle)
-    peer.contact_at, peer.is_impaired = state.now, message.is_impaired
+    peer.is_idle, peer.is_impaired = message.is_idle, message.is_impaired
+    _note_starvation(state, peer)
+    peer.contact_at = state.now
     peer.acked_round = max(peer.acked_round, message.round)
     peer.reported(message.applied, max(state.commit, state.noop_index))
     peer.paused = False
@@ -258,9 +259,9 @@ def on_heartbeat_reply(state: RaftState, message: HeartbeatReply) -> None:
         _send_append(state, peer, with_entries=False)
 
 
-def _note_starvation(state: RaftState, peer: PeerProgress, *, is_idle: bool) -> None:
+def _note_starvation(state: RaftState, peer: PeerProgress) -> None:
     """A peer is not starved while the leader is still preparing its snapshot, or reading its entries from disk."""
-    is_waiting = is_idle and peer.match < state.log.last_index and peer.state is not ProgressState.SNAPSHOT
+    is_waiting = peer.is_idle and peer.match < state.log.last_index and peer.state is not ProgressState.SNAPSHOT
     if not is_waiting or peer.reading is not None or not stored_log.serves_from_log(state, peer, peer.next - 1):
         peer.starved_since = None
     elif peer.starved_since is None or not in_contact(state, peer.id):  # A pause or a partition is no evidence.

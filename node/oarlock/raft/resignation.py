@@ -42,10 +42,17 @@ def _disk_is_worse(state: RaftState) -> bool:
     others_took = state.durability.time_others(others_have, state.now)
     if state.disk_hangs and others_took is not None and waited >= SLOWER_FACTOR * others_took:
         return True
-    # The evidence may never come, because a follower can be waiting for entries from this disk.
+    # The evidence may never come, because a follower can be out of this leader's reach, or be waiting for this disk.
     return waited >= HUNG_TIMEOUTS * state.options.election_timeout_seconds and quorum.agreed(
-        state.halves, lambda node: node != state.id and in_contact(state, node)
+        state.halves, lambda node: node != state.id and not _is_stuck_too(state, node)
     )
+
+
+def _is_stuck_too(state: RaftState, node: NodeId) -> bool:
+    """Returns whether a responding peer is impaired, or is still writing entries that this leader is writing too."""
+    peer = state.peers[node]
+    is_writing = not peer.is_idle and peer.match <= state.durability.durable_index < peer.next - 1
+    return in_contact(state, node) and (peer.is_impaired or is_writing)
 
 
 def _starves_quorum(state: RaftState) -> bool:

@@ -18,11 +18,11 @@ EXPLANATIONS: Final = {
     "connection_closed": "{leader} closed its connections",
     "leader_silent": "{leader} was silent for an election timeout",
     "majority_lost": "a majority did not respond to it",
-    "disk_hung": "its disk hung, or was much slower than the others",
+    "disk_hung": "its disk hung, was full, or was much slower than the others",
     "replication_failed": "its entries did not reach a majority",
     "removed": "{reporter} is no longer a voter",
     "paused": "{reporter} was paused",
-    "isolated": "{reporter} was cut off from it or from the majority",
+    "isolated": "{reporter} was cut off from {leader} or from the majority",
 }
 
 

@@ -289,7 +289,8 @@ def test_leader_with_a_hung_disk_resigns_without_evidence_after_five_timeouts() 
     solo.core.disk_progressed(solo.now)
     for seconds, role in ((4.9, Role.LEADER), (0.2, Role.FOLLOWER)):
         solo.now += seconds
-        receive_heartbeat_replies(solo)
+        solo.give(HeartbeatReply, "b", 2, 0, 1, True)  # b is idle, and c is out of reach.
+        solo.core.tick(solo.now)
         assert solo.core.role is role
 
 

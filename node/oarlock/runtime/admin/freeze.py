@@ -14,9 +14,8 @@ from typing import NamedTuple
 
 from oarlock.base.event_logging import log
 from oarlock.raft.types import NodeId
-from oarlock.runtime.errors import FROZEN, AdminConflict, RequestError
+from oarlock.runtime.errors import FROZEN, AdminConflict, RequestError, member_failed
 from oarlock.runtime.lifecycle.owner import Lifecycle
-from oarlock.runtime.lifecycle.participation import FINAL_STAGES
 from oarlock.runtime.lifecycle.parts import Parts
 from oarlock.runtime.startup.log_summary import LogSummary
 from oarlock.storage.identity import FreezeRecord
@@ -68,7 +67,9 @@ async def wait_until_frozen(lifecycle: Lifecycle, request_id: str, *, was_frozen
     """Waits until the frozen member has read its log, and returns the result of the freeze. Raises RequestError."""
     while True:
         record = lifecycle.parts.directory.identity.frozen
-        if lifecycle.participation.stage in FINAL_STAGES or record is None or record.request_id != request_id:
+        if (failure := lifecycle.participation.failure) is not None:
+            raise member_failed(failure).with_unknown_outcome()
+        if lifecycle.stopping or record is None or record.request_id != request_id:
             why = (
                 "the freeze was interrupted, because the member is stopping, or a later request has unfrozen it or"
                 " frozen it again; send the request again"

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import StrEnum
+from math import inf
 from typing import Final
 
 from oarlock.raft.options import HUNG_TIMEOUTS, SLOWER_FACTOR
@@ -49,6 +50,7 @@ class Judgment:
     first_at: float
     last_at: float
     is_confirmed: bool
+    hung_at: float = -inf
 
     @property
     def concerns_disk(self) -> bool:
@@ -61,13 +63,13 @@ def judge(previous: Judgment | None, seen: Observation) -> Judgment | None:
         previous = None
     if (cause := _symptom(previous, seen)) is None:
         return previous
-    if previous is None:
-        return Judgment(cause, seen.now, seen.now, cause is Impairment.DISK_HUNG)
-    if previous.cause is Impairment.DISK_HUNG and cause is not Impairment.DISK_HUNG:
-        return previous  # The current sync may yet turn out to hang too.
-    has_lasted = seen.now - previous.first_at >= ENTER_UNITS * seen.unit_seconds
+    now, unit = seen.now, seen.unit_seconds
+    previous = previous or Judgment(cause, now, now, is_confirmed=False)
+    hung_at = now if cause is Impairment.DISK_HUNG else previous.hung_at
+    if now - hung_at < LEAVE_UNITS * unit:  # The current sync may yet turn out to hang too.
+        return Judgment(Impairment.DISK_HUNG, previous.first_at, now, True, hung_at)
     return Judgment(
-        cause, previous.first_at, seen.now, previous.is_confirmed or has_lasted or cause is Impairment.DISK_HUNG
+        cause, previous.first_at, now, previous.is_confirmed or now - previous.first_at >= ENTER_UNITS * unit
     )
 
 

@@ -9,7 +9,7 @@ from math import inf
 from oarlock.base.event_logging import log
 from oarlock.raft.state import Role
 from oarlock.runtime.context import Context
-from oarlock.runtime.health.impairment import REASONS, Impairment, Judgment, Observation, judge
+from oarlock.runtime.health.impairment import ENTER_UNITS, REASONS, Impairment, Judgment, Observation, judge
 from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.replica.replica import Replica
 from oarlock.storage.wal import Wal
@@ -25,12 +25,12 @@ class ImpairmentMonitor:
         self._unit_seconds = max(1.0, context.settings.election_timeout_seconds)
         self._judgment: Judgment | None = None
         self._probed_at = self._spare_at = -inf
-        self._is_probing = self._has_passed_probe = False
+        self._is_probing = self._has_passed_probe = self._lacks_space = False
 
     def check(self, now: float) -> None:
         """Call this method once per heartbeat interval."""
         core = self._replica.core
-        if self._judgment is None and not core.is_starved and not core.disk_wait_seconds(now):
+        if self._judgment is None and not (self._lacks_space or core.is_starved or core.disk_wait_seconds(now)):
             return
         if now - self._replica.pause.resumed_at < core.options.heartbeat_seconds:
             return  # The log's thread was paused too, and has had no time to report its write.
@@ -39,6 +39,9 @@ class ImpairmentMonitor:
         if judgment is not None and judgment.concerns_disk:
             self._probe(now)
         cause = judgment.cause if judgment is not None and judgment.is_confirmed else None
+        # A full disk has its own reports, but the leader must not count this member while a write waits for space.
+        self._lacks_space = self._log_tail.disk_full and seen.write_seconds >= ENTER_UNITS * self._unit_seconds
+        core.set_impaired(cause is not None or self._lacks_space)
         if seen.is_spare:
             self._spare_at = now
         # A brief election must not bring the clients back.
@@ -76,7 +79,6 @@ class ImpairmentMonitor:
         if (cause, steps_aside) == (self.cause, self.steps_aside):
             return
         self.cause, self.steps_aside = cause, steps_aside
-        self._replica.core.set_impaired(cause is not None)
         if cause is None:
             log.info("member_impairment_ended")
         else:
