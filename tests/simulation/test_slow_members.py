@@ -274,3 +274,14 @@ def test_follower_does_not_count_while_its_log_waits_for_space() -> None:
         assert (leader.node.driver.core.failure_tolerance, impairments(cluster)) == (0, {})
         full.disk.capacity_bytes = capacity
         cluster.until(lambda: leader.node.driver.core.failure_tolerance == 1, 5)
+
+
+def test_followers_that_hang_together_never_become_unready() -> None:
+    with running_cluster(0) as cluster:
+        for member in cluster.followers:
+            impair(cluster, member, "disk_hung")
+        cluster.send(cluster.leader, "PUT", "/v1/kv/k", b"v")
+        for _ in range(20):
+            cluster.sleep(0.5)
+            assert all(member.node.ready for member in cluster.members)
+        assert len(impairments(cluster)) == 2

@@ -102,7 +102,7 @@ groups:
         annotations:
           summary: "Only a bare majority of the {{ $value }} voters in cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} is responding. If one more voter fails, the cluster cannot accept writes."
           runbook_url: docs/runbook.md#oarlockquorumatrisk
-          description: "So many voters are unavailable that one more failure would stop the cluster. On Kubernetes: Do not restart members, drain Nodes or start updates until the voters are back. On hosts: Do not restart or update members until the unavailable voters are back."
+          description: "So many voters are unavailable that one more failure would stop the cluster. On Kubernetes: Do not restart members, drain Nodes or start updates until the voters are back. On hosts: Do not restart or update the other members until the unavailable voters are back."
       - alert: OarlockCommitLag
         expr: |-
           avg_over_time(max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_commit_wait_seconds, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))[5m:]) > 1

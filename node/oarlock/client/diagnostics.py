@@ -84,7 +84,10 @@ def check_port(url: str, response: httpx.Response, *, admin: bool = False, write
             text += f". The member reports: {problem.get('detail')}"
         raise WrongEndpoint(text, reason="wrong_url")
     if code == "unauthorized" and not admin:
-        raise WrongEndpoint(f"{url} is a member's peer URL: this command takes {expected}", reason="wrong_url")
+        text = f"{url} is a member's peer URL: this command takes {expected}"
+        if httpx.URL(url).path != "/":
+            text += ". An embedded member needs console=True, and its cluster token in OARLOCK_CLIENT_TOKEN"
+        raise WrongEndpoint(text, reason="wrong_url")
     if problem is None and "oarlock-member" not in response.headers and not (admin and response.is_success):
         raise foreign_server(url, response, write=write)
 

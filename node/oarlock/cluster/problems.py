@@ -263,7 +263,7 @@ QUORUM_AT_RISK: Final = Problem(
     "OarlockQuorumAtRisk",
     "So many voters are unavailable that one more failure would stop the cluster.",
     "Do not restart members, drain Nodes or start updates until the voters are back.",
-    "Do not restart or update members until the unavailable voters are back.",
+    "Do not restart or update the other members until the unavailable voters are back.",
 )
 VOTERS_MISSING: Final = Problem(
     "voters_missing",

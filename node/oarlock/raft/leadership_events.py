@@ -36,6 +36,7 @@ class LossCause(StrEnum):
     # The core cannot know these causes. `runtime/leadership_reporter.py` substitutes them.
     PAUSED = "paused"
     ISOLATED = "isolated"
+    FAILED = "failed"  # The leader has had a fatal error, or has been disabled.
 
 
 class LeaderLoss(Struct, frozen=True):

@@ -314,7 +314,7 @@ class Driver:
         if not self.context.halted and not self.state.applier.idle:
             self.state.applier.run(is_urgent=True)
 
-    def halt(self) -> None:
+    def halt(self, *, has_failed: bool = False) -> None:
         """Stops all participation in the cluster, and completes every pending request."""
         if self.context.halted:
             return
@@ -329,6 +329,8 @@ class Driver:
         self._leader_requests.stop(stopping())
         self._timer.cancel()
         self._leadership.flush(self.core)
+        if has_failed:
+            self._leadership.failed(self.core, self.now())
 
     async def close(self) -> None:
         """Stops the threads, takes a last checkpoint, and closes the log and the state. Must be called after `halt`."""
@@ -480,7 +482,7 @@ class Driver:
         self.data.log_tail.appended()
 
     def _wal_failed(self, error: BaseException) -> None:
-        self.halt()
+        self.halt(has_failed=True)
         self._callbacks.fatal(f"the log could not be written: {error!r}")
 
     # -- state machine ----------------------------------------------------------------------------------------------
@@ -608,7 +610,7 @@ class Driver:
             self.state.integrity.has_diverged = True
             self.state.integrity.stall(error, is_unusable=True)
         elif isinstance(error, (InvariantViolated, Corrupt, StateDiverged, *OUTDATED)):
-            self.halt()
+            self.halt(has_failed=True)
             disabled = disabled_by(error)
             if (
                 isinstance(error, StateDiverged)
@@ -619,5 +621,5 @@ class Driver:
             self._callbacks.disabled(disabled)
         else:
             log.error("member_failed", exc_info=error)
-            self.halt()
+            self.halt(has_failed=True)
             self._callbacks.fatal(f"the member failed: {error!r}")

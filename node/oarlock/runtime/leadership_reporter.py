@@ -67,6 +67,11 @@ class LeadershipReporter:
         """Reports everything without waiting for a confirmation, because the driver is halting."""
         self.report(core, inf)
 
+    def failed(self, core: Core, now: float) -> None:
+        """Reports the end of this member's own leadership, if it has one, because an error has halted the driver."""
+        if core.leader == core.node_id:
+            self._publish(LeaderLoss(core.node_id, core.term, core.term, LossCause.FAILED, now))
+
     def _follows_pause(self, loss: LeaderLoss, options: Options) -> bool:
         """Returns whether this member was paused during the wait that ended with `loss`."""
         if loss.silent_seconds is None:

@@ -20,6 +20,7 @@ EXPLANATIONS: Final = {
     "majority_lost": "a majority did not respond to it",
     "disk_hung": "its disk hung, was full, or was much slower than the others",
     "replication_failed": "its entries did not reach a majority",
+    "failed": "it failed or was disabled",
     "removed": "{reporter} is no longer a voter",
     "paused": "{reporter} was paused",
     "isolated": "{reporter} was cut off from {leader} or from the majority",

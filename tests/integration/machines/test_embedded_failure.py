@@ -40,6 +40,7 @@ def test_failed_members_report_the_cause_and_do_not_count_as_voters(tmp_path, mo
         assert (status["state"], status["storage"]["healthy"]) == ("Lagging", False)
         assert "\noarlock_member_ready 0" in metrics
         assert "\noarlock_storage_healthy 0" in metrics
+        assert 'oarlock_raft_leader_losses_total{cause="failed"} 1' in metrics
         freeze = request(leader, "/admin/freeze", {"request_id": "f", "cluster_id": status["cluster_id"]})
         assert "until its process is restarted" in freeze.text
 

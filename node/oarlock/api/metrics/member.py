@@ -187,7 +187,8 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
         Metric(
             "oarlock_raft_failure_tolerance",
             "gauge",
-            "Leader only. Number of additional voter failures that the cluster can tolerate without losing its quorum.",
+            "Leader only. Number of additional voter failures that the cluster can tolerate without losing its quorum."
+            " It is negative if too many voters are impaired.",
             unit="members",
             read=lambda scrape: scrape.leader.core.failure_tolerance if scrape.leader else NO_SERIES,
         ),
@@ -355,7 +356,7 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
         Metric(
             "oarlock_storage_healthy",
             "gauge",
-            "Whether the member's disk works. The value is 0 after a disk failure.",
+            "Whether the member's disk works. The value is 0 after a disk failure, but not while the disk hangs.",
             unit=FLAG,
             read=lambda scrape: scrape.status.storage.healthy,
         ),

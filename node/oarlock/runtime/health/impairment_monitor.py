@@ -42,11 +42,13 @@ class ImpairmentMonitor:
         # A full disk has its own reports, but the leader must not count this member while a write waits for space.
         self._lacks_space = self._log_tail.disk_full and seen.write_seconds >= ENTER_UNITS * self._unit_seconds
         core.set_impaired(cause is not None or self._lacks_space)
-        if seen.is_spare:
+        # The leader does not know yet if other disks have hung at the same time, but then nothing gets committed.
+        is_spare = seen.is_spare and (seen.others_seconds is not None or seen.write_seconds < self._unit_seconds)
+        if is_spare:
             self._spare_at = now
         # A brief election must not bring the clients back.
         was_spare = self.steps_aside and now - self._spare_at < ELECTION_UNITS * self._unit_seconds
-        is_spare = seen.is_spare or (was_spare and core.role is not Role.LEADER)
+        is_spare = is_spare or (was_spare and core.role is not Role.LEADER)
         # A slow follower still serves, because it applies committed entries from memory.
         self._publish(cause, steps_aside=is_spare and cause not in (None, Impairment.DISK_SLOW))
 

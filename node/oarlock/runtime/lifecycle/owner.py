@@ -173,7 +173,7 @@ class Lifecycle:
         self._update(Stage.FAILED, failure=self.participation.failure or failure)
         self._cancel_task()
         if self.driver is not None:
-            self.driver.halt()
+            self.driver.halt(has_failed=True)
 
     # -- starting ---------------------------------------------------------------------------------------------------
 
