@@ -28,6 +28,7 @@ class Watched:
     def __init__(self, cluster: ChaosCluster, prometheus: Prometheus) -> None:
         self.cluster, self.prometheus = cluster, prometheus
         self.expected: set[str] = set()
+        self.allowed: set[str] = set()  # Whether these alerts fire too depends on how long the fault lasts.
 
     async def firing(self, alerts: str = 'ALERTS{alertstate="firing"}') -> set[str]:
         """Each with its severity: `OarlockNoLeader critical`."""
@@ -102,7 +103,7 @@ async def watched(
                 await asyncio.sleep(5)
                 assert await found.firing() == set(), "before anything has happened"
                 yield found
-                fired = await found.fired()
+                fired = await found.fired() - found.allowed
                 assert fired == found.expected, f"expected {found.expected}, fired {fired}"
         finally:
             await cluster.close()

@@ -18,6 +18,7 @@ import pytest
 from tests.alerts.monitored_cluster import NAMES, Watched, watched
 from tests.apiserver.server import ApiServer
 from tests.chaos.bit_flips import damage_value
+from tests.chaos.cgroups import cpu_group
 from tests.chaos.commands import run
 from tests.chaos.syscalls import injected
 from tests.integration.support.copied_directories import copy_directory
@@ -209,6 +210,47 @@ async def test_slow_followers_fire_the_commit_lag_and_slow_disk_alerts(tmp_path:
                 await slow.enter_async_context(injected(pid, tmp_path, "delay_enter=3000000"))
             await now.fires("OarlockCommitLag warning", "OarlockSlowDisk warning")
         await now.calms(360)
+
+
+async def test_hung_followers_fire_the_impairment_and_stall_alerts(tmp_path: pathlib.Path) -> None:
+    """The remedy is to repair the disks."""
+    async with watched(tmp_path) as now, now.writing():
+        now.allowed = {"OarlockCommitLag warning", "OarlockSlowDisk warning", "OarlockQuorumAtRisk warning"}
+        async with contextlib.AsyncExitStack() as hung:
+            for name in await followers(now):
+                await hung.enter_async_context(
+                    injected(now.cluster.members[name].pid, tmp_path, "delay_enter=200000000")
+                )
+            await now.fires("OarlockMemberImpaired warning", "OarlockCommitStalled critical")
+        await now.calms(360)
+
+
+async def test_wrong_peer_port_fires_the_peer_unreachable_alert(tmp_path: pathlib.Path) -> None:
+    """The remedy is to listen on the advertised port."""
+    async with watched(tmp_path) as now:
+        now.allowed = {"OarlockMemberDown warning", "OarlockQuorumAtRisk warning"}
+        member = now.cluster.members[(await followers(now))[0]]
+
+        async def restart(*options: str) -> None:
+            assert await asyncio.to_thread(member.stop) == 0
+            member.options = list(options)
+            member.start()
+
+        await restart(f"--listen-peer=127.0.0.1:{free_ports(1)[0]}", f"--peer-url={member.peer_url}")
+        await now.fires("OarlockPeerUnreachable warning")
+        await restart()
+        await now.calms()
+
+
+async def test_small_cpu_limit_fires_the_throttling_alert(tmp_path: pathlib.Path) -> None:
+    """The remedy is to raise the limit."""
+    with cpu_group("alert") as cpu:
+        async with watched(tmp_path) as now, now.writing(clients=12):
+            now.allowed = {"OarlockSlowDisk warning"}  # The limit also delays the log's thread.
+            (cpu.group / "cgroup.procs").write_text(str(now.cluster.members[(await followers(now))[0]].pid))
+            with cpu.limited(0.03):
+                await now.fires("OarlockCpuThrottled warning")
+            await now.calms(360)
 
 
 async def test_full_disk_fires_the_disk_filling_up_and_apply_lag_alerts(tmp_path: pathlib.Path) -> None:
