@@ -68,6 +68,7 @@ class Member:
         world.now = self._loop.time()
         self._loop = loop = Loop(world, "member")  # The clock of this loop is equal to that of the world.
         loop.time = clock = partial(getattr, world, "now")  # This is about as cheap as reading a real clock.
+        disk = SimpleNamespace(write_seconds=lambda: WRITE_SECONDS, defer_if_hung=lambda _: False, sync_delay=0)
         host = Host(
             monotonic=clock,
             work_clock=clock,
@@ -75,7 +76,8 @@ class Member:
             wall_ms=world.wall_ms,
             rng=world.rng,
             election_rng=world.rng,
-            log_thread=log_thread_of(SimpleNamespace(write_seconds=lambda: WRITE_SECONDS, holds=lambda _: False)),
+            log_thread=log_thread_of(disk),
+            throttled_seconds=None,
             verify=verify_in_thread,
             trace_faults=nullcontext,
             run_threads=lambda: None,

@@ -50,7 +50,7 @@ class Disk(SimulatedFiles):
         return self.rng.uniform(*(SLOW if self.slow else FAST))
 
     def draw_sync_delay(self) -> float:
-        return self.sync_delay and self.sync_delay * self.rng.uniform(0.8, 1.2)
+        return self.sync_delay * self.rng.uniform(0.8, 1.2)
 
     def thread_seconds(self) -> float:
         """Draws the duration of a background job, such as copying, publishing or writing part of a snapshot."""
@@ -379,10 +379,10 @@ class LogThread(WalThread):
         self._busy = True
         self._taken = list(self._queued)
         self._queued.clear()
-        is_sync = any(item is not _noop for item in self._taken)
-        self._simulated.after(
-            self.disk.write_seconds() + (self.disk.draw_sync_delay() if is_sync else 0), self._written
-        )
+        seconds = self.disk.write_seconds()
+        if self.disk.sync_delay and any(item is not _noop for item in self._taken):
+            seconds += self.disk.draw_sync_delay()
+        self._simulated.after(seconds, self._written)
         self._simulated.handover("a write begins")
 
     def _written(self) -> None:
