@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+import structlog
 from structlog.testing import capture_logs
 from tests.operator.builders import NOW, configuration, member_status, world
 from tests.operator.controller.support import AuthSim, running
@@ -17,6 +18,11 @@ from oarlock_operator.admin_client import MemberError
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.planner.health_drain import plan_health_drains
+
+
+@pytest.fixture(autouse=True)
+def enabled_logs():
+    structlog.reset_defaults()  # The fuzzer disables the log for the rest of its process.
 
 
 def drain_events(logs):

@@ -17,7 +17,8 @@ LOST = " c lost contact with a, the leader of term 2, because a"
         ({}, ""),
         (
             {"a": (2, "disk_hung"), "b": (2, "leader_silent")},
-            " a stepped down as the leader of term 2, because its disk hung.",
+            " a stepped down as the leader of term 2, because its disk hung,"
+            " was full, or was much slower than the others.",
         ),
         ({"a": (2, "superseded"), "c": (2, "leader_silent")}, f"{LOST} was silent for an election timeout."),
         ({"b": (2, "paused"), "c": (2, "connection_closed")}, f"{LOST} closed its connections."),

@@ -27,9 +27,13 @@ from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.archive.writing.spool import Spool
 from oarlock.kv import KvMachine, encode_put
 from oarlock.machine import Batch, Command, encode_batch
-from oarlock.object_store.folder import Folder
 from oarlock.peers.log_page import EntryId, LogPage
 from oarlock.raft.types import EntryKind
+
+try:
+    from oarlock.object_store.folder import Folder
+except ModuleNotFoundError:  # The package had this name up to release 0.5.0.
+    from oarlock.stores.folder import Folder
 
 TICK = 20  # seconds from one poll to the next
 HOUR, YEAR = 3600, 365 * 86_400
