@@ -21,7 +21,7 @@ class PeerOptions:
 
     heartbeat_seconds: float = 0.1  # an idle stream carries an empty frame in every second interval
     silence_seconds: float = 1.0  # a stream is closed if the peer sends nothing for this long
-    dial_timeout_seconds: float = 1.0  # for connecting to one address and receiving the response headers
+    dial_timeout_seconds: float = 1.0  # for each stage of opening a stream to one address
     backoff_min_seconds: float = 0.05
     backoff_max_seconds: float = 1.0
     data_window_bytes: int = 8 * 1024 * 1024  # the most that may be queued for one peer's connection

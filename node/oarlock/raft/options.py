@@ -18,7 +18,7 @@ SLOWER_FACTOR = 4
 class Options:
     election_timeout_seconds: float = 1.0
     """The minimum election timeout T. Each actual timeout is in the range [T, 2T). A leader steps down if it
-    has had no contact with a quorum for T (CheckQuorum). T is also the time limit of a leadership transfer, and the
+    has had no contact with a quorum for T (CheckQuorum). T is also the minimum time limit of a transfer, and the
     duration of the leader lease. The leader lease means that a member rejects vote requests for the time T after each
     contact with a leader."""
 

@@ -42,7 +42,7 @@ class ImpairmentMonitor:
         # A full disk has its own reports, but the leader must not count this member while a write waits for space.
         self._lacks_space = self._log_tail.disk_full and seen.write_seconds >= ENTER_UNITS * self._unit_seconds
         core.set_impaired(cause is not None or self._lacks_space)
-        # The leader does not know yet if other disks have hung at the same time, but then nothing gets committed.
+        # The leader's flag is late if several disks hang together, so the others must also have committed this write.
         is_spare = seen.is_spare and (seen.others_seconds is not None or seen.write_seconds < self._unit_seconds)
         if is_spare:
             self._spare_at = now

@@ -5,7 +5,7 @@ confirm a read index, the leader exchanges messages with a quorum. That exchange
 
 Invariants:
 * All reads of one iteration share one read index request.
-* If a read index request gets no response, another one is added. The first response to either serves the reads.
+* If a read index request gets no response, the member sends a new request. A response to either serves the reads.
 * After the leader rejects a request, no further request goes to that leader until the next tick. This prevents a busy
   loop.
 """
