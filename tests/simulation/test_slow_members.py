@@ -110,6 +110,16 @@ def test_reads_and_keepalives_succeed_on_slow_links(size, round_trip_seconds, sl
         assert (terms(cluster), impairments(cluster)) == (before, {})
 
 
+@pytest.mark.parametrize(("round_trip_seconds", "expected"), [(1.15, {}), (1.7, {"majority_lost": 1})])
+def test_leader_waits_longer_for_replies_than_followers_wait_for_heartbeats(round_trip_seconds, expected) -> None:
+    """The leader's silence is the sum of the delays in both directions."""
+    with running_cluster(0) as cluster:
+        leader = cluster.leader
+        cluster.network.slow = {leader.name: round_trip_seconds / 2}
+        cluster.sleep(3)
+        assert losses(leader) == expected
+
+
 @pytest.mark.parametrize("size", SIZES[1:])
 def test_leader_whose_large_packets_are_dropped_resigns_if_the_others_are_a_quorum(size) -> None:
     with running_cluster(size, size) as cluster:

@@ -10,6 +10,10 @@ MIB = 1024 * KIB
 HUNG_TIMEOUTS = 5
 """A sync that takes this many election timeouts is hung rather than slow, so no timeout waits for it."""
 
+SILENT_TIMEOUTS = 1.5
+"""A leader waits this many election timeouts for a quorum. When the latency jumps, TCP's retransmission timeout holds
+the replies back, so they pause for 1.5 round trips although the followers still hear the leader."""
+
 SLOWER_FACTOR = 4
 """A disk is worse than the others if it needs this many times as long. Jitter alone can exceed a smaller factor."""
 
@@ -18,7 +22,7 @@ SLOWER_FACTOR = 4
 class Options:
     election_timeout_seconds: float = 1.0
     """The minimum election timeout T. Each actual timeout is in the range [T, 2T). A leader steps down if it
-    has had no contact with a quorum for T (CheckQuorum). T is also the minimum time limit of a transfer, and the
+    has had no contact with a quorum for 1.5 T (CheckQuorum). T is also the minimum time limit of a transfer, and the
     duration of the leader lease. The leader lease means that a member rejects vote requests for the time T after each
     contact with a leader."""
 

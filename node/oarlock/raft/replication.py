@@ -182,14 +182,15 @@ def advance_commit(state: RaftState) -> None:
         state.commit_to(index)
 
 
-def in_contact(state: RaftState, node: NodeId) -> bool:
-    """Returns whether `node` responded within an election timeout. A new peer gets one timeout as a grace period."""
+def in_contact(state: RaftState, node: NodeId, timeouts: float = 1) -> bool:
+    """Returns whether `node` responded within this many election timeouts. A new peer gets them as a grace period."""
     if node == state.id:
         return True
     peer = state.peers.get(node)
     if peer is None:
         return False
-    return state.within_election_timeout(peer.created_at if peer.contact_at is None else peer.contact_at)
+    silent_seconds = state.now - (peer.created_at if peer.contact_at is None else peer.contact_at)
+    return silent_seconds < timeouts * state.options.election_timeout_seconds
 
 
 def is_working(state: RaftState, node: NodeId) -> bool:
@@ -199,8 +200,8 @@ def is_working(state: RaftState, node: NodeId) -> bool:
     return in_contact(state, node) and not state.peers[node].is_impaired
 
 
-def has_quorum_contact(state: RaftState) -> bool:
-    return quorum.agreed(state.halves, lambda node: in_contact(state, node))
+def has_quorum_contact(state: RaftState, timeouts: float = 1) -> bool:
+    return quorum.agreed(state.halves, lambda node: in_contact(state, node, timeouts))
 
 
 # -- replies -------------------------------------------------------------------------------------------------------

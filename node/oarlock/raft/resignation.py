@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from oarlock.raft import quorum
 from oarlock.raft.leadership_events import LossCause
-from oarlock.raft.options import HUNG_TIMEOUTS, SLOWER_FACTOR
+from oarlock.raft.options import HUNG_TIMEOUTS, SILENT_TIMEOUTS, SLOWER_FACTOR
 from oarlock.raft.replication import has_quorum_contact, in_contact
 from oarlock.raft.roles import become_follower
 from oarlock.raft.state import RaftState
@@ -25,7 +25,7 @@ def check(state: RaftState) -> None:
     """Makes the leader a follower if it has lost its quorum, or if the others can do better."""
     if _disk_is_worse(state):
         become_follower(state, state.term, NOBODY, LossCause.DISK_HUNG)
-    elif not has_quorum_contact(state):
+    elif not has_quorum_contact(state, SILENT_TIMEOUTS):
         become_follower(state, state.term, NOBODY, LossCause.MAJORITY_LOST)
     elif state.commit < state.log.last_index and _starves_quorum(state):
         state.link_backoff = min(2 * _backoff(state), MAX_BACKOFF)

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from oarlock.base.event_logging import log
 from oarlock.raft.core import Core
 from oarlock.raft.leadership_events import LeaderLoss, LossCause, TransferStart
-from oarlock.raft.options import Options
+from oarlock.raft.options import SILENT_TIMEOUTS, Options
 from oarlock.runtime.event_history import EventHistory
 from oarlock.runtime.metrics import Counters
 
@@ -75,7 +75,9 @@ class LeadershipReporter:
     def _follows_pause(self, loss: LeaderLoss, options: Options) -> bool:
         """Returns whether this member was paused during the wait that ended with `loss`."""
         if loss.silent_seconds is None:
-            is_symptom, wait_seconds = loss.cause in _SYMPTOMS_OF_A_PAUSED_LEADER, options.election_timeout_seconds
+            is_symptom = loss.cause in _SYMPTOMS_OF_A_PAUSED_LEADER
+            timeouts = SILENT_TIMEOUTS if loss.cause is LossCause.MAJORITY_LOST else 1
+            wait_seconds = timeouts * options.election_timeout_seconds
         else:
             is_symptom, wait_seconds = loss.cause is LossCause.LEADER_SILENT, loss.silent_seconds
         # Buffered messages restart the wait just after a pause, and the next check is a heartbeat late.

@@ -24,6 +24,7 @@ from oarlock.machine.auth.roles import RolePermissions, covers, includes, is_res
 from oarlock.machine.auth.tokens import AuthState, Token
 from oarlock.machine.command import ANYBODY, MEMBER, Status
 from oarlock.machine.permissions import Permissions
+from oarlock.raft.options import SILENT_TIMEOUTS
 from oarlock.runtime.auth_gate import ALONE_SECONDS, UNKNOWN
 from oarlock.runtime.errors import no_leader
 from oarlock.runtime.node import Node
@@ -197,8 +198,8 @@ def can_check_tokens(node: Node) -> bool:
     """Returns False if this member has been without a leader for so long that it may have missed a revocation."""
     driver, age = node.driver, contact_age(node.lifecycle, node.host.monotonic())
     if age is None and driver is not None and not driver.halted and (seconds := driver.leaderless_seconds) is not None:
-        # This member was the leader, and stepped down one election timeout after its last contact with a quorum.
-        age = seconds + node.settings.election_timeout_seconds
+        # This member was the leader, and stepped down some time after its last contact with a quorum.
+        age = seconds + SILENT_TIMEOUTS * node.settings.election_timeout_seconds
     return age is not None and age <= ALONE_SECONDS
 
 

@@ -40,7 +40,7 @@ def check_no_running_cluster(admin: AdminClient, members: Mapping[str, StatusRes
 def _working_leader(admin: AdminClient, cluster_id: str) -> str | None:
     """Returns the URL of the leader once a majority has responded to it during this call.
 
-    The role alone is not proof, because a leader keeps it for an election timeout after it has lost its quorum.
+    The role alone is not proof, because a leader keeps it for some time after it has lost its quorum.
     """
     started_at = time.monotonic()
     with contextlib.suppress(CallError):
