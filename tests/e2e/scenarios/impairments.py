@@ -1,8 +1,9 @@
-"""The clients of the Service leave a member whose disk hangs or that is isolated, while the others can serve."""
+"""The clients of the Service leave a member that cannot serve, and the reports name the cause of a partial failure."""
 
 from __future__ import annotations
 
 import contextlib
+import json
 import subprocess
 import threading
 import time
@@ -13,6 +14,8 @@ import pytest
 from tests.e2e import operators
 from tests.e2e.cluster import until
 from tests.e2e.partitions import cut_off
+from tests.e2e.shell import Shell
+from tools.kube.services import Services
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -104,3 +107,45 @@ def test_clients_leave_an_isolated_member_and_return_without_a_majority(found):
             until("a stale read", lambda: succeeds(client, "GET", stale_url), deadline - time.monotonic())
         assert list(cluster.ready_pods()) == [pod]
     cluster.wait_members(3, 120)
+
+
+@contextlib.contextmanager
+def silent_dns(kube):
+    node = Services(kube.state)
+    pid = node.log("coredns").with_suffix(".pid").read_text().strip()
+    node.run("kill", "-STOP", pid)
+    try:
+        yield
+    finally:
+        node.run("kill", "-CONT", pid)
+
+
+def check_cause_is_named(cluster, directory, *words):
+    fault_at = time.monotonic()
+    until("Degraded names the cause", lambda: all(word in cluster.condition("Degraded")[1] for word in words), 30)
+    print(f"The condition named the cause after {time.monotonic() - fault_at:.1f} s.")
+    report = " ".join(Shell(cluster.kube, directory).run(f"kubectl raft doctor {cluster.name}").stdout.split())
+    assert all(word in report for word in words)
+
+
+def test_a_failed_name_lookup_is_named(found, tmp_path):
+    def has_restarted():
+        pod = cluster.kube.find("pod", "dns-2")
+        return pod and pod["status"].get("containerStatuses", [{}])[0].get("started")
+
+    cluster = found("dns")
+    cluster.transfer("dns-0")
+    with silent_dns(cluster.kube):
+        cluster.kube.kubectl("delete", "pod", "dns-2")
+        until("the new Pod has started", has_restarted, 60)
+        check_cause_is_named(cluster, tmp_path, "dns-2", "cannot look up the address of")
+    cluster.wait_members(3, 120)
+
+
+def test_cpu_throttling_is_named(found, tmp_path):
+    cluster = found("slow", resources={"requests": {"cpu": "50m"}, "limits": {"cpu": "1"}})
+    cluster.transfer("slow-0")
+    resized = {"spec": {"containers": [{"name": "oarlock", "resources": {"limits": {"cpu": "50m"}}}]}}
+    with service_calls(cluster):
+        cluster.kube.kubectl("patch", "pod", "slow-0", "--subresource=resize", "--patch", json.dumps(resized))
+        check_cause_is_named(cluster, tmp_path, "slow-0 is throttled by its CPU limit")
