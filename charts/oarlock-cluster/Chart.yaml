@@ -4,7 +4,7 @@ description: Creates an Oarlock cluster, a linearizable and durable key-value st
 type: application
 version: 0.5.0
 appVersion: 0.5.0
-kubeVersion: ">=1.33.0-0"
+kubeVersion: ">=1.30.0-0"
 keywords: [raft, consensus, key-value]
 annotations:
   artifacthub.io/license: Apache-2.0

@@ -4,7 +4,7 @@ description: Installs the Oarlock operator, which runs linearizable and durable 
 type: application
 version: 0.5.0
 appVersion: 0.5.0
-kubeVersion: ">=1.33.0-0"
+kubeVersion: ">=1.30.0-0"
 keywords: [raft, consensus, key-value, operator]
 annotations:
   artifacthub.io/license: Apache-2.0

@@ -16,6 +16,7 @@ from tests.e2e.cluster import IMAGES, NEXT, ROOT, Kubernetes, next_images, prepa
 from tests.e2e.existing import ExistingKubernetes, FetchedLogs, Refused
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster, manifest
+from tools.kube import oldest
 
 KEPT = pathlib.Path(os.environ.get("OARLOCK_DUMP") or ROOT / "build/test-logs/e2e")
 AUDIT = pathlib.Path(os.environ.get("OARLOCK_AUDIT") or ROOT / "build/audit.log")
@@ -23,6 +24,7 @@ SMOKE = pathlib.Path(__file__).with_name("test_smoke.py")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--oldest-kubernetes", action="store_true", help="run the oldest supported Kubernetes locally")
     group = parser.getgroup("existing", "running test_smoke.py on an existing Kubernetes cluster")
     group.addoption("--kubeconfig", metavar="FILE", help="the kubeconfig file, which has no default")
     group.addoption("--context", metavar="NAME", help="the context in that file, which has no default")
@@ -40,7 +42,7 @@ def kube(request: pytest.FixtureRequest, ip_families: str) -> Iterator[Kubernete
     """The existing cluster that the options name, or else a new local cluster."""
     kubeconfig, context = (request.config.getoption(name, None) for name in ("--kubeconfig", "--context"))
     if kubeconfig is None and context is None:
-        yield from start_local(ip_families)
+        yield from start_local(request, ip_families)
         return
     with contextlib.ExitStack() as stack:
         try:
@@ -56,13 +58,16 @@ def kube(request: pytest.FixtureRequest, ip_families: str) -> Iterator[Kubernete
         dump(cluster, KEPT)
 
 
-def start_local(ip_families: str) -> Iterator[Kubernetes]:
+def start_local(request: pytest.FixtureRequest, ip_families: str) -> Iterator[Kubernetes]:
     """Three nodes, both images loaded, nothing applied. OARLOCK_KUBE_STORE=oarlock replaces the cluster's etcd."""
     started_at = time.monotonic()
     binaries, archives = prepared()
+    if request.config.getoption("--oldest-kubernetes", False):
+        binaries = oldest.binaries(binaries, request.getfixturevalue("tmp_path_factory").mktemp("programs"))
     cluster = Kubernetes(binaries, ip_families=ip_families, store=os.environ.get("OARLOCK_KUBE_STORE", "etcd"))
     try:
         cluster.start()
+        print(cluster.kubectl("version"), cluster.kubectl("get", "nodes"), sep="")
         cluster.load(*archives)
         print(f"images loaded {time.monotonic() - started_at:.0f} s after the start", flush=True)
         yield cluster

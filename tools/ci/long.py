@@ -39,6 +39,7 @@ Scenarios = Mapping[str, Callable[[], Result]]
 SLOW_DNS = {"OARLOCK_DNS_SECONDS": "30"}
 E2E = {  # These are pytest's arguments for each scenario. Each scenario gets its own Kubernetes.
     "first road": ("tests/e2e/test_smoke.py",),
+    "oldest Kubernetes": ("tests/e2e/test_smoke.py", "--oldest-kubernetes"),  # This scenario needs micromamba.
     "other tests": ("tests/e2e", "--ignore=tests/e2e/test_smoke.py"),
     "operations": ("tests/e2e/scenarios/operations_manual.py",),
     "founding": ("tests/e2e/scenarios/bootstrap.py",),

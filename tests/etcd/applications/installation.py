@@ -15,7 +15,7 @@ import subprocess
 from pathlib import Path
 
 from tests.support import manual
-from tools import go_build
+from tools import conda, go_build
 from tools.cache import CACHE, made_once
 from tools.ci import tiers
 from tools.conform import ROOT
@@ -70,11 +70,11 @@ def coredns() -> Path:
 
 
 def traefik() -> Path:
-    return conda_program("traefik", "3.7.1")
+    return conda.programs("3.7.1", "traefik") / "traefik"
 
 
 def vault() -> Path:
-    return conda_program("vault", "1.21")
+    return conda.programs("1.21", "vault") / "vault"
 
 
 def juicefs() -> Path:
@@ -88,16 +88,6 @@ def juicefs() -> Path:
             variables = [f"{name}={value}" for name, value in {**go_build.ENVIRONMENT, "CGO_ENABLED": "1"}.items()]
             _output("env", *variables, "go", "build", f"-tags={tags}", "-o", partial / "juicefs", ".", cwd=sources)
     return directory / "juicefs"
-
-
-def conda_program(name: str, version: str) -> Path:
-    """Returns conda-forge's build of a program. The installation needs micromamba."""
-    package = f"{name}={version}"
-    directory = _cache_directory(name, package)
-    with made_once(directory) as partial:
-        if partial:
-            _output("micromamba", "create", "-y", "-p", partial / "env", "-c", "conda-forge", package)
-    return directory / "env/bin" / name
 
 
 def example(language: str) -> tuple[Path, str]:
