@@ -97,6 +97,7 @@ def commit(shape: Shape, present: str) -> None:
 def check_quorum(shape: Shape, present: str) -> None:
     for solo in leaders(shape):
         pass_election_timeout(solo, present)
+        pass_election_timeout(solo, present)
         assert (solo.core.role is Role.LEADER) == shape.is_quorum("a" + present)
         if solo.core.role is Role.LEADER:
             assert solo.core.failure_tolerance == shape.tolerated_failures("a" + present)

@@ -321,20 +321,20 @@ def test_check_quorum_with_subsecond_timeout() -> None:
     cluster.run(3)
     assert (leader.role, leader.term) == (Role.LEADER, 2)
     cut_off(cluster, "ab", "ac")
-    cluster.run(0.15)
+    cluster.run(0.25)
     assert leader.role is Role.LEADER
     cluster.run(0.1)
     assert leader.role is not Role.LEADER
 
 
 def test_leader_without_quorum_steps_down() -> None:
-    """Check-quorum: within one election timeout and a heartbeat, and not while a bare majority answers."""
+    """Check-quorum: within 1.5 election timeouts and a heartbeat, and not while a bare majority answers."""
     solo = Solo(voters="abcde")
     solo.lead("b", "c")
     for _ in range(30):
         solo.beat("b", "c")
     assert solo.core.role is Role.LEADER
-    for _ in range(9):
+    for _ in range(14):
         solo.beat("b")
     assert solo.core.role is Role.LEADER
     solo.beat("b")

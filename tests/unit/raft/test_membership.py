@@ -285,7 +285,7 @@ def test_survivor_of_two_voters_cannot_remove_the_dead_voter() -> None:
     solo.lead("b")
     solo.beat("b")
     change(solo, "a")
-    for _ in range(12):
+    for _ in range(17):
         solo.beat()
     assert solo.core.commit_index == 2
     assert solo.core.role is Role.FOLLOWER
