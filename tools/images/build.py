@@ -188,9 +188,9 @@ def archive(target: str, name: str | None = None, root: pathlib.Path = ROOT) -> 
             partial = output.with_suffix(".partial")
             partial.unlink(missing_ok=True)
             run(*BUILDAH, "push", "--quiet", tag, f"oci-archive:{partial}:{name}")
+            run(*BUILDAH, "rm", "--all")  # Interrupted builds leave containers, whose layers cannot be removed.
             run(*BUILDAH, "rmi", tag)
             if len(run(*BUILDAH, "images", "--all", "--quiet").split()) > KEPT_LAYERS:
-                run(*BUILDAH, "rm", "--all")  # Interrupted builds leave containers, whose layers cannot be pruned.
                 run(*BUILDAH, "rmi", "--prune")
             partial.rename(output)
             prune_archives(f"image-{kind}-[0-9a-f]*.tar")
