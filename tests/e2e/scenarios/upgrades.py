@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,6 +22,7 @@ from tests.e2e.scenarios.rolling_update import images, rolled
 from tests.support.releases import NEWEST, V0_2_0, V0_3_0, V0_4_0, V0_5_0, since
 
 from oarlock.kv.machine import KvMachine
+from oarlock_operator import names
 
 NOW = IMAGES["node"].rpartition(":")[2]
 RELEASE = "oarlock-operator"  # Helm's, and the Deployment's name either way
@@ -116,3 +118,24 @@ async def test_a_release_is_upgraded(
             # All clients, not the slowest: the API server takes up the definitions on the members' cores, meanwhile.
             assert upgrade.longest_gap < ELECTION_TIMEOUT_SECONDS, "the clients waited for an election"
     assert {member["nodeID"] for member in cluster.get()["status"]["members"]} == before, "an upgrade replaces nobody"
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("way", ["kubectl"], indirect=True)
+def test_a_new_operator_restarts_no_member_with_a_fixed_image(way: Way, release: str, found: Found) -> None:
+    def processes() -> list[tuple[str, int]]:
+        return [
+            (pod["metadata"]["uid"], pod["status"]["containerStatuses"][0]["restartCount"]) for pod in cluster.pods()
+        ]
+
+    def holder() -> str:
+        return cluster.kube.get("lease", names.lease(cluster.name))["spec"].get("holderIdentity", "")
+
+    way.install()
+    cluster = found("fixed", image=f"{image_prefix(release)}node:{release}")
+    before, template, old_holder = processes(), cluster.kube.get("sts", "fixed")["spec"]["template"], holder()
+    way.upgrade()
+    until("the new operator manages the cluster", lambda: holder() not in ("", old_holder), 120)
+    time.sleep(30)
+    assert cluster.condition("Progressing")[1].startswith("Idle")
+    assert (processes(), cluster.kube.get("sts", "fixed")["spec"]["template"]) == (before, template)
