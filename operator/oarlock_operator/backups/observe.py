@@ -57,9 +57,10 @@ async def observe_backups(
     busy = any(backup.succeeded is None or backup.deleting for backup in backups)
     if not (with_jobs or busy or ending or any(restore_plan.is_unfinished(cluster) for cluster in clusters.values())):
         return view
-    raw_jobs = await kube.list("batch/v1", "Job", namespace)
-    pods = await kube.list("v1", "Pod", namespace)
-    jobs = {raw["metadata"]["name"]: await _observe_job(kube, raw, pods, fetch_progress, now) for raw in raw_jobs}
+    raw_jobs = await kube.list("batch/v1", "Job", namespace, names.BACKUP_OF_LABEL)
+    job_pods = await kube.list("v1", "Pod", namespace, names.BACKUP_OF_LABEL) if raw_jobs else []
+    pods = await kube.list("v1", "Pod", namespace, names.CLUSTER_LABEL)
+    jobs = {raw["metadata"]["name"]: await _observe_job(kube, raw, job_pods, fetch_progress, now) for raw in raw_jobs}
     members = {
         name: tuple(
             (pod["metadata"]["name"], stage_of_template(pod))
@@ -86,8 +87,6 @@ async def read_kubernetes_identity(kube: Kube, namespace: str) -> str:
 async def _observe_job(
     kube: Kube, raw: Manifest, pods: list[Manifest], fetch_progress: ProgressFetcher, now: datetime
 ) -> Job:
-    if names.BACKUP_OF_LABEL not in _read_labels(raw):  # This Job belongs to an application, so only its name matters.
-        return Job(manifest=raw, owner="")
     job_pods = job_states.pods_of(raw, pods)
     progress: dict[str, JobProgress | None] = {}
     for pod in job_pods:
@@ -101,7 +100,7 @@ async def _observe_job(
 
 async def _observe_deleting_cluster(kube: Kube, cluster: Cluster, pods: Iterable[Manifest]) -> DeletingCluster:
     live = await kube.get("apps/v1", "StatefulSet", cluster.namespace, cluster.name)
-    listed = await kube.list("v1", "PersistentVolumeClaim", cluster.namespace)
+    listed = await observe.list_claims(kube, cluster.namespace, cluster.name)
     run = any(
         _read_labels(pod).get(names.CLUSTER_LABEL) == cluster.name and "deletionTimestamp" not in pod["metadata"]
         for pod in pods

@@ -20,11 +20,13 @@ from ..api.base import Manifest
 from ..api.spec import Spec
 from ..api.status import Status
 from ..diagnosis import copies, disk_loss
+from ..diagnosis.diagnose import diagnose
 from ..diagnosis.hibernation import list_ordinals
 from ..diagnosis.storage_class import needs_new_class
 from ..diagnosis.tls_migration import needs_certificate
-from ..k8s.client import Kube, KubeError
+from ..k8s.client import Kube, KubeError, NamePrefix
 from ..planner import pod_templates
+from ..planner.rules.displaced_voter import list_displacements
 from ..resources.admin_secret import TOKEN, is_copy, tokens_in
 from ..resources.common import is_orphaned, is_owned
 from ..resources.services import build_pod_services
@@ -82,7 +84,7 @@ async def read_objects(kube: Kube, namespace: str, name: str, uid: str) -> Obser
     (pods, claims), child_manifests = await asyncio.gather(
         asyncio.gather(
             kube.list("v1", "Pod", namespace, f"{names.CLUSTER_LABEL}={name}"),
-            kube.list("v1", "PersistentVolumeClaim", namespace),
+            list_claims(kube, namespace, name),
         ),
         asyncio.gather(*(kube.get(api, kind, namespace, naming(name)) for api, kind, naming in CHILDREN)),
     )
@@ -115,6 +117,12 @@ async def read_objects(kube: Kube, namespace: str, name: str, uid: str) -> Obser
         if found_cluster.spec.tls or uses_tls or needs_certificate(world)
         else world
     )
+
+
+async def list_claims(kube: Kube, namespace: str, name: str) -> list[Manifest]:
+    """Lists the PVCs that may be this cluster's. A StatefulSet uses a PVC by its name, whatever its labels are."""
+    prefix = NamePrefix(names.claim(name, 0).removesuffix("0"))
+    return await kube.list("v1", "PersistentVolumeClaim", namespace, keep=prefix)
 
 
 async def reread_cluster_and_pods(kube: Kube, world: ObservedState) -> ObservedState | None:
@@ -306,18 +314,39 @@ async def read_surroundings(kube: Kube, world: ObservedState) -> Surroundings | 
         and not any(volume.terminating or needs_new_class(world, volume) for volume in world.volumes)
     ):
         return None
-    # Listing all Pods is expensive, and no volume is replaced while no member responds.
-    needs_mounts = bool(answered) or any(volume.terminating for volume in world.volumes)
-    mounts = _collect_mounts(await kube.list("v1", "Pod", world.cluster.namespace)) if needs_mounts else {}
     warnings = await _read_warnings(kube, world)
     silent = [volume for volume in silent if volume.disk]
     try:
         nodes_per_volume = await asyncio.gather(*(_read_hosts(kube, world, volume) for volume in silent))
         nodes = await _read_nodes(kube, world, [node for nodes in nodes_per_volume for node in nodes or ()])
     except KubeError as error:
-        return Surroundings(mounts=mounts, warnings=warnings, hidden=_explain_unreadable(error))
-    hosts = {volume.disk: nodes for volume, nodes in zip(silent, nodes_per_volume, strict=True) if nodes is not None}
-    return Surroundings(hosts, mounts, warnings, nodes=nodes)
+        found = Surroundings(warnings=warnings, hidden=_explain_unreadable(error))
+    else:
+        hosts = {volume.disk: tied for volume, tied in zip(silent, nodes_per_volume, strict=True) if tied is not None}
+        found = Surroundings(hosts, warnings=warnings, nodes=nodes)
+    if not _may_replace_volume(replace(world, surroundings=found)):
+        return found
+    return replace(found, mounts=await _read_mounts(kube, world))
+
+
+def _may_replace_volume(world: ObservedState) -> bool:
+    """Returns True if the planner needs to know which Pods use the PVCs. A member that is merely down is no reason."""
+    if any(volume.terminating for volume in world.volumes):
+        return True
+    diagnosis = diagnose(world)
+    if diagnosis.leader is None:
+        return any(list_displacements(world, diagnosis))
+    return any(disk_loss.explain_replacement(world, volume.ordinal) for volume in world.volumes)
+
+
+async def _read_mounts(kube: Kube, world: ObservedState) -> dict[str, tuple[str, ...]]:
+    """Scans all Pods of the namespace, because Kubernetes cannot select Pods by their PVCs."""
+    claims = {volume.name for volume in world.volumes}
+
+    def uses_claim(pod: Manifest) -> bool:
+        return not claims.isdisjoint(_collect_mounts([pod]))
+
+    return _collect_mounts(await kube.list("v1", "Pod", world.cluster.namespace, keep=uses_claim))
 
 
 async def _read_nodes(kube: Kube, world: ObservedState, known: list[KubeNode]) -> tuple[KubeNode, ...]:

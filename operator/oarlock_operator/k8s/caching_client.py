@@ -11,15 +11,17 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
+from functools import partial
 from typing import TypeVar
 
 from .. import names
 from ..api.base import Manifest
-from .client import Kube
+from .client import Filter, Kube, NamePrefix
 from .namespaces import NamespaceAccess
 from .read_cache import Query, ReadCache
 
 MAX_CONCURRENT_READS = 16
+MAX_CONCURRENT_SCANS = 4  # A scan of all Pods can take many seconds, so it must not occupy the slot of a read.
 
 _Result = TypeVar("_Result")
 
@@ -78,6 +80,7 @@ class CachingClient:
     def __init__(self, kube: Kube, cache: ReadCache, access: NamespaceAccess):
         self._kube, self._cache, self._access = kube, cache, access
         self._read_slots = asyncio.Semaphore(MAX_CONCURRENT_READS)
+        self._scan_slots = asyncio.Semaphore(MAX_CONCURRENT_SCANS)
 
     async def _read(self, query: Query, read: Callable[[], Awaitable[list[Manifest]]]) -> list[Manifest]:
         state = _poll_state.get()
@@ -94,12 +97,18 @@ class CachingClient:
 
         return next(iter(await self._read(Query(api, kind, namespace, name), read)), None)
 
-    async def list(self, api: str, kind: str, namespace: str, selector: str = "", fields: str = "") -> list[Manifest]:
+    async def list(
+        self, api: str, kind: str, namespace: str, selector: str = "", fields: str = "", keep: Filter | None = None
+    ) -> list[Manifest]:
         """`namespace` may name several namespaces, separated by commas."""
 
         async def read(scope: str) -> list[Manifest]:
-            query = Query(api, kind, scope, "", selector, fields)
-            return await self._read(query, lambda: self._kube.list(api, kind, scope, selector, fields))
+            request = partial(self._kube.list, api, kind, scope, selector, fields, keep)
+            if keep is None or isinstance(keep, NamePrefix):
+                query = Query(api, kind, scope, "", selector, fields, keep.prefix if keep else "")
+                return await self._read(query, request)
+            async with self._scan_slots:
+                return await request()
 
         return await self._access.collect(namespace.split(","), kind, read)
 

@@ -9,6 +9,7 @@ Invariants:
   of 300 seconds.
 * Child objects are written with server-side apply, not with read-modify-write.
 * Nothing is cached.
+* Every list is paged, and only one page of unwanted objects is in memory at a time.
 * The client does not use API discovery. The operator needs only a few kinds, and their paths never change.
 """
 
@@ -18,6 +19,8 @@ import asyncio
 import json
 import math
 import time
+from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any, Protocol, cast
 from urllib.parse import quote
 
@@ -33,6 +36,10 @@ from . import kubeconfig
 
 REQUEST_TIMEOUT_SECONDS = 10.0
 ALL = "All"  # the only value that Kubernetes accepts for `dryRun`
+PAGE_SIZE = 500
+POD_PAGE_SIZE = 100  # A parsed Pod can take 70 kB.
+
+Filter = Callable[[Manifest], bool]
 
 _PATHS = {
     ("v1", "Pod"): ("/api/v1", "pods"),
@@ -66,6 +73,16 @@ class KubeError(Exception):
         self.why = why
 
 
+@dataclass(frozen=True, slots=True)
+class NamePrefix:
+    """A `Filter` by name. It is the only filter whose results can be cached, because it needs only metadata."""
+
+    prefix: str
+
+    def __call__(self, manifest: Manifest) -> bool:
+        return str(manifest["metadata"]["name"]).startswith(self.prefix)
+
+
 class Kube(Protocol):
     """The Kubernetes operations that the operator uses.
 
@@ -74,7 +91,7 @@ class Kube(Protocol):
 
     async def get(self, api: str, kind: str, namespace: str, name: str) -> Manifest | None: ...
     async def list(
-        self, api: str, kind: str, namespace: str, selector: str = "", fields: str = ""
+        self, api: str, kind: str, namespace: str, selector: str = "", fields: str = "", keep: Filter | None = None
     ) -> list[Manifest]: ...
     async def apply(
         self,
@@ -127,15 +144,23 @@ class KubeClient:
                 return None
             raise
 
-    async def list(self, api: str, kind: str, namespace: str, selector: str = "", fields: str = "") -> list[Manifest]:
+    async def list(
+        self, api: str, kind: str, namespace: str, selector: str = "", fields: str = "", keep: Filter | None = None
+    ) -> list[Manifest]:
         """Lists the objects of a kind in a namespace, with a consistent read instead of a possibly stale cached read.
 
-        `selector` is a label selector, and `fields` is a field selector such as `involvedObject.name=x`.
+        `selector` is a label selector, and `fields` is a field selector such as `involvedObject.name=x`. `keep` is for
+        conditions that no selector can express. All pages show the same moment. If one fails, the whole list fails.
         """
-        response = await self._request(
-            "get", build_path(api, kind, namespace), label_selector=selector or None, field_selector=fields or None
-        )
-        return [{"apiVersion": api, "kind": kind, **item} for item in response["items"]]
+        path, limit = build_path(api, kind, namespace), POD_PAGE_SIZE if kind == "Pod" else PAGE_SIZE
+        selectors = {"label_selector": selector or None, "field_selector": fields or None}
+        objects: list[Manifest] = []
+        token = None
+        while True:
+            page = await self._request("get", path, limit=limit, _continue=token, **selectors)
+            objects += ({"apiVersion": api, "kind": kind, **item} for item in filter(keep, page.pop("items")))
+            if not (token := page.get("metadata", {}).get("continue")):
+                return objects
 
     async def apply(
         self,

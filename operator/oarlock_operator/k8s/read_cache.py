@@ -31,6 +31,7 @@ class Query:
     name: str = ""
     selector: str = ""
     fields: str = ""
+    name_prefix: str = ""
 
     def may_select(self, manifest: Manifest) -> bool:
         """Returns False if the query certainly excludes this object, of which only the metadata may be known."""
@@ -38,6 +39,7 @@ class Query:
         labels = meta.get("labels") or {}
         return (
             self.name in ("", meta["name"])
+            and meta["name"].startswith(self.name_prefix)
             and all(labels.get(key) == value for key, value in _parse_equalities(self.selector))
             and all(_read_field(manifest, path) in (None, value) for path, value in _parse_equalities(self.fields))
         )

@@ -28,6 +28,7 @@ import kopf
 from .. import names
 from ..backups.restore_plan import UNFINISHED_REASONS
 from ..k8s import kubeconfig
+from ..k8s.client import POD_PAGE_SIZE
 from ..state.users import Key
 from .liveness import WatchHealth
 from .loops import Loops
@@ -126,6 +127,7 @@ def build_watch_registry(
     async def configure(settings: kopf.OperatorSettings, **_: Any) -> None:
         settings.scanning.disabled = True  # avoids the need for permission to list namespaces and CRDs
         settings.posting.enabled = False  # the operator posts its own Events
+        settings.watching.chunk_size = POD_PAGE_SIZE
         settings.watching.server_timeout = 300
         settings.watching.client_timeout = 330
         settings.watching.connect_timeout = 10

@@ -202,7 +202,7 @@ class Surroundings:
     """
 
     hosts: Mapping[str, tuple[KubeNode, ...]] = field(default_factory=dict)
-    mounts: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # Pod names, by the PVC that they use
+    mounts: Mapping[str, tuple[str, ...]] | None = None  # Pod names by PVC; None unless a PVC may be replaced
     warnings: Mapping[str, str] = field(default_factory=dict)  # the last Warning event, by StatefulSet, Pod or PVC name
     hidden: str = ""  # a message that explains which objects could not be read, and the consequence
     nodes: tuple[KubeNode, ...] = ()  # the Nodes of the Pods whose members are unreachable or unready

@@ -14,7 +14,7 @@ from tests.operator.oracles import NAME
 
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
-from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.k8s.client import Filter, KubeError
 from oarlock_operator.resources.admin_secret import TOKEN, tokens_in
 
 if TYPE_CHECKING:
@@ -50,6 +50,13 @@ def field(manifest: Manifest, path: str) -> str:
     return "" if found is None else str(found)
 
 
+def has_labels(manifest: Manifest, selector: str) -> bool:
+    """Evaluates a label selector whose terms have the form `key` or `key=value`."""
+    labels = manifest["metadata"].get("labels") or {}
+    terms = (term.partition("=") for term in selector.split(",") if term)
+    return all(labels.get(key) == value if sign else key in labels for key, sign, value in terms)
+
+
 def within(namespace: str, manifest: Manifest) -> bool:
     """Returns whether the object is in the namespace.
 
@@ -73,12 +80,12 @@ class FakeKube:
         self.operator_view.saw((kind, name), found)
         return found
 
-    async def list(self, api: str, kind: str, namespace: str, selector: str = "", fields: str = "") -> list[Manifest]:
+    async def list(
+        self, api: str, kind: str, namespace: str, selector: str = "", fields: str = "", keep: Filter | None = None
+    ) -> list[Manifest]:
         await self.sim.before("list", kind, "")
         found = [item for item in copied(self.sim.seen_all(kind)) if within(namespace, item)]
-        for part in filter(None, selector.split(",")):
-            key, _, value = part.partition("=")
-            found = [item for item in found if item["metadata"].get("labels", {}).get(key) == value]
+        found = [item for item in filter(keep, found) if has_labels(item, selector)]
         for part in filter(None, fields.split(",")):
             path, _, value = part.partition("=")
             found = [item for item in found if field(item, path) == value]

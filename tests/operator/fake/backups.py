@@ -22,7 +22,7 @@ from oarlock_operator.backups.job_protocol import (
     RestoreResult,
 )
 from oarlock_operator.backups.reconcile import BackupReconciler
-from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.k8s.client import Filter, KubeError
 from oarlock_operator.metrics import Metrics
 
 NAMESPACE = "default"
@@ -231,8 +231,11 @@ class BackupSim:
     async def get(self, api: str, kind: str, namespace: str, name: str) -> Manifest | None:
         return copied(self.objects.get((kind, name)))
 
-    async def list(self, api: str, kind: str, namespace: str, selector: str = "", fields: str = "") -> list[Manifest]:
-        found = copied(self.of(kind))
+    async def list(
+        self, api: str, kind: str, namespace: str, selector: str = "", fields: str = "", keep: Filter | None = None
+    ) -> list[Manifest]:
+        assert selector or keep or kind not in ("Pod", "Job", "PersistentVolumeClaim"), "unrelated objects are loaded"
+        found = [item for item in filter(keep, copied(self.of(kind))) if has_labels(item, selector)]
         for cluster in found if kind == names.KIND else ():  # The cluster's reconciler would set this condition.
             condition = {
                 "status": str(not self.unavailable),

@@ -13,7 +13,7 @@ from aiohttp import web
 from tests.operator.fake.http_api_server import Clusters, Responder, api_server, kubeconfig
 
 from oarlock_operator import names
-from oarlock_operator.k8s.client import KubeClient, KubeError
+from oarlock_operator.k8s.client import POD_PAGE_SIZE, KubeClient, KubeError, NamePrefix
 
 POD = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "demo-0", "namespace": "default", "uid": "1"}}
 TWO_BUDGETS = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support."
@@ -96,3 +96,21 @@ async def test_unreadable_reports_an_unreachable_api_server(monkeypatch: pytest.
     kube = await KubeClient.connect()
     assert "no response: " in await kube.unreadable("")
     await kube.close()
+
+
+async def test_list_filters_every_page_and_is_never_incomplete(connected: Any) -> None:
+    pages = {"": (["a-0", "b-0"], "empty"), "empty": ([], "last"), "last": (["b-1", "a-1"], "")}
+
+    async def respond(request: web.Request) -> web.Response:
+        assert (request.query["limit"], request.query["labelSelector"]) == (str(POD_PAGE_SIZE), "team")
+        if (page := pages.get(request.query.get("continue", ""))) is None:
+            return web.json_response(status(410, "the token has expired"), status=410)
+        items = [{"metadata": {"name": name}} for name in page[0]]
+        return web.json_response({"items": items, "metadata": {"continue": page[1]}})
+
+    async with connected(respond) as kube:
+        pods = await kube.list("v1", "Pod", "default", "team", keep=NamePrefix("a-"))
+        assert [pod["metadata"]["name"] for pod in pods] == ["a-0", "a-1"]
+        del pages["last"]
+        with pytest.raises(KubeError, match="expired"):
+            await kube.list("v1", "Pod", "default", "team")

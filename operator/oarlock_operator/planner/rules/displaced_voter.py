@@ -7,10 +7,12 @@ would be permanent. The operator deletes the empty PVC and its Pod, so that the 
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from oarlock.wire.admin_models import State
 
 from ...diagnosis.diagnose import ClusterHealth, Diagnosis, iter_statuses
-from ...state.observed import ObservedState, Pod, voters_of
+from ...state.observed import ObservedState, Pod, Volume, voters_of
 from ..actions import Decision, DeleteVolume, RemovePod
 from .volume_replacement import explain_undeletable
 
@@ -19,9 +21,18 @@ SCHEDULING_SECONDS = 10.0  # A younger Pod may simply not have been scheduled ye
 
 def make_room_for_voter(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Returns the next step. This rule needs no leader, because it deletes only a PVC that has never held data."""
+    for pod, volume, voter in list_displacements(world, diagnosis):
+        if not explain_undeletable(world, volume):
+            why = f"{pod.name} has no data and runs on Node {pod.node}, while the voter {voter.name} finds no Node"
+            return RemovePod(pod, why) if volume.terminating else DeleteVolume(volume, why)
+    return None
+
+
+def list_displacements(world: ObservedState, diagnosis: Diagnosis) -> Iterator[tuple[Pod, Volume, Pod]]:
+    """Yields each empty Pod that may have displaced a voter, together with its PVC and the voter's Pod."""
     configuration = diagnosis.configuration
     if configuration is None or diagnosis.verdict is not ClusterHealth.QUORUM_UNCERTAIN or diagnosis.copied_from:
-        return None
+        return
     member_ordinals = {world.ordinal(member.id) for member in configuration.members}
     voter_ordinals = set(map(world.ordinal, voters_of(configuration) - diagnosis.lost))
     voters = [pod for pod in world.pods if pod.ordinal in voter_ordinals]
@@ -31,10 +42,8 @@ def make_room_for_voter(world: ObservedState, diagnosis: Diagnosis) -> Decision 
             continue
         is_empty = status.state is State.IDLE and world.never_held_data(volume)
         voter = next((voter for voter in voters if _may_have_displaced(world, pod, voter)), None)
-        if is_empty and voter is not None and not explain_undeletable(world, volume):
-            why = f"{pod.name} has no data and runs on Node {pod.node}, while the voter {voter.name} finds no Node"
-            return RemovePod(pod, why) if volume.terminating else DeleteVolume(volume, why)
-    return None
+        if is_empty and voter is not None:
+            yield pod, volume, voter
 
 
 def _may_have_displaced(world: ObservedState, pod: Pod, voter: Pod) -> bool:

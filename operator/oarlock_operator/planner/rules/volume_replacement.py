@@ -65,7 +65,7 @@ def explain_undeletable(world: ObservedState, volume: Volume) -> str:
     if not is_managed(world.cluster, volume):
         return f"PVC {volume.name} was created for another RaftCluster. Delete it manually if you do not need its data."
     pod = names.pod(world.cluster.name, volume.ordinal)
-    if world.surroundings is None:
+    if world.surroundings is None or world.surroundings.mounts is None:
         return f"The operator has not yet checked whether another Pod uses PVC {volume.name}."
     if others := [name for name in world.surroundings.mounts.get(volume.name, ()) if name != pod]:
         return f"PVC {volume.name} is also used by Pod {', '.join(others)}. Delete that Pod."
