@@ -13,6 +13,7 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
@@ -27,6 +28,7 @@ from .auth import AuthReconciler
 from .context import ClusterKey, OperatorContext
 from .namespace_limits import choose_defaults
 from .pod_admission_check import find_template_rejection
+from .reconcile_limiter import waiting_for_members
 
 REREAD_SECONDS = 30.0
 
@@ -117,9 +119,11 @@ class Observer:
     async def _query_processes(self, objects: ObservedState, *, are_objects_new: bool) -> ObservedState:
         """Adds the responses of the archiver and the members, the time, and the operator's settings."""
         context = self._context
-        archiver = await self._observe_archiver(objects, are_objects_new)
+        with waiting_for_members() if any(pod.ip for pod in objects.pods) else nullcontext():
+            archiver = await self._observe_archiver(objects, are_objects_new)
+            world = await observe.query_members(context.members, objects)
         return replace(
-            await observe.query_members(context.members, objects),
+            world,
             archiver=archiver,
             now=context.wall().timestamp(),
             default_image=context.default_image,

@@ -10,12 +10,14 @@ Invariants:
 * No change is missed. Waking the loop sets a flag, and a reconcile clears that flag before it reads anything. A change
   that arrives during a reconcile therefore sets the flag again for the next reconcile.
 * Every reconcile has a timeout, and an error never ends a loop.
-* The liveness probe fails if a loop has not finished a reconcile for `STALE_SECONDS`.
+* The liveness probe fails if a loop has not finished a reconcile for `STALE_SECONDS`. The wait for a slot of the
+  `ReconcileLimiter` does not count, because a restart would only lengthen the queue.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 from collections.abc import Callable
 from typing import Any, Protocol
@@ -23,6 +25,7 @@ from typing import Any, Protocol
 import structlog
 
 from ..controller import deadline, reconcile_errors
+from ..controller.reconcile_limiter import ReconcileLimiter
 from ..k8s.client import REQUEST_TIMEOUT_SECONDS, KubeError
 
 log = structlog.get_logger(__name__)
@@ -43,14 +46,23 @@ class LoopReconciler(Protocol):
 class Loop:
     """The reconcile loop of one RaftCluster."""
 
-    def __init__(self, uid: str, passes: LoopReconciler, monotonic: Callable[[], float], rng: random.Random):
+    def __init__(
+        self,
+        uid: str,
+        passes: LoopReconciler,
+        monotonic: Callable[[], float],
+        rng: random.Random,
+        limiter: ReconcileLimiter,
+    ):
         self.uid = uid
+        self.is_new = False  # its cluster is not bootstrapped yet
+        self._limiter = limiter
         self._reconciler = passes
         self._monotonic = monotonic
         self._rng = rng
         self._has_changes = True  # something has changed since the last reconcile started
         self._wakeup = asyncio.Event()  # interrupts the wait between reconciles
-        self.last_heartbeat = monotonic()
+        self.last_heartbeat = monotonic()  # infinite while the loop waits for a slot
         self.died = False  # its task ended although its object still exists
         self.task: asyncio.Task[None] | None = None
 
@@ -65,15 +77,8 @@ class Loop:
         retry = FIRST_RETRY_SECONDS
         try:
             while True:
-                # cleared before any read, so that a later change sets it again
-                woken, self._has_changes = (
-                    self._has_changes,
-                    False,
-                )
-                self._wakeup.clear()
                 try:
-                    async with asyncio.timeout(RECONCILE_SECONDS):
-                        delay = await self._reconciler.reconcile(woken=woken)
+                    delay = await self._reconcile()
                     if delay is None:
                         return
                     retry = FIRST_RETRY_SECONDS
@@ -89,6 +94,15 @@ class Loop:
                 await self._pause(delay)
         finally:
             await self._reconciler.close()
+
+    async def _reconcile(self) -> float | None:
+        self.last_heartbeat = math.inf
+        async with self._limiter.slot(is_new=self.is_new), asyncio.timeout(RECONCILE_SECONDS):
+            self.last_heartbeat = self._monotonic()
+            # The flag is cleared before any read, so that a later change sets it again.
+            woken, self._has_changes = self._has_changes, False
+            self._wakeup.clear()
+            return await self._reconciler.reconcile(woken=woken)
 
     async def _pause(self, seconds: float) -> None:
         """Waits for `seconds`, or until `wake` interrupts the wait."""
@@ -116,15 +130,16 @@ class Loops:
         self._rng = rng
         self._on_count = on_count
         self._on_gone = on_gone
+        self._limiter = ReconcileLimiter()
         self._loops: dict[tuple[str, str], Loop] = {}
         self._marks: dict[tuple[str, str], Any] = {}
 
-    def cluster_seen(self, namespace: str, name: str, uid: str, mark: Any) -> bool:
+    def cluster_seen(self, namespace: str, name: str, uid: str, mark: Any, *, is_new: bool = False) -> bool:
         """Handles a watch event of an existing object, and returns True if a loop was started or woken.
 
         `mark` holds the parts of the object whose changes need a reconcile. For a RaftCluster, these are the
         generation, the annotations and the deletionTimestamp. The object's loop is woken if `mark` has changed since
-        the previous event.
+        the previous event. `is_new` is True for a RaftCluster that is not bootstrapped yet.
         """
         key, has_changed = (namespace, name), True
         loop = self._loops.get(key)
@@ -136,7 +151,7 @@ class Loops:
             loop.wake()
         else:
             has_changed = False
-        self._marks[key] = mark
+        self._marks[key], self._loops[key].is_new = mark, is_new
         return has_changed
 
     def cluster_gone(self, namespace: str, name: str, uid: str) -> None:
@@ -169,7 +184,7 @@ class Loops:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def _start(self, key: tuple[str, str], uid: str) -> None:
-        loop = Loop(uid, self._make_reconciler(*key, uid), self._monotonic, self._rng)
+        loop = Loop(uid, self._make_reconciler(*key, uid), self._monotonic, self._rng, self._limiter)
         loop.task = asyncio.create_task(loop.run(), name=f"cluster {'/'.join(key)}")
         loop.task.add_done_callback(lambda task: self._remove_loop(key, loop, task))
         self._loops[key] = loop

@@ -166,7 +166,8 @@ def build_watch_registry(
             wake_waiting()
             return
         mark = (meta.get("generation"), dict(meta.get("annotations") or {}), meta.get("deletionTimestamp"))
-        if loops.cluster_seen(namespace, name, uid, mark):
+        bootstrap = (body.get("status") or {}).get("bootstrap") or {}
+        if loops.cluster_seen(namespace, name, uid, mark, is_new=not bootstrap.get("clusterID")):
             wake_waiting()
 
     for group, version, plural in CHILDREN:

@@ -20,6 +20,7 @@ from oarlock_operator.backups.reconcile import BackupReconciler
 from oarlock_operator.controller.context import ClusterKey, OperatorContext
 from oarlock_operator.controller.health_drainer import HealthDrainer
 from oarlock_operator.controller.reconcile import Reconciler
+from oarlock_operator.controller.reconcile_limiter import ReconcileLimiter
 from oarlock_operator.controller.rollout_limiter import RolloutLimiter
 from oarlock_operator.controller.unserved_users import UnservedUsersReconciler
 from oarlock_operator.k8s.caching_client import CachingClient
@@ -60,7 +61,7 @@ class RunningOperator:
             ),
             UnservedUsersReconciler(connect(), "", sim.wall),
         )
-        self._loops = [Loop(uid, reconciler, clock, random.Random(0)) for reconciler in reconcilers]
+        self._loops = [Loop(uid, reconciler, clock, random.Random(0), ReconcileLimiter()) for reconciler in reconcilers]
         self._tasks = [asyncio.create_task(loop.run()) for loop in self._loops]
 
     async def run(self, seconds: int) -> Counter[tuple[str, str]]:
