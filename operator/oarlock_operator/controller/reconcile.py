@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 import structlog
 
 from ..admin_client import MemberError
-from ..api.status import OperationStatus, Status
+from ..api.status import Status
 from ..backoff import LONGEST_SECONDS, Backoff
 from ..diagnosis.diagnose import Diagnosis, iter_statuses
 from ..k8s.client import KubeError
@@ -35,6 +35,7 @@ from .deadline import AFTER_ACTION, AFTER_EVENTS, AFTER_REVOCATIONS, AFTER_USER_
 from .eviction import ActionDeferred
 from .health_drainer import HealthDrainer
 from .observer import Freshness, Observation, ObserveArchiver, Observer
+from .rollout_limiter import Claim, find_new_image, is_rolling_update
 
 log = structlog.get_logger(__name__)
 
@@ -42,10 +43,6 @@ QUIET_SECONDS = 5.0  # the interval for polling the members of an idle cluster
 BUSY_SECONDS = 1.0  # the initial interval during a change; the interval grows while the outcome stays the same
 QUIET_REASONS = ("Idle", "Deleting", "EvictionRefused", "WaitingForOtherClusters", "RotatingToken")
 AFTER_ACTION_SECONDS = 0.0  # the delay after an action, because another action may follow
-
-
-def _is_rolling_update(operation: OperationStatus | None) -> bool:
-    return operation is not None and operation.type == "RollingUpdate"
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +75,7 @@ class Reconciler:
         self._health_drainer = health_drainer
         self._drain_timer = DrainTimer()
         self._progress = stall_detection.ProgressTracker()
+        self._planned_at = context.monotonic()
         self._failing_since: float | None = None
         self._reported: Exception | None = None  # the last exception that `_write` has already reported in the status
         # the last status as written, and as the API server stored it
@@ -90,6 +88,8 @@ class Reconciler:
         An exception is reported in the status before it is raised. The caller retries with backoff.
         """
         began, deadline = self._context.monotonic(), Deadline.of_new_reconcile()
+        if began - self._planned_at > stall_detection.STUCK_SECONDS:  # Reads fail, or another operator has the Lease.
+            self._context.rollout_limiter.deactivate(self._cluster.uid)
         try:
             async with deadline.enforce():
                 delay = await self._observe_and_act(woken, deadline)
@@ -123,8 +123,9 @@ class Reconciler:
         if planned is None:
             self._context.rollout_limiter.release(self._cluster.uid)
             return None
-        if isinstance(planned.decision, WriteOperation) and _is_rolling_update(planned.decision.operation):
-            self._context.rollout_limiter.hold(self._cluster.uid)
+        if isinstance(planned.decision, WriteOperation) and is_rolling_update(planned.decision.operation):
+            claim = Claim(planned.world.cluster.scope, find_new_image(planned.world))
+            self._context.rollout_limiter.hold(self._cluster.uid, claim)
         await self._health_drainer.update(
             planned.world, planned.diagnosis, is_direct=planned.freshness is Freshness.DIRECT
         )
@@ -142,12 +143,9 @@ class Reconciler:
         """
         if observation is None:
             return None
-        world, diagnosis, limiter = observation.world, observation.diagnosis, self._context.rollout_limiter
-        if _is_rolling_update(world.cluster.status.operation) and not world.cluster.spec.hibernated:
-            limiter.hold(self._cluster.uid)
-        else:
-            limiter.release(self._cluster.uid)
-        world = replace(world, draining_seconds=self._drain_timer.seconds, may_roll=limiter.has_slot(self._cluster.uid))
+        world, diagnosis, self._planned_at = observation.world, observation.diagnosis, self._context.monotonic()
+        blockers = self._context.rollout_limiter.update(world, diagnosis)
+        world = replace(world, draining_seconds=self._drain_timer.seconds, rollout_blockers=blockers)
         steps = children.plan_children(world, diagnosis)
         world = replace(world, children_differ=bool(steps))
         decision = operation_record.with_operation_record(world, diagnosis, plan.plan(world, diagnosis))

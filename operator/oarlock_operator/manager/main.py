@@ -26,7 +26,7 @@ from ..backups.reconcile import BackupReconciler
 from ..controller.context import ClusterKey, OperatorContext
 from ..controller.health_drainer import HealthDrainer
 from ..controller.reconcile import Reconciler
-from ..controller.rollout_limiter import RolloutLimiter
+from ..controller.rollout_limiter import RolloutLimiter, assume_claim
 from ..controller.unserved_users import UnservedUsersReconciler
 from ..k8s.cache_watches import CacheWatches
 from ..k8s.caching_client import CachingClient
@@ -35,7 +35,6 @@ from ..k8s.cluster_lease import ClusterLease
 from ..k8s.lease import Lease
 from ..k8s.namespaces import NamespaceAccess
 from ..metrics import Metrics
-from ..planner.rules.rolling_update import ROLLING
 from ..settings import CannotStart, MustRestart, Settings
 from .election import Election
 from .health_server import serve
@@ -157,16 +156,18 @@ async def restart_when_hung(ended: asyncio.Event) -> None:
     raise MustRestart("the watches have ended; the preceding log lines have the cause")
 
 
-def reserve_rollout_slots(clusters: Iterable[Manifest], rollout_limiter: RolloutLimiter, loops: Loops) -> None:
-    """Reserves a `RolloutLimiter` slot for each cluster that was in a rolling update when the operator stopped.
+def reserve_rollout_slots(
+    clusters: Iterable[Manifest], rollout_limiter: RolloutLimiter, loops: Loops, default_image: str
+) -> None:
+    """Restores the `RolloutLimiter` claims of the clusters whose rolling update is unfinished or has failed.
 
     This happens before any other cluster can request a slot. The loops of these clusters are also started here. If one
     of the RaftClusters has been deleted in the meantime, its loop notices the deletion and releases the slot.
     """
     for cluster in clusters:
-        meta, operation = cluster["metadata"], cluster.get("status", {}).get("operation") or {}
-        if operation.get("type") == ROLLING and not cluster.get("spec", {}).get("hibernated"):
-            rollout_limiter.hold(meta["uid"])
+        if (claim := assume_claim(cluster, default_image)) is not None:
+            meta = cluster["metadata"]
+            rollout_limiter.hold(meta["uid"], claim)
             loops.cluster_seen(meta["namespace"], meta["name"], meta["uid"], None)
 
 
@@ -293,7 +294,9 @@ async def operate(settings: Settings) -> None:
             await election.wait_until_leader()
             background_tasks.append(asyncio.create_task(election.stay_leader(), name="leader election"))
         metrics.leader.set(1)
-        reserve_rollout_slots(await wait_until_served(kube, settings.watch_namespace), rollout_limiter, loops)
+        reserve_rollout_slots(
+            await wait_until_served(kube, settings.watch_namespace), rollout_limiter, loops, settings.node_image
+        )
         users = await are_users_served(kube)
         served = backups if await are_backups_served(kube) else None
         optional = {(names.USER_PLURAL,): users, (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL): served is not None}

@@ -265,7 +265,7 @@ class ObservedState:
     operator_namespace: str = ""  # empty if the operator does not run in a Pod
     now: float = 0.0  # Unix seconds
     draining_seconds: float = 0.0  # how long the next removal has been waiting for members to drain
-    may_roll: bool = True  # whether the limit on concurrent rolling updates lets this cluster start one
+    rollout_blockers: tuple[str, ...] = ()  # the other clusters that keep this one from starting a rolling update
     children_differ: bool = False  # whether this reconcile has to write a child object
     refused: str = ""  # why Kubernetes rejected the desired Pod template in a dry run
     access: ObservedAuth | None = None  # None if the tokens cannot be read from a leader

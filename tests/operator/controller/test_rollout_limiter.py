@@ -6,11 +6,13 @@ import asyncio
 import random
 
 import pytest
+from tests.operator.controller.support import condition_text, progressing
 from tests.operator.fake.cluster import NAME, Sim
 
 from oarlock_operator import names
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.controller.rollout_limiter import RolloutLimiter
+from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.manager.loops import Loops
 from oarlock_operator.manager.main import reserve_rollout_slots
 
@@ -58,7 +60,7 @@ async def operator(sims: list[Neighbour], identity: str = "operator-1") -> list[
     """One that has just started."""
     turns = RolloutLimiter(MOST)
     loops = Loops(lambda namespace, name, uid: Idle(), monotonic=lambda: 0.0, rng=random.Random())
-    reserve_rollout_slots([sim.objects[(names.KIND, NAME)] for sim in sims], turns, loops)
+    reserve_rollout_slots([sim.objects[(names.KIND, NAME)] for sim in sims], turns, loops, "a:1")
     await loops.stop()
     return [sim.reconciler(identity, turns=turns) for sim in sims]
 
@@ -95,3 +97,112 @@ async def test_restarted_operator_still_enforces_the_limit_on_concurrent_updates
     while sum(sim.rolls() for sim in sims) < MOST:
         await asyncio.gather(*(sim.run(1, one) for sim, one in zip(sims, first, strict=True)))
     assert await until_updated(sims, await operator(sims, "operator-2"), "a:2") == MOST
+
+
+class Update:
+    """A cluster that is updated by an operator with one slot."""
+
+    def __init__(self) -> None:
+        self.sim, self.limiter = Sim(3, seed=1, spec={"image": "a:1"}), RolloutLimiter(1)
+        self.reconciler = self.sim.reconciler(turns=self.limiter)
+
+    async def start(self, image: str, **spec: object) -> None:
+        """Returns when the first Pod has the image."""
+        await self.sim.run(15, self.reconciler)
+        self.sim.edit(image=image, **spec)
+        for _ in range(15):
+            await self.sim.run(1, self.reconciler)
+            if self.sim.objects["Pod", "demo-2"]["spec"]["containers"][0]["image"] == image:
+                break
+        assert self.blocks("")
+
+    async def wait(self) -> None:
+        """Lets the deadlines for a rollback and for a stall pass."""
+        for _ in range(4):
+            self.sim.now += 700
+            await self.sim.run(3, self.reconciler)
+
+    async def restart_operator(self) -> None:
+        self.limiter = RolloutLimiter(1)
+        loops = Loops(lambda *_: Idle(), monotonic=lambda: 0.0, rng=random.Random())
+        reserve_rollout_slots([self.sim.objects[names.KIND, NAME]], self.limiter, loops, "a:1")
+        await loops.stop()
+        self.reconciler = self.sim.reconciler(turns=self.limiter)
+
+    def blocks(self, image: str) -> bool:
+        return bool(self.limiter.list_blockers("another cluster", image))
+
+
+@pytest.mark.parametrize(
+    ("cause", "may_be_bad"), [("lost Node", False), ("new member", True), ("old member", True), ("pause", True)]
+)
+async def test_stuck_update_delays_only_an_image_that_may_be_bad(cause: str, may_be_bad: bool) -> None:
+    update = Update()
+    sim = update.sim
+    await update.start("a:2")
+    if cause == "lost Node":
+        sim.power_off(sim.node_of(1))
+    elif cause == "pause":
+        sim.annotate(names.PAUSED_ANNOTATION, "true")
+    else:
+        sim.cut_off.add("demo-2" if cause == "new member" else "demo-1")
+    await update.wait()
+    assert progressing(sim)[1] in ("Stuck", "Paused")
+    assert [update.blocks(image) for image in ("", "a:3", "a:2")] == [False, False, may_be_bad]
+    await update.restart_operator()
+    assert update.blocks("a:2"), "the operator has not seen the cause yet"
+    for _ in range(2):
+        await sim.run(1, update.reconciler)
+        assert [update.blocks(image) for image in ("", "a:2")] == [False, may_be_bad]
+
+
+async def test_resumed_update_takes_a_slot_again() -> None:
+    update = Update()
+    await update.start("a:2")
+    for value in ("true", None):
+        update.sim.annotate(names.PAUSED_ANNOTATION, value)
+        await update.sim.run(1, update.reconciler)
+        assert update.blocks("") == (value is None)
+
+
+async def test_image_that_was_rolled_back_does_not_spread() -> None:
+    update, other = Update(), Sim(1, seed=2, spec={"image": "a:1"})
+    await update.start("a:crash")
+    await update.wait()
+    assert progressing(update.sim) == ("False", "RolledBack")
+    assert update.blocks("a:crash")
+    await update.restart_operator()
+    reconciler = await other.run(12, other.reconciler(turns=update.limiter))
+    other.edit(image="a:crash")
+    await other.run(2, reconciler)
+    assert "updates of default/demo (its update to this image failed" in condition_text(other, "Progressing")
+    other.edit(image="a:2")
+    await other.run(15, reconciler)
+    assert progressing(other) == ("False", "Idle")
+    update.sim.edit(image="a:1")
+    await update.sim.run(1, update.reconciler)
+    assert not update.blocks("a:crash")
+
+
+async def test_rollback_of_an_unschedulable_pod_does_not_count_against_its_image() -> None:
+    update = Update()
+    await update.start("a:2", resources={"requests": {"cpu": "1000"}})
+    await update.wait()
+    assert progressing(update.sim) == ("False", "RolledBack")
+    assert not update.blocks("a:2")
+
+
+async def test_cluster_that_cannot_be_read_releases_its_slot() -> None:
+    update = Update()
+    await update.start("a:2")
+
+    async def forbid_lists(verb: str, kind: str, name: str) -> None:
+        if verb == "list":
+            raise KubeError(403, "forbidden")
+
+    update.sim.before = forbid_lists
+    for seconds, has_slot in ((10, True), (300, False)):
+        update.sim.now += seconds
+        with pytest.raises(KubeError):
+            await update.sim.run(1, update.reconciler)
+        assert (update.blocks(""), update.blocks("a:2")) == (has_slot, True)

@@ -15,7 +15,7 @@ from oarlock.cluster.quorum_size import quorum
 from oarlock.wire.admin_models import State
 from oarlock_operator import names
 from oarlock_operator.api.status import OperationStatus, RolloutStatus
-from oarlock_operator.controller.rollout_limiter import RolloutLimiter
+from oarlock_operator.controller.rollout_limiter import Claim, RolloutLimiter
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner import pod_templates
 from oarlock_operator.planner.actions import Decision, RemovePod, Transfer, Wait, WriteOperation, WriteRollout
@@ -121,20 +121,21 @@ def test_five_members_are_updated_around_one_that_is_away() -> None:
 
 
 def test_update_waits_when_the_limit_of_concurrent_updates_is_reached() -> None:
-    full = replace(world(image="a:2", live_image="a:1"), may_roll=False)
+    full = replace(world(image="a:2", live_image="a:1"), rollout_blockers=("shop/db",))
     waits(decide(full), "WaitingForOtherClusters")
-    started = replace(rolling(), may_roll=False)
+    started = replace(rolling(), rollout_blockers=("shop/db",))
     assert removed(decide(started)) == 2
 
 
 def test_rollout_slots_are_acquired_and_released() -> None:
-    turns = RolloutLimiter(1)
-    assert turns.has_slot("a")
-    turns.hold("a")
-    assert turns.has_slot("a")
-    assert not turns.has_slot("b")
-    turns.release("a")
-    assert turns.has_slot("b")
+    limiter = RolloutLimiter(2)
+    limiter.hold("a", Claim("shop/a"))
+    assert not limiter.list_blockers("c")
+    limiter.hold("b", Claim("shop/b"))
+    assert not limiter.list_blockers("a")
+    assert limiter.list_blockers("c") == ("shop/a", "shop/b")
+    limiter.release("a")
+    assert not limiter.list_blockers("c")
 
 
 def test_template_change_by_a_newer_operator_starts_a_rollout() -> None:
@@ -280,7 +281,7 @@ def test_cluster_that_was_never_bootstrapped_accepts_a_corrected_template() -> N
 def test_corrected_template_for_a_broken_cluster_ignores_the_rollout_limit() -> None:
     down = dict.fromkeys(range(3))
     broken = world(image="a:2", live_image="bad:1", leader=None, statuses=down, pods=dict.fromkeys(range(3), PULL))
-    assert isinstance(decide(replace(broken, may_roll=False)), WriteOperation)
+    assert isinstance(decide(replace(broken, rollout_blockers=("shop/db",))), WriteOperation)
 
 
 @pytest.mark.parametrize("pod", [{"ready": True}, {"ready": False}])

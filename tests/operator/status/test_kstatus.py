@@ -18,7 +18,7 @@ from tests.operator.status.support import MachineSim, exported, outcome, outcome
 
 from oarlock_operator import names
 from oarlock_operator.controller.reconcile import Reconciler
-from oarlock_operator.controller.rollout_limiter import RolloutLimiter
+from oarlock_operator.controller.rollout_limiter import Claim, RolloutLimiter
 from oarlock_operator.controller.unserved_users import UnservedUsersReconciler
 from oarlock_operator.status.condition_metrics import ConditionCollector
 
@@ -129,7 +129,7 @@ async def test_unreadable_spec_is_stalled_and_keeps_the_rest_of_the_status() -> 
 async def test_queued_rolling_update_never_stalls() -> None:
     sim, limiter = Sim(1), RolloutLimiter(1)
     operator = await installed(sim, limiter)
-    limiter.hold("another cluster")
+    limiter.hold("another cluster", Claim("shop/db"))
     sim.edit(image="a:2")
     for _ in range(3):
         await sim.run(1, operator)

@@ -151,11 +151,11 @@ def _start_update(world: ObservedState, diagnosis: Diagnosis, *, urgent: bool = 
     if not pod_templates.is_recorded(world):
         if world.refused:
             return Wait("TemplateRefused", pod_templates.explain_refusal(world), blocked=True)
-        if not (world.may_roll or urgent):
+        if world.rollout_blockers and not urgent:
             return Wait(
                 "WaitingForOtherClusters",
-                "Waiting for the rolling updates of other clusters to finish. The operator updates only a limited "
-                "number of clusters at a time.",
+                "The operator updates only a limited number of clusters at a time. Waiting for the rolling updates of "
+                f"{', '.join(world.rollout_blockers)}.",
             )
         if not pod_templates.read_revision(world):
             return _wait(world, "the StatefulSet controller has not processed the last change yet")
