@@ -649,6 +649,8 @@ def _check_connectivity(sim: Sim, group: Group, pods: dict[str, Manifest]) -> No
     """Checks that all members can connect to each other while TLS is switched or certificates are replaced."""
     there = {names.member_name(m.id): m for m in (*group.voters, *group.learners)}
     up = {name: pods[name] for name in there if name in pods and pods[name]["metadata"]["uid"] in sim.tokens}
+    if ("Secret", names.certificate_secret(NAME)) not in sim.objects:  # A new Pod cannot mount it, and does not start.
+        up = {name: pod for name, pod in up.items() if pod["status"].get("podIP")}
     if sim.stale_reconciles_left or not sim.certificates:
         return
     for name, pod in up.items():

@@ -101,7 +101,7 @@ async def perform_child_step(step: ChildStep, world: ObservedState, kube: Kube) 
     now = datetime.fromtimestamp(world.now, UTC)
     if isinstance(step, MakeCa):
         pair = new_ca(f"Oarlock {world.cluster.namespace}/{world.cluster.name}", now, CA_DAYS)
-        annotations = {SINCE: now.isoformat(), names.ROTATE_CA_ANNOTATION: step.request}
+        annotations = {SINCE: now.isoformat(), names.ROTATE_CA_ANNOTATION: step.request, **step.annotations}
         return await _write_secret(certificates.build_ca_secret(world.cluster, pair, annotations), step.live, kube)
     if isinstance(step, WriteUserCa):
         pair = step.key_pair or new_ca(f"Oarlock users {world.cluster.scope}", now, CA_DAYS)

@@ -26,6 +26,7 @@ from ..diagnosis.storage_class import needs_new_class
 from ..diagnosis.tls_migration import needs_certificate
 from ..k8s.client import Kube, KubeError, NamePrefix
 from ..planner import pod_templates
+from ..planner.certificates import find_surviving_cas
 from ..planner.rules.displaced_voter import list_displacements
 from ..resources.admin_secret import TOKEN, is_copy, tokens_in
 from ..resources.common import is_orphaned, is_owned
@@ -208,7 +209,8 @@ async def read_certificates(kube: Kube, world: ObservedState) -> ObservedState:
     for (_, kind, naming), live in zip(own, objects, strict=True):
         if live is not None:
             present[f"{kind}/{naming(cluster.name)}"] = live
-    return replace(world, children=present, given_certificate=source, client_ca=for_clients)
+    world = replace(world, children=present, given_certificate=source, client_ca=for_clients)
+    return replace(world, surviving_cas=find_surviving_cas(world))
 
 
 async def _read_if_permitted(kube: Kube, api: str, kind: str, namespace: str, name: str) -> Manifest | None:

@@ -26,6 +26,7 @@ from ..planner import action_descriptions, children, operation_record, plan
 from ..planner.actions import Action, Decision, ReconcileAuth, Recover, TakeSnapshot, Unfreeze, Wait, WriteOperation
 from ..planner.drain import DrainTimer
 from ..planner.rules.auth import list_revocations
+from ..planner.secret_lifecycle import describe_lost_secrets
 from ..state.observed import Cluster, ObservedState
 from ..status import cluster_status, stall_detection
 from . import act, events, quorum_recovery, reconcile_errors
@@ -75,6 +76,7 @@ class Reconciler:
         self._health_drainer = health_drainer
         self._drain_timer = DrainTimer()
         self._progress = stall_detection.ProgressTracker()
+        self._lost_secrets: set[str] = set()  # the warnings that were posted and still apply
         self._planned_at = context.monotonic()
         self._failing_since: float | None = None
         self._reported: Exception | None = None  # the last exception that `_write` has already reported in the status
@@ -130,10 +132,18 @@ class Reconciler:
             planned.world, planned.diagnosis, is_direct=planned.freshness is Freshness.DIRECT
         )
         if planned.freshness is Freshness.DIRECT and self._lease.held:
+            await self._report_lost_secrets(planned.world, deadline.earlier_by(AFTER_USER_STATUSES))
             with suppress(TimeoutError):  # A later reconcile writes the remaining statuses.
                 async with deadline.earlier_by(AFTER_USER_STATUSES).enforce():
                     await self._auth.write_statuses(planned.world, self._context.wall())
         return await self._write(planned, deadline)
+
+    async def _report_lost_secrets(self, world: ObservedState, deadline: Deadline) -> None:
+        """Posts the Events before the Secrets are recreated, so that a crash in between cannot hide the loss."""
+        reported, self._lost_secrets = self._lost_secrets, set(describe_lost_secrets(world))
+        if warnings := sorted(self._lost_secrets - reported):
+            changes = [cluster_status.StatusChange("SecretMissing", warning, type="Warning") for warning in warnings]
+            await self._post_events(world.cluster, changes, deadline)
 
     def _plan(self, observation: Observation | None) -> _Plan | None:
         """Returns None if the cluster does not exist.

@@ -7,6 +7,8 @@
   The operator discards the old CA's private key when it generates the new CA. The certificates that the old CA signed
   remain valid during the delay.
 * An old CA stays trusted until all of its certificates have expired.
+* If the certificate's Secret is deleted, running members keep its files. Unless the same CA can sign again, the Secret
+  is not recreated while the new CA is being published, because that would overwrite those files (`is_postponed`).
 """
 
 from __future__ import annotations
@@ -18,14 +20,16 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
+from oarlock.cluster.quorum_size import quorum
 from oarlock.tls import CertificateInfo, TlsError, TlsPem, certificate_infos, matches_host, parse_certificates
 from oarlock.tls import pem as pem_files
-from oarlock.tls.ca import KeyPair, chain_expiry
+from oarlock.tls.ca import KeyPair, chain_expiry, common_name
 from oarlock.tls.checks import chain_rejection, missing_usages
 
 from .. import names
 from ..api.base import Manifest
 from ..diagnosis.tls_migration import find_target_stage, needs_certificate
+from ..resources.statefulset import CERTIFICATE_DIRECTORY
 from ..state.observed import Cluster, ObservedState, read_key_pair
 from ..state.tls_stage import TlsStage
 
@@ -45,6 +49,7 @@ CA_PUBLICATION_PERIOD = timedelta(hours=24)
 
 AUTHORITY_KEY = "ca.crt"
 SIGNED_BY, SINCE, OLD_UNTIL = names.SIGNED_BY_ANNOTATION, f"{names.GROUP}/since", f"{names.GROUP}/old-until"
+AFTER_LOSS = f"{names.GROUP}/after-loss"  # marks a Secret whose CA has replaced a lost one
 
 _CERTIFICATE = re.compile(b"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
 
@@ -55,6 +60,7 @@ class MakeCa:
 
     live: Manifest | None = field(repr=False)
     request: str  # the value of the rotation annotation to record as handled
+    annotations: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,9 +117,13 @@ def plan_step(world: ObservedState) -> MakeCa | WriteCertificate | None:
     key_pair = read_key_pair(live)
     signed_by, old_until = _read_annotation(live, SIGNED_BY), _parse_time(_read_annotation(live, OLD_UNTIL))
     if key_pair is None:
+        if is_postponed(world):
+            return None
         # Members may still be presenting the previous certificate, so its CAs stay trusted.
-        authorities = merge_bundles(issuer.authorities, _read_cas(live), now)
+        authorities = merge_bundles(issuer.authorities, world.authorities.encode(), now)
         annotations = {SIGNED_BY: issuer.id}
+        if cluster.status.tls is not None and cluster.status.tls.authority not in ("", issuer.id):
+            annotations[AFTER_LOSS] = "true"
         if authorities != issuer.authorities:
             annotations[OLD_UNTIL] = (now + timedelta(days=CERTIFICATE_DAYS)).isoformat()
         return WriteCertificate(live, issuer.given, issuer.signer, list_hosts(cluster), authorities, annotations)
@@ -144,6 +154,108 @@ def plan_step(world: ObservedState) -> MakeCa | WriteCertificate | None:
     return WriteCertificate(live, issued, issuer.signer, list_hosts(cluster), authorities, annotations)
 
 
+def is_deleted(world: ObservedState) -> bool:
+    """Returns True if the Secret with the members' certificate has existed, is needed, and is missing."""
+    return world.certificate is None and world.cluster.status.tls is not None and needs_certificate(world)
+
+
+def is_ca_lost(world: ObservedState) -> bool:
+    """Returns True if the operator's CA is missing or damaged, although applications may rely on it."""
+    tls = world.cluster.spec.tls
+    if world.authority is not None or (tls is not None and tls.secret_name) or not needs_certificate(world):
+        return False
+    trusted = _split_bundle(_read_cas(world.certificate))  # It has no such CA if the cluster used another issuer.
+    return is_deleted(world) or any(common_name(pem).startswith("Oarlock ") for _, pem in trusted)
+
+
+def can_run_on_mounted_files(world: ObservedState) -> bool:
+    """Returns True if the cluster can serve clients for now, although no new Pod can mount a missing Secret."""
+    started = [pod for pod in world.pods if pod.started and pod.tls_stage is not TlsStage.PLAIN]
+    has_quorum = sum(pod.ready for pod in started) >= quorum(world.cluster.status.replicas or 1)
+    return bool(started) and (has_quorum or len(started) == len(world.pods))
+
+
+def is_postponed(world: ObservedState) -> bool:
+    """Returns True if recreating the deleted certificate would lock out applications, and can still wait.
+
+    If the old CA's certificate is lost too, the new CA is not published, because applications that load it would stop
+    trusting the members. The wait then does not end after a day.
+    """
+    cluster, now = world.cluster, datetime.fromtimestamp(world.now, UTC)
+    before, tls = cluster.status.tls, cluster.spec.tls
+    if before is None or not is_deleted(world) or (tls is not None and tls.secret_name):
+        return False
+    if not can_run_on_mounted_files(world) or (_parse_time(before.expires_time) or now) - now < URGENT_BEFORE:
+        return False
+    if (issuer := _choose_issuer(world)) is None:
+        return True
+    is_published = world.certified and now - (issuer.since or now) >= CA_PUBLICATION_PERIOD
+    return not is_published and issuer.id not in (before.authority, cluster.annotations.get(names.TRUSTED_ANNOTATION))
+
+
+def find_surviving_cas(world: ObservedState) -> str:
+    """Returns the CAs of running members whose Secret was deleted, and the operator's CA, or an empty string.
+
+    The status decides which CAs of the ConfigMap count, so permission to edit a ConfigMap is not enough to add a CA.
+    """
+    before = world.cluster.status.tls
+    if before is None or not is_deleted(world) or not any(pod.started for pod in world.pods):
+        return ""
+    config_map = world.children.get(f"ConfigMap/{names.ca_config_map(world.cluster.name)}", {})
+    published = _split_bundle((config_map.get("data") or {}).get(AUTHORITY_KEY, "").encode())
+    old = [pem for certificate_info, pem in published if certificate_info.id in before.authority.split(",")]
+    tls, own = world.cluster.spec.tls, world.authority
+    new = [own.certificate] if old and own is not None and not (tls is not None and tls.secret_name) else []
+    return b"".join(dict.fromkeys((*new, *old))).decode()
+
+
+def explain_postponement(world: ObservedState) -> str:
+    """Returns why the deleted certificate is not replaced and what to do, or an empty string."""
+    cluster, before = world.cluster, world.cluster.status.tls
+    if before is None or not is_postponed(world):
+        return ""
+    name, where = names.certificate_secret(cluster.name), f"-n {cluster.namespace}"
+    pod = max(world.pods, key=lambda pod: (pod.started, pod.tls_stage is not TlsStage.PLAIN, pod.ready)).name
+    files = {"crt": "tls.crt", "key": "tls.key", "ca": AUTHORITY_KEY}
+    read = f"kubectl exec {where} {pod} -c {names.MEMBER_CONTAINER} -- cat {CERTIFICATE_DIRECTORY}"
+    reads = "".join(f"{variable}=$({read}/{file}) && " for variable, file in files.items())
+    values = " ".join(f'--from-literal={file}="${variable}"' for variable, file in files.items())
+    return (
+        f"Secret {name} was deleted, and the key of its CA is gone. The members keep their certificate, so clients "
+        "still work, but no Pod can start, and backups and the archive fail. The operator switches to a new CA "
+        f"{'a day after publishing it, or ' if world.certified else ''}when the quorum needs a new Pod. "
+        f"To restore the Secret without an outage, run: {reads}"
+        f"kubectl create secret generic {name} {where} --type=kubernetes.io/tls {values} --dry-run=client -o yaml | "
+        f"kubectl annotate --local -f - -o yaml {names.DESIRED_ANNOTATION}=restored {SIGNED_BY}={before.authority} | "
+        f"kubectl create {where} -f -"
+    )
+
+
+def explain_replaced_ca(world: ObservedState) -> str:
+    """Returns a warning about a CA that nobody has requested, or an empty string.
+
+    The operator cannot see which CAs applications trust. The warning therefore lasts until a user confirms the CA, or
+    for the lifetime of a certificate.
+    """
+    cluster = world.cluster
+    secrets = world.certificate, world.children.get(f"Secret/{names.ca_secret(cluster.name)}")
+    if not any(_read_annotation(secret, AFTER_LOSS) for secret in secrets) or not needs_certificate(world):
+        return ""
+    issuer = _choose_issuer(world)
+    if issuer is None or cluster.annotations.get(names.TRUSTED_ANNOTATION) == issuer.id:
+        return ""
+    if issuer.given is not None and not _read_annotation(world.certificate, AFTER_LOSS):
+        return ""
+    if issuer.since is not None and (issuer.since + timedelta(days=CERTIFICATE_DAYS)).timestamp() < world.now:
+        return ""
+    effect = "cannot connect" if read_signer_id(world) == issuer.id else "will be locked out a day after the loss"
+    return (
+        f"The cluster has a new CA, because a Secret was deleted or damaged. Clients that trust only the old CA {effect}. "
+        f"Make them load ca.crt from ConfigMap {names.ca_config_map(cluster.name)} or from their Secret, and then run: "
+        f"kubectl annotate -n {cluster.namespace} raft/{cluster.name} {names.TRUSTED_ANNOTATION}={issuer.id} --overwrite"
+    )
+
+
 def list_hosts(cluster: Cluster) -> tuple[str, ...]:
     """Returns every host name under which peers, clients or `kubectl port-forward` reach the members."""
     name, space, peers = cluster.name, cluster.namespace, f"*.{names.peers_service(cluster.name)}"
@@ -166,9 +278,8 @@ def _normalize_host(host: str) -> str:
 def find_next_ca(world: ObservedState) -> str:
     """Returns the ID of the new CA if that CA has not signed the members' certificate yet, or an empty string."""
     issuer = _choose_issuer(world)
-    return (
-        issuer.id if world.certificate is not None and issuer is not None and read_signer_id(world) != issuer.id else ""
-    )
+    is_issued = world.certificate is not None or is_postponed(world)
+    return issuer.id if is_issued and issuer is not None and read_signer_id(world) != issuer.id else ""
 
 
 def read_current(world: ObservedState) -> CertificateInfo | None:
@@ -196,6 +307,8 @@ def find_problem(world: ObservedState) -> tuple[str, str] | None:
             else ""
         )
         return MISSING, f"Secret {tls.secret_name} (spec.tls.secretName) {why}.{more}"
+    if why := explain_postponement(world):
+        return MISSING, why
     uses_tls = any(pod.tls_stage is not TlsStage.PLAIN for pod in world.pods)
     pair = read_key_pair(world.certificate)
     if certificate_info is None or pair is None or not uses_tls:
@@ -228,7 +341,7 @@ def _plan_new_ca(world: ObservedState, live: Manifest | None, now: datetime) -> 
     handled_rotation = _read_annotation(secret, names.ROTATE_CA_ANNOTATION)
     pair = world.authority
     if pair is None:
-        return MakeCa(secret, requested_rotation)
+        return MakeCa(secret, requested_rotation, {AFTER_LOSS: "true"} if is_ca_lost(world) else {})
     certificate_info = _parse_certificates(pair.certificate)[0]
     if live is None:
         return None
@@ -237,9 +350,8 @@ def _plan_new_ca(world: ObservedState, live: Manifest | None, now: datetime) -> 
         # reused, applications would not get a day to trust it again.
         since = _parse_time(_read_annotation(secret, SINCE))
         forgotten = certificate_info.id not in _join_ids(_read_cas(live))
-        return (
-            MakeCa(secret, requested_rotation) if forgotten and since and now - since >= CA_PUBLICATION_PERIOD else None
-        )
+        step = MakeCa(secret, requested_rotation, {AFTER_LOSS: _read_annotation(secret, AFTER_LOSS)})
+        return step if forgotten and since and now - since >= CA_PUBLICATION_PERIOD else None
     return (
         MakeCa(secret, requested_rotation)
         if requested_rotation not in ("", handled_rotation) or certificate_info.until - now < CA_RENEW_BEFORE

@@ -28,7 +28,7 @@ from ..state.observed import ObservedState, Pod
 from ..state.pod_status import keeps_crash_output
 from ..state.timing import describe_conflict, timing_of_pod, timing_of_spec
 from ..state.tls_stage import stage_of_template
-from . import user_certificates
+from . import certificates, user_certificates
 
 
 def render_spec(world: ObservedState) -> Template:
@@ -126,6 +126,7 @@ def find_obstacle(world: ObservedState) -> str:
         running.append(timing_of_pod(world.statefulset["spec"]["template"]))
     return (
         client_ca.find_obstacle(world)
+        or ("The members' certificate must be restored." if certificates.is_postponed(world) else "")
         or user_certificates.find_obstacle(world)
         or describe_conflict(timing_of_spec(world.cluster.spec), running)
     )

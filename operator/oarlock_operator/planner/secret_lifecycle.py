@@ -1,4 +1,4 @@
-"""Replaces Secrets that were copied from another cluster, and sets the ownership of a cluster's own Secrets.
+"""Replaces Secrets that were copied from another cluster, sets the ownership of Secrets, and reports deleted ones.
 
 This module is pure.
 """
@@ -12,9 +12,10 @@ from .. import names
 from ..api.base import Manifest
 from ..diagnosis import copies
 from ..diagnosis.diagnose import Diagnosis
+from ..resources.client_secrets import token_name
 from ..resources.common import deletes_volumes, is_owned
 from ..state.observed import ObservedState
-from .certificates import MakeCa, WriteCertificate, plan_step
+from .certificates import MakeCa, WriteCertificate, is_ca_lost, is_deleted, plan_step
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +52,9 @@ def replace_inherited_secrets(
         steps.append(MakeCa(live, world.cluster.annotations.get(names.ROTATE_CA_ANNOTATION, "")))
     elif copies.inherits_certificate(world, is_copy=is_copy):
         key = f"Secret/{names.certificate_secret(world.cluster.name)}"
-        step = plan_step(replace(world, children={k: manifest for k, manifest in world.children.items() if k != key}))
+        others = {k: manifest for k, manifest in world.children.items() if k != key}
+        cluster = replace(world.cluster, status=world.cluster.status.model_copy(update={"tls": None}))
+        step = plan_step(replace(world, cluster=cluster, children=others))
         # The step is planned as if there were no certificate yet, so the original cluster's CA does not stay trusted.
         if step is not None:
             steps.append(replace(step, live=world.certificate) if isinstance(step, WriteCertificate) else step)
@@ -81,3 +84,39 @@ def update_secret_metadata(
         meta["ownerReferences"] = others if is_owned(live, cluster) else [names.owner(cluster.name, cluster.uid)]
     if meta != live["metadata"]:
         yield ReplaceSecret({**live, "metadata": meta})
+
+
+def describe_lost_secrets(world: ObservedState) -> Iterator[str]:
+    """Yields a warning for each Secret that was in use and is missing. The admin Secret's copy is never in use."""
+    cluster, access = world.cluster, world.access
+    if cluster.deleting:
+        return
+    admin, user_ca = names.admin_secret(cluster.name), names.user_ca_secret(cluster.name)
+    if f"Secret/{admin}" not in world.children and any(pod.started for pod in world.pods):
+        remedy = "It is restored from its copy." if world.token else "The condition Progressing has the remedy."
+        yield f"Secret {admin} is missing. {remedy}"
+    if is_deleted(world):
+        yield (
+            f"Secret {names.certificate_secret(cluster.name)} is missing. It is recreated if its CA can still sign. "
+            "Otherwise, the condition Degraded has the remedy."
+        )
+    if is_ca_lost(world):
+        yield (
+            f"Secret {names.ca_secret(cluster.name)} is missing or damaged, so the cluster gets a new CA, which "
+            "clients must load. See the condition Degraded."
+        )
+    volumes = world.statefulset["spec"]["template"]["spec"].get("volumes", ()) if world.statefulset else ()
+    is_mounted = any(volume.get("secret", {}).get("secretName") == user_ca for volume in volumes)
+    if cluster.spec.has_user_certificates and is_mounted and f"Secret/{user_ca}" not in world.children:
+        yield (
+            f"Secret {user_ca} is missing. The RaftUsers' certificates stay valid if a running member still has their "
+            "CA. Otherwise, they are replaced, and clients must reload their Secrets."
+        )
+    if access is None or cluster.spec.auth is None:
+        return
+    missing = {user.key: token_name(user) for user in access.users or () if access.secrets.get(user.key, {}) is None}
+    if access.admin is None and cluster.spec.auth.enabled:
+        missing[cluster.namespace, names.client_admin(cluster.name)] = token_name(None)
+    for key, token in missing.items():
+        if token in access.tokens:
+            yield f"Secret {'/'.join(key)} is missing, so its credentials are replaced. Its clients must reload it."

@@ -30,6 +30,7 @@ from .certificates import (
     CERTIFICATE_DAYS,
     EXPIRY_WARNING,
     RENEW_BEFORE,
+    can_run_on_mounted_files,
     merge_bundles,
     read_data,
 )
@@ -50,6 +51,8 @@ def plan_ca(world: ObservedState) -> WriteUserCa | None:
         return None
     live, signer, now = _find_secret(world), _find_signer(world), datetime.fromtimestamp(world.now, UTC)
     if live is None:  # If the Secret was lost, the running members still have the CAs of the certificates in use.
+        if not any(iter_statuses(world)) and can_run_on_mounted_files(world):
+            return None  # A new Secret would overwrite those CAs before a member has reported them.
         return WriteUserCa(None, None, b"".join(_list_member_cas(world)))
     if copies.is_foreign(world, copies.origin_of(live)):
         return WriteUserCa(live, None)

@@ -253,6 +253,7 @@ class ObservedState:
     barrier: Barrier | None = None
     given_certificate: Manifest | None = field(default=None, repr=False)  # the Secret that `spec.tls.secretName` names
     client_ca: Manifest | None = field(default=None, repr=False)  # the object that `spec.tls.clientCA` names
+    surviving_cas: str = ""  # the CAs to trust while the Secret with the members' certificate is missing
     neighbor: str = ""  # an older RaftCluster that needs the name of this cluster's admin Secret
     token: str = field(default="", repr=False)
     spare_token: str = field(default="", repr=False)  # the token in the copy of the admin Secret
@@ -316,12 +317,12 @@ class ObservedState:
     def authorities(self) -> str:
         """The PEM certificates of the CAs that may have signed the members' certificate, or an empty string."""
         data = (self.certificate or {}).get("data") or {}
-        return base64.b64decode(data.get("ca.crt") or "").decode("ascii", "replace")
+        return base64.b64decode(data.get("ca.crt") or "").decode("ascii", "replace") or self.surviving_cas
 
     @property
     def certified(self) -> bool:
-        """Whether a certificate exists for the Pods to mount."""
-        return bool(((self.certificate or {}).get("data") or {}).get("ca.crt"))
+        """Whether the CAs of the members' certificate are known."""
+        return bool(self.authorities)
 
     def member_at(self, ordinal: int) -> MemberObservation | None:
         return next((observation for observation in self.observations if observation.pod.ordinal == ordinal), None)

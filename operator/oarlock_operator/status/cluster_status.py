@@ -134,7 +134,11 @@ def is_serving(desired: Status, cluster: Cluster) -> bool | None:
 def _build_tls(world: ObservedState) -> TlsStatus | None:
     certificate_info = certificates.read_current(world)
     if certificate_info is None:
-        return None
+        before = world.cluster.status.tls
+        if before is None or not certificates.is_deleted(world):
+            return None
+        # The status is the only record of the certificate that the members still present.
+        return before.model_copy(update={"next_authority": certificates.find_next_ca(world)})
     modes = {pod.tls_stage for pod in world.pods}
     mode = modes.pop() if len(modes) == 1 else TlsStage.BOTH
     return TlsStatus(
@@ -326,6 +330,9 @@ def list_status_changes(before: Status, after: Status, responses: Iterable[Statu
         is_new = not any((old.type, old.reason) == (condition.type, condition.reason) for old in before.conditions)
         if is_new and condition.type == "Degraded" and condition.reason in EVENT_REASONS:
             changes.append(StatusChange(condition.reason, condition.message, type="Warning"))
+    if before.tls and after.tls and before.tls.authority not in ("", after.tls.authority):
+        message = f"CA {after.tls.authority} now signs the members' certificate. Clients must trust it to connect."
+        changes.append(StatusChange("CAChanged", message))
     if after.auth_left_enabled and not before.auth_left_enabled:
         changes.append(StatusChange(AUTH_LEFT_ENABLED, AUTH_LEFT_ENABLED_MESSAGE, type="Warning"))
     if (kept := _find_kept_image_message(after)) and not _find_kept_image_message(before):

@@ -217,6 +217,10 @@ def _pods_not_ready(world: ObservedState, diagnosis: Diagnosis) -> Verdict | Non
     return Verdict(True, "PodsNotReady", join(describe_unready(world, pods), effect)) if pods else None
 
 
+def _ca_replaced(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
+    return Verdict(True, "CAReplaced", why) if (why := certificates.explain_replaced_ca(world)) else None
+
+
 def _shared_node(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
     return Verdict(True, "SharedNode", why) if (why := _explain_shared_node(world, _voters(diagnosis))) else None
 
@@ -336,6 +340,7 @@ RULES: tuple[Rule, ...] = (
     _partial_failure,
     _sidecar_not_ready,
     _pods_not_ready,
+    _ca_replaced,
     _volumes_growing,
     _shared_node,
     _cannot_shrink_volumes,

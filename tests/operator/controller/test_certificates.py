@@ -231,7 +231,8 @@ async def test_corrupted_tls_secrets_are_regenerated(naming: Callable[[str], str
         live["metadata"]["annotations"] = dict.fromkeys(live["metadata"]["annotations"], "x")
     sim.touch(live)
     await sim.run(10, reconciler)
-    assert "All 3 voters participate" in condition_text(sim, "Degraded")
+    is_ca_lost = naming is names.ca_secret and spoilt.startswith("tls.")
+    assert ("CAReplaced" if is_ca_lost else "All 3 voters participate") in condition_text(sim, "Degraded")
     assert pods(sim) == there
     assert simtls.files_of(sim, NAME) is not None
     for secret in (names.certificate_secret, names.ca_secret):
@@ -340,6 +341,7 @@ async def test_ca_that_was_dropped_from_the_bundle_does_not_sign_again() -> None
     await sim.run(10, reconciler)
     assert shown(sim) == {given}
     assert tls(sim).next_authority not in ("", old)
+    assert "AllHealthy" in condition_text(sim, "Degraded")
     sim.now += DAY
     await sim.run(10, reconciler)
     assert shown(sim) != {given}
