@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 from ..api.base import Manifest
 from ..api.status import OperationStatus
-from ..diagnosis.diagnose import Diagnosis
+from ..diagnosis.diagnose import Diagnosis, list_diverged
 from ..planner import pod_templates
 from ..planner.rules.rolling_update import ROLLING
 from ..state.observed import ObservedState
@@ -105,7 +105,7 @@ def find_new_image(world: ObservedState) -> str:
 def _find_claim(world: ObservedState, diagnosis: Diagnosis) -> Claim | None:
     """A paused update counts for its image, because a user may have paused it to stop that image."""
     cluster = world.cluster
-    if cluster.spec.hibernated:
+    if cluster.spec.hibernated or cluster.deleting:
         return None
     is_rolling = is_rolling_update(cluster.status.operation)
     if is_rolling and not cluster.paused and not _is_stalled(world):
@@ -134,7 +134,9 @@ def _has_unexplained_fault(world: ObservedState, diagnosis: Diagnosis) -> bool:
     nodes = world.surroundings.nodes if world.surroundings is not None else ()
     lost = {node.name for node in nodes if not node.is_ready}
     placed = [seen for seen in world.observations if seen.pod.node and seen.pod.node not in lost]
-    return any(pod_templates.is_updated(world, seen.pod) is not False for seen in placed) and any(
+    if all(pod_templates.is_updated(world, seen.pod) is False for seen in placed):
+        return False
+    return bool(list_diverged(diagnosis)) or any(
         not seen.pod.ready
         or seen.status is None
         or seen.status.node_id not in diagnosis.participating

@@ -23,7 +23,7 @@ from datetime import UTC, datetime, timedelta
 from oarlock.cluster.quorum_size import quorum
 from oarlock.tls import CertificateInfo, TlsError, TlsPem, certificate_infos, matches_host, parse_certificates
 from oarlock.tls import pem as pem_files
-from oarlock.tls.ca import KeyPair, chain_expiry, common_name
+from oarlock.tls.ca import MAX_COMMON_NAME_BYTES, KeyPair, chain_expiry, common_name
 from oarlock.tls.checks import chain_rejection, missing_usages
 
 from .. import names
@@ -164,8 +164,9 @@ def is_ca_lost(world: ObservedState) -> bool:
     tls = world.cluster.spec.tls
     if world.authority is not None or (tls is not None and tls.secret_name) or not needs_certificate(world):
         return False
-    trusted = _split_bundle(_read_cas(world.certificate))  # It has no such CA if the cluster used another issuer.
-    return is_deleted(world) or any(common_name(pem).startswith("Oarlock ") for _, pem in trusted)
+    own_name = f"Oarlock {world.cluster.scope}"[:MAX_COMMON_NAME_BYTES]  # Another issuer's CA has a different name.
+    trusted = _split_bundle(_read_cas(world.certificate))
+    return is_deleted(world) or any(common_name(pem) == own_name for _, pem in trusted)
 
 
 def can_run_on_mounted_files(world: ObservedState) -> bool:
@@ -250,9 +251,10 @@ def explain_replaced_ca(world: ObservedState) -> str:
         return ""
     effect = "cannot connect" if read_signer_id(world) == issuer.id else "will be locked out a day after the loss"
     return (
-        f"The cluster has a new CA, because a Secret was deleted or damaged. Clients that trust only the old CA {effect}. "
-        f"Make them load ca.crt from ConfigMap {names.ca_config_map(cluster.name)} or from their Secret, and then run: "
-        f"kubectl annotate -n {cluster.namespace} raft/{cluster.name} {names.TRUSTED_ANNOTATION}={issuer.id} --overwrite"
+        "The cluster has a new CA, because a Secret was deleted or damaged. Clients that trust only the old CA "
+        f"{effect}. Make them load ca.crt from ConfigMap {names.ca_config_map(cluster.name)} or from their Secret, and "
+        f"then run: kubectl annotate -n {cluster.namespace} raft/{cluster.name} --overwrite "
+        f"{names.TRUSTED_ANNOTATION}={issuer.id}"
     )
 
 

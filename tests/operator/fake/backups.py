@@ -10,6 +10,8 @@ import random
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+from tests.operator.fake.api_server import has_labels
+
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.backups.job_protocol import (
