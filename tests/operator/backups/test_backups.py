@@ -172,6 +172,7 @@ async def test_replacement_job_pod_waits_until_the_first_has_terminated() -> Non
     assert job["spec"]["podReplacementPolicy"] == "Failed"
     owner = {"kind": "Job", "uid": job["metadata"]["uid"]}
     pod = sim.put("Pod", "one-take-x", {"nodeName": "node-7"}, "v1", ownerReferences=[owner])
+    pod["metadata"]["labels"] = job["spec"]["template"]["metadata"]["labels"]
     pod["status"] = {"phase": "Running"}
     pod["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
     await sim.reconciler().reconcile(woken=True)

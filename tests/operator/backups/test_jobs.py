@@ -72,6 +72,7 @@ def refuse(sim: BackupSim, job: str, pod: str = "x1") -> None:
 def pod_of(sim: BackupSim, job: str, status: Manifest, containers: int = 1) -> Manifest:
     owner = {"kind": "Job", "uid": sim.objects["Job", job]["metadata"]["uid"]}
     pod = sim.put("Pod", f"{job}-x", {"containers": [{}] * containers}, "v1", ownerReferences=[owner])
+    pod["metadata"]["labels"] = sim.objects["Job", job]["spec"]["template"]["metadata"]["labels"]
     pod["status"] = status
     return pod
 
