@@ -28,9 +28,9 @@ CLUSTERS = f"/apis/{names.API_VERSION}/namespaces/{{}}/{names.PLURAL}"
 
 
 @pytest.fixture(scope="module")
-def running() -> Iterator[RaftCluster]:
+def running(request: pytest.FixtureRequest) -> Iterator[RaftCluster]:
     """Yields a cluster on its own Kubernetes. The usual dump is skipped, because it would describe every Pod."""
-    lifetime = start_local("ipv4")
+    lifetime = start_local(request, "ipv4")
     kube = next(lifetime)
     try:
         operators.install(kube)
