@@ -22,6 +22,7 @@ from oarlock_kubectl.options import (
 )
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
+from oarlock_operator.api.common_metadata import read_common, with_common
 
 SCHEDULES = f"{names.SCHEDULE_PLURAL}.{names.GROUP}"
 POLL_SECONDS = 2.0
@@ -62,7 +63,7 @@ def backup(
       kubectl raft backup three --claim backups
     """
     kubectl = connect(namespace, context, kubeconfig)
-    cluster = find_cluster(kubectl, name)["metadata"]["name"]
+    cluster = find_cluster(kubectl, name)
     if claim:
         manifest = build_backup(cluster, {"persistentVolumeClaim": {"claimName": claim}})
     else:
@@ -72,13 +73,14 @@ def backup(
     print_change(result["location"], {"name": backup_name, **result}, output)
 
 
-def _build_backup_like_schedule(kubectl: Kubectl, cluster: str, schedule: str) -> dict[str, Any]:
+def _build_backup_like_schedule(kubectl: Kubectl, cluster: ReadOnlyManifest, schedule: str) -> dict[str, Any]:
+    name = cluster["metadata"]["name"]
     objects = kubectl.get(SCHEDULES, *([schedule] if schedule else []))
     if objects.denied:
         raise missing_permission(objects.denied)
-    manifest = build_backup(cluster, find_destination(objects.items, cluster))
+    manifest = build_backup(cluster, find_destination(objects.items, name))
     manifest["spec"] |= next(
-        extract_backup_options(item["spec"]) for item in objects.items if item["spec"]["cluster"]["name"] == cluster
+        extract_backup_options(item["spec"]) for item in objects.items if item["spec"]["cluster"]["name"] == name
     )
     return manifest
 
@@ -114,12 +116,13 @@ def find_destination(schedules: Sequence[ReadOnlyManifest], cluster: str) -> Rea
     return dict(destinations[0])
 
 
-def build_backup(cluster: str, destination: ReadOnlyManifest) -> dict[str, Any]:
+def build_backup(cluster: ReadOnlyManifest, destination: ReadOnlyManifest) -> dict[str, Any]:
+    name = cluster["metadata"]["name"]
     return {
         "apiVersion": names.API_VERSION,
         "kind": names.BACKUP_KIND,
-        "metadata": {"generateName": f"{cluster}-"},
-        "spec": {"cluster": {"name": cluster}, "destination": destination},
+        "metadata": with_common({"generateName": f"{name}-"}, read_common(cluster["spec"])),
+        "spec": {"cluster": {"name": name}, "destination": destination},
     }
 
 

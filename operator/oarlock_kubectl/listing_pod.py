@@ -16,10 +16,11 @@ from typing import Any
 from pydantic import ValidationError
 
 from oarlock.cli.output import USAGE, CommandError, print_note
-from oarlock_kubectl.kubectl import Kubectl, kubectl_error, missing_permission
+from oarlock_kubectl.kubectl import CLUSTERS, Kubectl, kubectl_error, missing_permission
 from oarlock_kubectl.observe import OPERATOR
 from oarlock_operator.api.archive import RestoreTarget
 from oarlock_operator.api.base import ReadOnlyManifest
+from oarlock_operator.api.common_metadata import read_common, with_common
 from oarlock_operator.api.destination import Destination
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.backups import listing_format
@@ -45,6 +46,7 @@ class ListingPod:
     end: float  # the deadline, on the monotonic clock
     image: str = ""
     overrides: str = ""
+    cluster: str = ""  # If this RaftCluster exists, a listing Pod gets its common labels and annotations.
 
     def list(self, destination_fields: Mapping[str, Any]) -> StoreListing:
         """Lists the backups in a backup store. Raises CommandError.
@@ -53,6 +55,8 @@ class ListingPod:
         the Pod.
         """
         desired = build_pod(destination_fields, self.image or self._operator_image(), self.end - time.monotonic())
+        for cluster in self.kubectl.get(CLUSTERS, self.cluster).items if self.cluster else ():
+            desired["metadata"] = with_common(desired["metadata"], read_common(cluster["spec"]))
         namespace, log = self._run(desired)
         try:
             return StoreListing(namespace, listing_format.decode(log))

@@ -54,6 +54,8 @@ def main() -> None:
             f"{PREFIX}{str(detail['loc'][0]).upper()}={detail['input']}: {detail['msg']}" for detail in error.errors()
         ]
         parser.error("; ".join(problems))
+    except ValueError as error:  # A setting that takes JSON cannot be parsed.
+        parser.error(f"{error}: set it to valid JSON")
     logs.configure(settings.log_level, settings.log_format)
     try:
         with contextlib.suppress(asyncio.CancelledError):  # cancelled by SIGTERM or SIGINT

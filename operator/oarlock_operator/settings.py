@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import secrets
 import socket
+from typing import Literal
 
 from pydantic import Field, ValidationInfo, field_validator
 from pydantic_settings import BaseSettings, SettingsConfigDict
@@ -39,6 +40,9 @@ class Settings(BaseSettings):
     namespace: str = Field(default="", description="Namespace that the operator runs in. Empty outside a Pod.")
     watch_namespace: str = Field(default="", description="Namespaces to manage, separated by commas. Empty means all.")
     leader_lease: str = Field(default="", description="Name of the Lease with which replicas elect their leader.")
+    leader_lease_metadata: dict[Literal["labels", "annotations"], dict[str, str]] = Field(
+        default={}, description="JSON object with the labels and annotations of the Lease for the leader election."
+    )
     host: str = Field(default="", description="Listen address for metrics and probes. Empty means all addresses.")
     port: int = Field(default=8080, ge=0, le=65_535, description="Listen port for metrics and probes.")
     rolling_clusters: int = Field(default=3, ge=1, description="Maximum number of concurrent rolling updates.")

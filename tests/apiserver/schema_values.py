@@ -48,8 +48,8 @@ SIDECAR = {  # The API server normalizes or defaults most of these values.
     "volumeMounts": [{"name": "data", "mountPath": "/data", "readOnly": True}],
 }
 EXAMPLES: dict[str, tuple[Any, ...]] = {
-    **dict.fromkeys(("labels", "podLabels", "monitorLabels", "nodeSelector"), LABELS),
-    **dict.fromkeys(("annotations", "podAnnotations"), ANNOTATIONS),
+    **dict.fromkeys(("labels", "commonLabels", "podLabels", "monitorLabels", "nodeSelector"), LABELS),
+    **dict.fromkeys(("annotations", "commonAnnotations", "podAnnotations"), ANNOTATIONS),
     **dict.fromkeys(("securityContext", "podSecurityContext"), POD_SECURITY),
     **dict.fromkeys(("imagePullSecrets", "pullSecrets"), PULL_SECRETS),
     **dict.fromkeys(("clientsFrom", "metricsFrom"), SOURCES),

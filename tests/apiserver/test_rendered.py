@@ -101,6 +101,7 @@ async def create_children(kube: Kube, cluster: Cluster) -> ObservedState:
         world = replace(world, new_defaults=await choose_defaults(kube, world))
         world = replace(world, archiver=await observe_archiver(kube, world))
         if not (steps := children.plan_children(world, diagnose(world))):
+            assert names.MUTATED_ANNOTATION not in str(children.list_live_children(world)), "there is no policy"
             return world
         for step in steps:
             await act.perform_child_step(step, world, kube)

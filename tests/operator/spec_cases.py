@@ -134,6 +134,8 @@ CLUSTER = (
             "replicas": 2,
             "hibernated": True,
             "image": "a:2",
+            "commonLabels": {"team": "a"},
+            "commonAnnotations": {"team": "a"},
             "minReadySeconds": 300,
             "dnsCacheSeconds": Case(300, {"replicas": 3}),
             "storage.size": Case("20Gi", reported="CannotShrinkVolumes"),

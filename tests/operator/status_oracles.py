@@ -9,7 +9,7 @@ import base64
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from tests.operator.fake.controllers import ready, revision
+from tests.operator.fake.controllers import MIRROR, ready, revision
 from tests.operator.fake.raft import InvariantViolation
 
 from oarlock.tls import certificate_infos
@@ -89,8 +89,11 @@ def _list_differences(view: OperatorView) -> Iterator[str]:
 
 
 def _has_requested_template(pod: Manifest, spec: Spec, statefulset: Manifest, images: set[str | None]) -> bool:
+    equivalent = statefulset["metadata"].get("annotations", {}).get(names.REVISIONS_ANNOTATION, "").split()
     return (
-        pod["metadata"]["labels"]["controller-revision-hash"] == revision(statefulset)
-        and not images.isdisjoint((None, *(container["image"] for container in pod["spec"]["containers"])))
+        pod["metadata"]["labels"]["controller-revision-hash"] in (revision(statefulset), *equivalent)
+        and not images.isdisjoint(
+            (None, *(container["image"].removeprefix(MIRROR) for container in pod["spec"]["containers"]))
+        )
         and stage_of_template(pod) is stage_of_spec(spec.tls)
     )

@@ -134,7 +134,7 @@ def restore(
             "--latest requires a location in --from. The options --of and --cluster-id require both", USAGE
         )
     kubectl, end = connect(namespace, context, kubeconfig), time.monotonic() + timeout
-    lister, backup = ListingPod(kubectl, end, image, overrides), None
+    lister, backup = ListingPod(kubectl, end, image, overrides, name), None
     identity = {"serviceAccountName": account} if account else {}
     s3 = store_options.s3_settings(endpoint, region, credentials, hosted)
     archived: tuple[ReadOnlyManifest, ...] = ()

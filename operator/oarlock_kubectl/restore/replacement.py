@@ -122,7 +122,7 @@ def _back_up_cluster(kubectl: Kubectl, old: ReadOnlyManifest, backup: VerifiedBa
         require_archived(old)
     elif _is_available(old) and not held:
         print_note(f"{name} is available, so it will be backed up before it is deleted")
-        manifest = build_backup(name, backup.backup_options["destination"])
+        manifest = build_backup(old, backup.backup_options["destination"])
         manifest["spec"] |= backup.backup_options
         backup_name = kubectl.create(manifest)["metadata"]["name"]
         result = wait_for_backup(lambda: kubectl.get(BACKUPS, backup_name).items, backup_name, end - time.monotonic())

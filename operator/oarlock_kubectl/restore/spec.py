@@ -13,6 +13,7 @@ from oarlock.cluster.revision_jump import MARGIN, RevisionJump
 from oarlock_kubectl.restore.source import VerifiedBackup
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
+from oarlock_operator.api.common_metadata import read_common, with_common
 from oarlock_operator.api.spec import RECORDED_FIELDS
 from oarlock_operator.api.status import Status
 from oarlock_operator.backups.job_protocol import ArchiveNote, BackupManifest
@@ -60,6 +61,7 @@ def build_cluster_manifest(
             "if authentication is enabled in the backup, it stays enabled: set spec.auth to get a client token"
         )
     spec["bootstrap"] = {"restore": dict(desired)}
+    meta = with_common(meta, read_common(spec))
     return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": spec}, notes
 
 

@@ -92,3 +92,10 @@ class JobSettings(Model):
             "S3.",
         ),
     ] = None
+
+
+class InheritedSettings(JobSettings):
+    """The settings that a Job takes from its cluster. The additional fields are not part of `spec.job`."""
+
+    common_labels: StringMap | None = None
+    common_annotations: StringMap | None = None

@@ -36,6 +36,35 @@ def _reject_keys_if(violation: str, message: str) -> dict[str, Any]:
     return _reject_if(f"self.exists(key, {violation})", message)
 
 
+_RESERVED_LABELS = _reject_keys_if(
+    f"key.startsWith('{names.GROUP}/') || key in {_RESERVED['label']}",
+    "the labels app.kubernetes.io/name, app.kubernetes.io/instance and app.kubernetes.io/managed-by, and "
+    f"labels with the prefix {names.GROUP}/, are reserved for the operator",
+)
+_RESERVED_ANNOTATIONS = _reject_keys_if(
+    f"key.startsWith('{names.GROUP}/')", f"annotations with the prefix {names.GROUP}/ are reserved for the operator"
+)
+_LABEL_NAME = "[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?"
+CommonLabels = Annotated[
+    dict[str, Annotated[str, Field(max_length=63, pattern=f"^({_LABEL_NAME})?$")]] | None,
+    Field(
+        max_length=64,
+        description="Labels for every object of the cluster, including its Pods, PVCs, Secrets and Jobs. More specific "
+        "labels take precedence. A change starts a rolling update, and keeps all volumes.",
+        json_schema_extra=_RESERVED_LABELS,
+    ),
+]
+CommonAnnotations = Annotated[
+    StringMap | None,
+    Field(
+        max_length=64,
+        description="Annotations for the same objects as commonLabels. More specific annotations and those of the "
+        "operator take precedence. A change starts a rolling update, and keeps all volumes.",
+        json_schema_extra=_RESERVED_ANNOTATIONS,
+    ),
+]
+
+
 def _key_list_by(*keys: str) -> dict[str, Any]:
     """Returns schema extensions that make the fields `keys` the unique key of a list's items, as in a Pod spec."""
     return {"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": list(keys)}
@@ -189,11 +218,7 @@ class PodSettings(Model):
         Field(
             max_length=64,
             description="Additional labels for the members' Pods.",
-            json_schema_extra=_reject_keys_if(
-                f"key.startsWith('{names.GROUP}/') || key in {_RESERVED['label']}",
-                "the labels app.kubernetes.io/name, app.kubernetes.io/instance and app.kubernetes.io/managed-by, and "
-                f"labels with the prefix {names.GROUP}/, are reserved for the operator",
-            ),
+            json_schema_extra=_RESERVED_LABELS,
         ),
     ] = None
     annotations: Annotated[
@@ -202,10 +227,7 @@ class PodSettings(Model):
             max_length=64,
             description="Additional annotations for the members' Pods. They can override the prometheus.io/ "
             "annotations that the operator sets.",
-            json_schema_extra=_reject_keys_if(
-                f"key.startsWith('{names.GROUP}/')",
-                f"annotations with the prefix {names.GROUP}/ are reserved for the operator",
-            ),
+            json_schema_extra=_RESERVED_ANNOTATIONS,
         ),
     ] = None
     node_selector: Annotated[

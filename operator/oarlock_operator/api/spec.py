@@ -16,11 +16,12 @@ from oarlock.cluster.revision_jump import MAX_REVISION
 
 from .archive import ONE_POINT_RULE, Archive, RestoreTarget
 from .base import QUANTITY as QUANTITY
-from .base import Model, Quantity
+from .base import Manifest, Model, Quantity
+from .common_metadata import read_common
 from .destination import ONE_DESTINATION_RULE, Destination
 from .job import JobSettings
 from .network_policy import NetworkPolicySettings
-from .pod import PodSettings, ServiceSettings
+from .pod import CommonAnnotations, CommonLabels, PodSettings, ServiceSettings
 
 Policy = Literal["Retain", "Delete"]
 
@@ -626,6 +627,8 @@ class Spec(Model):
             "the level is info. A change starts a rolling update."
         ),
     ] = None
+    common_labels: Annotated[CommonLabels, RECORDED] = None
+    common_annotations: Annotated[CommonAnnotations, RECORDED] = None
     pod: Annotated[
         PodSettings | None,
         RECORDED,
@@ -710,6 +713,10 @@ class Spec(Model):
             json_schema_extra=ONE_DESTINATION_RULE,
         ),
     ] = None
+
+    @property
+    def common_metadata(self) -> Manifest:
+        return read_common({"commonLabels": self.common_labels, "commonAnnotations": self.common_annotations})
 
     @property
     def client_ca(self) -> ClientCa | None:

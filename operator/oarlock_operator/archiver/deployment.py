@@ -68,6 +68,8 @@ def build_deployment(
         "terminationMessagePolicy": "FallbackToLogsOnError",
     }
     settings = job_pod.dump_settings(job_pod.cluster_settings(cluster.spec)) | job_pod.dump_settings(archive.job)
+    if common := settings.get("commonAnnotations"):
+        settings["commonAnnotations"] = common | SCRAPE
     job_pod.apply_settings(template, settings, with_scratch=True)
     inputs = json.dumps([template, world.token, world.authorities, s3_secret], sort_keys=True)
     digest = {names.TEMPLATE_ANNOTATION: hashlib.sha256(inputs.encode()).hexdigest()[:16]}

@@ -22,7 +22,8 @@ from ..api.base import Manifest
 from ..backups.jobs.admission import build_variants, find_admitted_variant
 from ..backups.observe import read_kubernetes_identity
 from ..k8s.client import Kube, KubeError
-from ..resources.common import covers, is_orphaned, is_owned
+from ..resources.common import is_orphaned, is_owned
+from ..resources.mutations import matches
 from ..state.archiver import ArchiveReport, ObservedArchiver
 from ..state.observed import Cluster, ObservedState
 from .deployment import build_deployment, is_bootstrapped, should_run
@@ -100,7 +101,7 @@ class ArchiverObserver:
             secret = await self._kube.get("v1", "Secret", namespace, s3.credentials_secret_name)
         kubernetes = await read_kubernetes_identity(self._kube, namespace)
         desired = build_deployment(world, self._image, kubernetes, (secret or {}).get("data") or {}, live)
-        if any(covers(live, variant) for variant in build_variants(desired)):
+        if any(matches(live, variant) for variant in build_variants(desired)):
             return None
         return await find_admitted_variant(self._kube, desired)
 

@@ -20,6 +20,7 @@ from oarlock.cluster.copy_time import copy_seconds
 from .. import names
 from ..api.backup import BackupSpec, ClusterName
 from ..api.base import Manifest
+from ..api.common_metadata import with_common
 from ..api.destination import Destination
 from ..api.status import FinalBackupStatus
 from ..quantities import evaluate_quantity
@@ -242,13 +243,14 @@ def build_final_backup(cluster: Cluster, before: str = "") -> Manifest:
         service_account_name=desired.service_account_name,
         active_deadline_seconds=_choose_deadline_seconds(cluster),
     )
+    meta = {
+        "name": names.final_backup(cluster.name, part),
+        "namespace": cluster.namespace,
+        "labels": {"app.kubernetes.io/managed-by": names.MANAGER, names.FINAL_LABEL: cluster.uid},
+    }
     return {
         "apiVersion": names.API_VERSION,
         "kind": names.BACKUP_KIND,
-        "metadata": {
-            "name": names.final_backup(cluster.name, part),
-            "namespace": cluster.namespace,
-            "labels": {"app.kubernetes.io/managed-by": names.MANAGER, names.FINAL_LABEL: cluster.uid},
-        },
+        "metadata": with_common(meta, cluster.spec.common_metadata),
         "spec": spec.model_dump(mode="json", by_alias=True, exclude_none=True),
     }

@@ -12,7 +12,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from .. import names
 from ..api.backup import BackupSpec, BackupStatus, ScheduleSpec, ScheduleStatus
 from ..api.base import Manifest
-from ..api.job import JobSettings
+from ..api.job import InheritedSettings
 from ..api.spec import Restore
 from ..api.status import serves_reads
 from ..state.observed import Cluster, Volume
@@ -59,7 +59,7 @@ class Backup:
     final_of_cluster: str = ""  # for a final backup, the UID of the RaftCluster that is being deleted
     annotations: Mapping[str, str] = field(default_factory=dict)
     record: BackupRecord | None = None  # the current annotation; `ownership.record` returns the desired value
-    remembered: JobSettings | None = None  # a copy of the inherited settings, in case their source is deleted
+    remembered: InheritedSettings | None = None  # a copy of the inherited settings, in case their source is deleted
     restored: bool = False  # whether a backup tool has labeled it as restored
 
     @property
@@ -242,7 +242,7 @@ def parse_backup(raw: Manifest) -> Backup:
         final_of_cluster=(meta.get("labels") or {}).get(names.FINAL_LABEL, ""),
         annotations=annotations,
         record=record if record is not None and record.name == meta["name"] else None,
-        remembered=_parse_model(JobSettings, annotations.get(names.JOB_ANNOTATION)),
+        remembered=_parse_model(InheritedSettings, annotations.get(names.JOB_ANNOTATION)),
         restored=VELERO_LABEL in (meta.get("labels") or {}),
     )
 

@@ -21,6 +21,7 @@ from typing import Any, Literal, TypeAlias
 from .. import names
 from ..api.backup import BackupOptions, BackupSpec
 from ..api.base import Manifest
+from ..api.common_metadata import with_common
 from ..state.tls_stage import TlsStage
 from . import ownership, recorded_spec
 from .job_protocol import NOT_OWNER, BackupOwner, JobOrder, MemberAddress, format_location
@@ -283,7 +284,8 @@ def plan_schedule(view: ObservedBackups, schedule: Schedule, now: datetime) -> B
     if due is not None and busy and schedule.spec.concurrency_policy == "Replace":
         return ExpireBackup(busy[0], "the next backup is due")
     if due is not None and (not busy or schedule.spec.concurrency_policy == "Allow"):
-        return CreateObject(build_scheduled_backup(schedule, due))
+        manifest, cluster = build_scheduled_backup(schedule, due), view.clusters[schedule.spec.cluster.name]
+        return CreateObject(manifest | {"metadata": with_common(manifest["metadata"], cluster.spec.common_metadata)})
     return None
 
 

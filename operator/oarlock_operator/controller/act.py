@@ -10,7 +10,7 @@
 | Adopt a PVC | The UID and resourceVersion. |
 | Delete a PVC | The UID and resourceVersion. |
 | Lower the PodDisruptionBudget | The UID and resourceVersion. |
-| Delete a child object | The UID. |
+| Delete a child object, or patch its metadata | The UID. |
 | Write the cluster tokens | The UID and resourceVersion. |
 | Record an operation, a rollout or a recovery | The resourceVersion of the RaftCluster. |
 | Recover or unfreeze | The members check each attempt's request ID. See safety rule 37 (quorum recovery). |
@@ -63,31 +63,30 @@ from ..planner.actions import (
     WriteTokens,
 )
 from ..planner.certificates import CA_DAYS, CERTIFICATE_DAYS, SINCE, MakeCa, WriteCertificate, merge_bundles
-from ..planner.children import Apply, ChildStep, DeleteChild
+from ..planner.children import Apply, ChildStep, DeleteChild, PatchMetadata
 from ..planner.restored_field_ownership import TakeFields
 from ..planner.secret_lifecycle import ReplaceSecret, ReplaceToken
 from ..planner.user_certificates import WriteUserCa
-from ..resources import certificates
+from ..resources import certificates, mutations
 from ..resources.admin_secret import TOKEN, build_copy, build_secret, with_tokens
+from ..resources.common import build_merge_patch
 from ..state.observed import Cluster, ObservedState, SnapshotAttempt
 from . import quorum_recovery
 from .deadline import Deadline
 from .eviction import remove_pod
+from .reconcile_errors import FieldsOverridden
 
 
 async def perform_child_step(step: ChildStep, world: ObservedState, kube: Kube) -> str:
-    """Performs one step on a child object and returns a description for the log. Raises KubeError."""
+    """Performs one step on a child object and describes it for the log. Raises KubeError or FieldsOverridden."""
     if isinstance(step, Apply):
-        # A new object is applied without force. If a conflicting object was created in the meantime, the write fails.
-        kind, meta = step.manifest["kind"], step.manifest["metadata"]
-        try:
-            await kube.apply(step.manifest, force="uid" in meta)
-        except KubeError as error:
-            if (kind, error.status) != ("PodDisruptionBudget", 409) or "resourceVersion" not in meta:
-                raise
-            return f"kept {kind}/{meta['name']}, because it has changed"  # Its status changes with every Pod.
-        return f"applied {kind}/{meta['name']}"
+        return await _apply(step, kube)
+    if isinstance(step, PatchMetadata):
+        await kube.merge(step.manifest)
+        return f"updated the metadata of {step.manifest['kind']}/{step.manifest['metadata']['name']}"
     if isinstance(step, DeleteChild):
+        if step.replacement is not None:
+            await _check_replacement(step.replacement, kube)
         # The resourceVersion is not a precondition, because the object's status may change at any time.
         await kube.delete(step.manifest, unchanged=False, orphan=step.orphan)
         return f"deleted {step.manifest['kind']}/{step.manifest['metadata']['name']}"
@@ -112,6 +111,32 @@ async def perform_child_step(step: ChildStep, world: ObservedState, kube: Kube) 
         manifest = certificates.build_certificate_secret(world.cluster, key_pair, step.authorities, step.annotations)
         return await _write_secret(manifest, step.live, kube)
     return await _write_secret(build_secret(world.cluster, {TOKEN: _generate_token()}), None, kube)
+
+
+async def _apply(step: Apply, kube: Kube) -> str:
+    # A new object is applied without force. If a conflicting object was created in the meantime, the write fails.
+    kind, meta = step.manifest["kind"], step.manifest["metadata"]
+    try:
+        stored = await kube.apply(step.manifest, force="uid" in meta)
+    except KubeError as error:
+        if (kind, error.status) != ("PodDisruptionBudget", 409) or "resourceVersion" not in meta:
+            raise
+        return f"kept {kind}/{meta['name']}, because it has changed"  # Its status changes with every Pod.
+    if annotations := mutations.build_annotations(stored, step.manifest, step.earlier):
+        await kube.merge(build_merge_patch(stored, {"annotations": annotations}))
+    if fields := mutations.describe_overridden(stored, step.manifest):
+        raise FieldsOverridden(fields)
+    return f"applied {kind}/{meta['name']}"
+
+
+async def _check_replacement(manifest: Manifest, kube: Kube) -> None:
+    """Raises KubeError if the object could not be created after the deletion of the object that has its name."""
+    try:
+        await kube.create(manifest, dry_run=True)
+    except KubeError as error:
+        # The name is checked after admission. The deletion frees both the name and the object's share of a quota.
+        if error.status != 409 and not any(why in error.why for why in ("exceeded quota", "does not support dry run")):
+            raise
 
 
 async def _replace_token(world: ObservedState, kube: Kube) -> str:

@@ -28,6 +28,7 @@ from oarlock.wire.auth_models import AuthRequest, TokenRequest
 from .. import names
 from ..admin_client import MemberClient, MemberError
 from ..api.base import Manifest
+from ..api.common_metadata import build_patch
 from ..diagnosis.diagnose import Diagnosis
 from ..k8s.client import Kube, KubeError
 from ..planner.actions import ReconcileAuth
@@ -42,6 +43,7 @@ from ..resources.client_secrets import (
     has_issued_certificate,
     token_name,
 )
+from ..resources.common import build_merge_patch
 from ..state.observed import Cluster, Endpoint, ObservedState
 from ..state.users import (
     IssueCertificateToken,
@@ -181,6 +183,9 @@ class AuthReconciler:
                     await self._kube.create(desired)  # This fails if the Secret was created in the meantime.
                 else:
                     meta = live["metadata"]
+                    if changes := build_patch(meta, world.cluster.spec.common_metadata):
+                        changes["resourceVersion"] = meta["resourceVersion"]
+                        meta = (await self._kube.merge(build_merge_patch(live, changes)))["metadata"]
                     preconditions = {"uid": meta["uid"], "resourceVersion": meta["resourceVersion"]}
                     await self._kube.apply({**desired, "metadata": {**desired["metadata"], **preconditions}})
                 return f"wrote Secret {desired['metadata']['namespace']}/{desired['metadata']['name']}: {action.why}"

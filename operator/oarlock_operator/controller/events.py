@@ -9,6 +9,7 @@ import structlog
 
 from .. import names
 from ..api.base import Manifest
+from ..api.common_metadata import with_common
 from ..k8s.client import Kube, KubeError
 from ..planner import action_descriptions
 from ..planner.actions import (
@@ -35,10 +36,11 @@ def build_event(cluster: Cluster, change: StatusChange, now: datetime) -> Manife
     """
     stamp = now.strftime("%Y-%m-%dT%H:%M:%SZ")
     digest = hashlib.sha256(f"{cluster.uid} {change.reason} {change.message} {stamp}".encode()).hexdigest()[:16]
+    meta = {"name": f"{cluster.name}.{digest}", "namespace": cluster.namespace}
     return {
         "apiVersion": "v1",
         "kind": "Event",
-        "metadata": {"name": f"{cluster.name}.{digest}", "namespace": cluster.namespace},
+        "metadata": with_common(meta, cluster.spec.common_metadata),
         "involvedObject": {
             "apiVersion": names.API_VERSION,
             "kind": names.KIND,

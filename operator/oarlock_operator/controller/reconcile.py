@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 import structlog
 
 from ..admin_client import MemberError
+from ..api.base import Manifest
 from ..api.status import Status
 from ..backoff import LONGEST_SECONDS, Backoff
 from ..diagnosis.diagnose import Diagnosis, iter_statuses
@@ -22,7 +23,7 @@ from ..k8s.client import KubeError
 from ..k8s.cluster_lease import ClusterLease
 from ..k8s.status_writes import apply_status
 from ..metrics import ACTION_LABELS
-from ..planner import action_descriptions, children, operation_record, plan
+from ..planner import action_descriptions, children, operation_record, plan, prerequisites
 from ..planner.actions import Action, Decision, ReconcileAuth, Recover, TakeSnapshot, Unfreeze, Wait, WriteOperation
 from ..planner.drain import DrainTimer
 from ..planner.rules.auth import list_revocations
@@ -31,6 +32,7 @@ from ..state.observed import Cluster, ObservedState
 from ..status import cluster_status, stall_detection
 from . import act, events, quorum_recovery, reconcile_errors
 from .auth import AuthReconciler
+from .child_writer import ChildWriter, WritesStopped
 from .context import ClusterKey, OperatorContext
 from .deadline import AFTER_ACTION, AFTER_EVENTS, AFTER_REVOCATIONS, AFTER_USER_STATUSES, Deadline
 from .eviction import ActionDeferred
@@ -54,6 +56,7 @@ class _Plan:
     diagnosis: Diagnosis
     freshness: Freshness
     steps: list[children.ChildStep]
+    due_steps: list[children.ChildStep]  # without the failed steps that are retried later
     decision: Decision
 
 
@@ -73,6 +76,8 @@ class Reconciler:
         self._observer = Observer(context, cluster, self._auth, observe_archiver)
         self._acquisitions = 0  # identifies the tenure of the Lease that the observations and timers belong to
         self._backoff = Backoff()
+        self._child_writer = ChildWriter(context, self._check_lease)
+        self._last_statefulset: Manifest | None = None
         self._health_drainer = health_drainer
         self._drain_timer = DrainTimer()
         self._progress = stall_detection.ProgressTracker()
@@ -118,10 +123,11 @@ class Reconciler:
         if self._acquisitions != self._lease.acquisitions:  # Another operator may have acted in between.
             self._acquisitions = self._lease.acquisitions
             self._observer.forget()
+            self._last_statefulset = None
             self._drain_timer, self._progress = DrainTimer(), stall_detection.ProgressTracker()
-        planned = self._plan(await self._observer.observe(woken=woken))
+        planned = self._plan(await self._observer.observe(woken=woken), woken)
         if planned is not None and planned.freshness is not Freshness.DIRECT and self._needs_write(planned):
-            planned = self._plan(await self._observer.observe_again(planned.freshness))
+            planned = self._plan(await self._observer.observe_again(planned.freshness), woken)
         if planned is None:
             self._context.rollout_limiter.release(self._cluster.uid)
             return None
@@ -145,7 +151,7 @@ class Reconciler:
             changes = [cluster_status.StatusChange("SecretMissing", warning, type="Warning") for warning in warnings]
             await self._post_events(world.cluster, changes, deadline)
 
-    def _plan(self, observation: Observation | None) -> _Plan | None:
+    def _plan(self, observation: Observation | None, woken: bool) -> _Plan | None:
         """Returns None if the cluster does not exist.
 
         The cluster holds a `RolloutLimiter` slot during a rolling update. This method does not await anything, so a
@@ -156,15 +162,20 @@ class Reconciler:
         world, diagnosis, self._planned_at = observation.world, observation.diagnosis, self._context.monotonic()
         blockers = self._context.rollout_limiter.update(world, diagnosis)
         world = replace(world, draining_seconds=self._drain_timer.seconds, rollout_blockers=blockers)
+        self._lease.set_common_metadata(world.cluster.spec.common_metadata)
+        if world.statefulset is not None and "deletionTimestamp" not in world.statefulset["metadata"]:
+            self._last_statefulset = world.statefulset
+        world = replace(world, last_statefulset=self._last_statefulset)
         steps = children.plan_children(world, diagnosis)
+        due_steps = self._child_writer.choose_due(steps, woken=woken)
         world = replace(world, children_differ=bool(steps))
         decision = operation_record.with_operation_record(world, diagnosis, plan.plan(world, diagnosis))
         self._progress.observe(world, diagnosis, decision, self._context.monotonic())
-        return _Plan(world, diagnosis, observation.freshness, steps, decision)
+        return _Plan(world, diagnosis, observation.freshness, steps, due_steps, decision)
 
     def _needs_write(self, planned: _Plan) -> bool:
         world = planned.world
-        if planned.steps or not isinstance(planned.decision, Wait):
+        if planned.due_steps or not isinstance(planned.decision, Wait):
             return True
         if self._build_status(planned, "") != self._find_previous_status(world.cluster.status):
             return True
@@ -178,28 +189,24 @@ class Reconciler:
         The operator checks that it still holds the Lease before it writes a child, acts, or writes the status.
         """
         world, steps, decision, now = planned.world, planned.steps, planned.decision, self._context.monotonic
-        error, activity, completed_steps, acted, refused = "", "Creating the child objects", [], False, False
-        required = [step for step in steps if not children.is_optional(step)]
-        self._drain_timer = DrainTimer() if required else self._drain_timer.after(decision, now())
-        action_deadline = deadline.earlier_by(AFTER_ACTION)
+        error, activity, acted, refused, is_blocked = "", "Writing the child objects", False, False, False
+        completed_steps: list[str] = []
+        drain_timer, self._drain_timer = self._drain_timer, DrainTimer()
+        action_deadline, writer = deadline.earlier_by(AFTER_ACTION), self._child_writer
         try:
-            for step in steps:
-                self._check_lease()
-                try:
-                    async with action_deadline.enforce():
-                        completed_steps.append(await act.perform_child_step(step, world, self._context.kube))
-                    log.info("object_applied", cluster=self._cluster.name, what=completed_steps[-1])
-                except KubeError as failed:
-                    if step in required:
-                        raise
-                    error = reconcile_errors.explain(activity, failed)
-            if not isinstance(decision, Wait) and not required:  # Actions assume that the children match the spec.
+            await writer.write(world, planned.diagnosis, steps, planned.due_steps, action_deadline)
+            is_blocked = prerequisites.blocks_action(world, planned.diagnosis, steps, decision)
+            if may_act := not (is_blocked or writer.has_outdated_plan):
+                self._drain_timer = drain_timer.after(decision, now())
+            if may_act and not isinstance(decision, Wait):
                 self._check_lease()
                 activity = action_descriptions.describe_activity(decision)
                 planned, description = await self._act(decision, planned, action_deadline)
                 completed_steps.append(description)
                 acted = True
                 await self._record_action(world, decision, description, deadline)
+        except WritesStopped:
+            is_blocked = True
         except ActionDeferred as later:
             planned, refused = replace(planned, decision=later.wait), True
         except (KubeError, MemberError, TimeoutError) as failed:
@@ -209,24 +216,27 @@ class Reconciler:
                 await self._write_status(planned, reconcile_errors.explain(activity, failed), deadline)
                 self._reported = failed
             raise
+        completed_steps, has_failed = [*writer.completed, *completed_steps], bool(error or writer.error)
         if completed_steps and not isinstance(decision, TakeSnapshot):
             applied = [step.manifest for step in steps if isinstance(step, children.Apply)]
             self._progress.wrote(", ".join(completed_steps), hash(repr((completed_steps, applied))), now())
-        elif not error and stall_detection.is_idle(planned.world, planned.diagnosis, planned.decision):
+        elif not has_failed and stall_detection.is_idle(planned.world, planned.diagnosis, planned.decision):
             self._progress.forget()
         if error:
             log.warning("reconcile_failed", cluster=self._cluster.name, why=error)
-        self._count_reconcile("error" if error else "ok")
+        self._count_reconcile("error" if has_failed else "ok")
         if world.cluster.deleting:
             self._clear_health_metrics()
         else:
             await self._write_status(planned, error, deadline)
-        if not acted and (required or refused or error):
+        if not acted and (steps or refused or error) and planned.freshness is Freshness.DIRECT:
             await self._revoke_tokens(planned, deadline)
-        if steps or acted or error:
+        if completed_steps or error:  # The retry of a failed step reads the objects again anyway.
             self._observer.forget()  # The observed objects predate these writes.
+        # A failed step that blocks nothing has its own backoff, and does not slow the reconciles down.
+        error, required = error or (writer.error if is_blocked else ""), is_blocked or writer.has_written
         delay = self._choose_delay(
-            planned.decision, completed_steps, error, required=bool(required), acted=acted, refused=refused
+            planned.decision, completed_steps, error, required=required, acted=acted, refused=refused
         )
         return max(delay, self._progress.delay_seconds()) if completed_steps else delay
 
@@ -307,6 +317,7 @@ class Reconciler:
 
     def _build_status(self, planned: _Plan, error: str) -> Status:
         stall, now = self._progress.stall(self._context.monotonic()), self._context.wall()
+        error = f"{error} {self._child_writer.error}".strip()
         return cluster_status.build_status(
             planned.world, planned.diagnosis, planned.decision, error or self._auth.error, now, stall
         )
@@ -355,7 +366,7 @@ class Reconciler:
             return
         if isinstance(error, KubeError):
             brief = began - self._failing_since < reconcile_errors.LASTING_SECONDS
-            if brief or not (self._lease.held or error.status == 403):  # Another operator may have taken over.
+            if brief or not (self._lease.held or error.is_rejection):  # Another operator may have taken over.
                 return
         context.metrics.set_available(*cluster.labels, None)
         conditions = await reconcile_errors.report(

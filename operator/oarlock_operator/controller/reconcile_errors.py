@@ -31,6 +31,10 @@ UNKNOWN = "The operator cannot examine the cluster. The cluster may still serve 
 KEPT_FIELDS = frozenset(field.alias for name, field in Status.model_fields.items() if name not in INTENT_FIELDS)
 
 
+class FieldsOverridden(Exception):
+    """The API server accepted a write, but stored other values. The message lists the fields."""
+
+
 def explain(activity: str, error: Exception) -> str:
     """Returns sentences that say what failed, why, and what to do. `activity` is the subject of the first sentence."""
     return f"{activity} failed: {describe(error)}. {_suggest_remedy(error)}"
@@ -43,6 +47,8 @@ def describe(error: Exception) -> str:
             return f"the API server did not respond ({_shorten(error.why)})"
         case KubeError():
             return f"the API server rejected a request ({error})"
+        case FieldsOverridden():
+            return f"an admission policy overrides {error}"
         case MemberError(status=0):  # The message already describes the cause.
             return _shorten(error.why)
         case MemberError():
@@ -66,6 +72,8 @@ def _suggest_remedy(error: Exception) -> str:
             return "Check the health of the API server and of its admission webhooks."
         case KubeError():
             return "Correct the spec, or the admission policy that rejects it."
+        case FieldsOverridden():
+            return "Exempt the object from that policy, or change the spec to agree with it."
         case MemberError(code="unreachable"):
             return f"Check the members' Pods, and that NetworkPolicies let the operator reach port {names.PEER_PORT}."
         case MemberError():

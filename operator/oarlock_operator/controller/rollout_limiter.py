@@ -16,6 +16,7 @@ from ..api.status import OperationStatus
 from ..diagnosis.diagnose import Diagnosis, list_diverged
 from ..planner import pod_templates
 from ..planner.rules.rolling_update import ROLLING
+from ..resources.statefulset import read_requested_image
 from ..state.observed import ObservedState
 from ..state.pod_status import find_member_container
 from ..status.kstatus import STALLED, find_condition
@@ -98,7 +99,7 @@ def find_new_image(world: ObservedState) -> str:
     if is_rolling_update(status.operation) or world.statefulset is None:
         before = status.rollout.good_image if status.rollout is not None else ""
     else:
-        before = find_member_container(world.statefulset["spec"]["template"]).get("image", "")
+        before = read_requested_image(world.statefulset)
     return "" if image.rpartition("/")[2] == before.rpartition("/")[2] else image
 
 

@@ -19,8 +19,8 @@ from oarlock.tls.checks import overlaps
 
 from ..api.base import Manifest
 from ..api.spec import ClientCa
+from ..resources.statefulset import read_requested_image
 from ..state.observed import ObservedState
-from ..state.pod_status import find_member_container
 from .kept_image import find_kept_image
 
 UNUSABLE: Final = "ClientCAUnusable"
@@ -73,8 +73,8 @@ def _runs_old_image(world: ObservedState) -> bool:
     statuses = [observation.status for observation in world.observations if observation.status is not None]
     if world.statefulset is None or not statuses or world.cluster.status.operation is not None:
         return False
-    container = find_member_container(world.statefulset["spec"]["template"])
-    return container["image"] == _resolve_image(world) and all(status.client_authorities is None for status in statuses)
+    image = read_requested_image(world.statefulset)
+    return image == _resolve_image(world) and all(status.client_authorities is None for status in statuses)
 
 
 def _rejected_the_argument(world: ObservedState) -> bool:

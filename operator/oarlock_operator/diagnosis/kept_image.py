@@ -12,8 +12,8 @@ from __future__ import annotations
 from oarlock.version import __version__
 
 from .. import names
+from ..resources.statefulset import read_requested_image
 from ..state.observed import ObservedState
-from ..state.pod_status import find_member_container
 
 FORMER_REPOSITORY = "oarlock/node"
 REASON = "ImageKept"
@@ -45,6 +45,6 @@ def explain(world: ObservedState) -> str:
 
 
 def _find_current_image(world: ObservedState) -> str:
-    if world.statefulset is not None:
-        return str(find_member_container(world.statefulset["spec"]["template"]).get("image", ""))
+    if (live := world.statefulset or world.last_statefulset) is not None:
+        return read_requested_image(live)
     return world.pods[0].image if world.pods else ""

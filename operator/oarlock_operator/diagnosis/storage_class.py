@@ -12,6 +12,7 @@ previous one stopped. For the same reason, a change back to the old class needs 
 
 from __future__ import annotations
 
+from .. import names
 from ..api.base import Manifest
 from ..state.observed import ObservedState, Volume
 
@@ -23,11 +24,23 @@ def has_different_class(world: ObservedState, volume: Volume) -> bool:
     an admission policy must have changed the request. The result is then False, because the policy would change the
     class of a replacement PVC too.
     """
+    return _has_unexplained_class(world, volume) and not _was_created_for_class(world, volume)
+
+
+def has_unrecorded_substitute(world: ObservedState, volume: Volume) -> bool:
+    """Returns True if only the age of the StatefulSet shows that an admission policy has chosen the PVC's class."""
+    return _has_unexplained_class(world, volume) and _was_created_for_class(world, volume)
+
+
+def _has_unexplained_class(world: ObservedState, volume: Volume) -> bool:
     desired, spec = world.cluster.spec.storage.storage_class_name, volume.manifest.get("spec")
-    if desired is None or spec is None or spec.get("storageClassName") == desired:
-        return False
+    substituted = volume.manifest.get("metadata", {}).get("annotations", {}).get(names.SUBSTITUTE_ANNOTATION)
+    return spec is not None and desired not in (None, spec.get("storageClassName"), substituted)
+
+
+def _was_created_for_class(world: ObservedState, volume: Volume) -> bool:
     claim_created, since = (_read_creation_time(manifest) for manifest in (volume.manifest, world.statefulset or {}))
-    return not (_template_has_new_class(world) and since and claim_created >= since)
+    return bool(_template_has_new_class(world) and since and claim_created >= since)
 
 
 def _read_creation_time(manifest: Manifest) -> str:

@@ -72,6 +72,11 @@ class KubeError(Exception):
         self.status = status
         self.why = why
 
+    @property
+    def is_rejection(self) -> bool:
+        """Whether authorization, validation or an admission policy has denied the request."""
+        return self.status in (400, 403, 422)
+
 
 @dataclass(frozen=True, slots=True)
 class NamePrefix:

@@ -10,6 +10,8 @@ import asyncio
 from collections.abc import Callable
 
 from .. import names
+from ..api.base import Manifest
+from ..api.common_metadata import read_common
 from .client import Kube, KubeError
 from .lease import Lease
 
@@ -38,6 +40,7 @@ class ClusterLease:
         owners = [names.owner(cluster, uid)]  # The Lease is garbage-collected with the RaftCluster.
         metadata = {"name": names.lease(cluster), "namespace": namespace, "ownerReferences": owners}
         self._lease = Lease(kube, metadata, identity, monotonic)
+        self._kube, self._namespace, self._cluster = kube, namespace, cluster
         self._leadership, self._in_background = leadership, in_background
         self._renewals: asyncio.Task[None] | None = None
 
@@ -49,20 +52,24 @@ class ClusterLease:
     def acquisitions(self) -> int:
         return self._lease.acquisitions
 
+    def set_common_metadata(self, common: Manifest) -> None:
+        """Sets the labels and annotations that the next renewal writes."""
+        self._lease.common_metadata = common
+
     async def ensure(self) -> bool:
         """Acquires or renews the Lease if necessary. Returns True if this process holds the Lease.
 
         If a renewal fails, this process still holds the Lease until its last successful renewal expires.
 
-        Raises KubeError if the request is forbidden (403) and this process does not hold the Lease. If the method only
-        returned False, the cluster would stay unmanaged and nothing would report the missing permission.
+        Raises KubeError if the request is rejected and this process does not hold the Lease. If the method only
+        returned False, the cluster would stay unmanaged and nothing would report the cause.
         """
         if not self._is_leader():
             return False
         try:
-            await self._lease.acquire(RENEW_SECONDS, self._leadership.predecessor if self._leadership else "")
+            await self._acquire()
         except KubeError as error:
-            if error.status == 403 and not self.held:
+            if error.is_rejection and not self.held:
                 raise
         if self._in_background and self.held and (self._renewals is None or self._renewals.done()):
             self._renewals = asyncio.create_task(self._lease.keep_renewed(RENEW_SECONDS), name="Lease renewals")
@@ -73,6 +80,20 @@ class ClusterLease:
         if self._renewals is not None:
             self._renewals.cancel()
         await self._lease.release()
+
+    async def _acquire(self) -> None:
+        """After a rejection, reads the common labels, because a reconcile reads them only once it has the Lease."""
+        predecessor = self._leadership.predecessor if self._leadership else ""
+        try:
+            await self._lease.acquire(RENEW_SECONDS, predecessor)
+        except KubeError as error:
+            if not error.is_rejection:
+                raise
+            raw = await self._kube.get(names.API_VERSION, names.KIND, self._namespace, self._cluster) or {}
+            if (common := read_common(raw.get("spec", {}))) == (self._lease.common_metadata or {}):
+                raise
+            self.set_common_metadata(common)
+            await self._lease.acquire(RENEW_SECONDS, predecessor)
 
     def _is_leader(self) -> bool:
         return self._leadership is None or self._leadership.held

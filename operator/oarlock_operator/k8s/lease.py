@@ -44,6 +44,7 @@ class Lease:
         self._renewed_at = -math.inf
         self._foreign: _ForeignHolder | None = None
         self._writing = asyncio.Lock()
+        self.common_metadata: Manifest | None = None  # If None, the Lease keeps its labels and annotations.
         self.acquisitions = 0  # If this number has changed, another process may have held the Lease in between.
         self.predecessor = ""  # This is the holder that the last acquisition replaced, if there was one.
 
@@ -106,7 +107,19 @@ class Lease:
         return await self._kube.get(API, "Lease", self._metadata["namespace"], self._metadata["name"]) or {}
 
     async def _write(self, live: Manifest) -> None:
+        """Writes the Lease. If new labels or annotations are rejected, it keeps the old ones and is not lost."""
+        kept = {key: value for key, value in live.get("metadata", {}).items() if key in ("labels", "annotations")}
+        wanted = kept if self.common_metadata is None else self.common_metadata
+        try:
+            await self._send(live, wanted)
+        except KubeError as error:
+            if not error.is_rejection or wanted == kept:
+                raise
+            await self._send(live, kept)
+
+    async def _send(self, live: Manifest, common_metadata: Manifest) -> None:
         began, manifest = self._monotonic(), self._build_manifest(live)
+        manifest["metadata"] |= common_metadata
         self._written = await (self._kube.replace(manifest) if live else self._kube.create(manifest))
         self._renewed_at = began
 

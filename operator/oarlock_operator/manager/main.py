@@ -200,6 +200,7 @@ async def operate(settings: Settings) -> None:
     if settings.leader_lease:
         metadata = {"name": settings.leader_lease, "namespace": settings.namespace}
         election = Election(Lease(election_client, metadata, settings.identity, time.monotonic))
+        election.lease.common_metadata = settings.model_dump()["leader_lease_metadata"]
 
     context = OperatorContext(
         kube=kube,

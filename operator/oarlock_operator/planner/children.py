@@ -5,7 +5,8 @@ This module is pure, and `controller/act.py` performs the writes.
 An object is applied only if it differs from its desired manifest, so an idle cluster causes no writes. A live object
 matches if it contains every desired field and carries the hash of the desired manifest. Extra fields are ignored,
 because the API server adds defaults. If a field is removed from the manifest, it looks like one more extra field, so
-the hash is needed to detect the removal.
+the hash is needed to detect the removal. `resources/mutations.py` allows for the changes of admission policies, and
+`prerequisites.py` decides what has to wait for a step that fails.
 
 An object that does not belong to this RaftCluster may already have the name that a child needs. The operator does not
 change such an object, unless the object was left behind when a RaftCluster of the same name was deleted with
@@ -16,7 +17,7 @@ operator writes. The operator adopts such an object.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from oarlock.wire.admin_models import State
@@ -26,10 +27,10 @@ from ..api.base import Manifest
 from ..diagnosis import copies
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis
 from ..diagnosis.hibernation import is_resuming, list_ordinals, replicas_before
-from ..diagnosis.storage_class import has_different_class
-from ..resources import admin_secret, network_policy, pdb, pvc, recorded_defaults, services, statefulset
+from ..diagnosis.storage_class import has_different_class, has_unrecorded_substitute
+from ..resources import admin_secret, mutations, network_policy, pdb, pvc, recorded_defaults, services, statefulset
 from ..resources.certificates import build_ca_config_map
-from ..resources.common import covers, explain_foreign, is_orphaned, is_owned
+from ..resources.common import build_merge_patch, covers, explain_foreign, is_orphaned, is_owned
 from ..state.observed import ObservedState, Pod, Volume
 from . import pod_templates, secret_lifecycle
 from .certificates import MakeCa, WriteCertificate, plan_step
@@ -44,13 +45,18 @@ from .user_certificates import WriteUserCa, plan_ca
 
 @dataclass(frozen=True, slots=True)
 class Apply:
-    """Apply a manifest. If `optional` is set, a failure is reported but does not block other steps.
-
-    For example, expanding a PVC is optional, so that repairs continue even if the storage class cannot expand volumes.
-    """
+    """Apply a manifest. If `optional` is set, no action depends on the result, as with the expansion of a PVC."""
 
     manifest: Manifest
     optional: bool = False
+    earlier: mutations.EarlierTemplate | None = field(default=None, compare=False)  # only for the StatefulSet
+
+
+@dataclass(frozen=True, slots=True)
+class PatchMetadata:
+    """Change labels and annotations with a merge patch."""
+
+    manifest: Manifest
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,10 +74,12 @@ class DeleteChild:
     manifest: Manifest
     orphan: bool = False
     optional: bool = False  # as in `Apply`
+    replacement: Manifest | None = None  # The object is kept if Kubernetes would reject this replacement.
 
 
 ChildStep: TypeAlias = (
     Apply
+    | PatchMetadata
     | MakeSecret
     | DeleteChild
     | MakeCa
@@ -84,8 +92,43 @@ ChildStep: TypeAlias = (
 
 
 def is_optional(step: ChildStep) -> bool:
-    """Returns True if a failure of this step is only reported, and does not block other steps."""
-    return isinstance(step, ReplaceSecret) or (isinstance(step, Apply | DeleteChild | TakeFields) and step.optional)
+    """Returns True if no action depends on this step, so that the action need not be planned again after it."""
+    if isinstance(step, Apply | DeleteChild | TakeFields):
+        return step.optional
+    return isinstance(step, ReplaceSecret | PatchMetadata)
+
+
+def find_target(world: ObservedState, step: ChildStep) -> tuple[str, str]:
+    """Returns the kind and the name of the object that a step writes."""
+    match step:
+        case MakeSecret() | ReplaceToken():
+            return "Secret", names.admin_secret(world.cluster.name)
+        case MakeCa():
+            return "Secret", names.ca_secret(world.cluster.name)
+        case WriteCertificate():
+            return "Secret", names.certificate_secret(world.cluster.name)
+        case WriteUserCa():
+            return "Secret", names.user_ca_secret(world.cluster.name)
+        case _:
+            return step.manifest["kind"], step.manifest["metadata"]["name"]
+
+
+def describe_step(world: ObservedState, step: ChildStep) -> str:
+    """Returns the subject of a sentence about the step, such as "Writing Service/db (spec.type)"."""
+    key = "/".join(find_target(world, step))
+    if isinstance(step, DeleteChild):
+        return f"{'Re-creating' if step.replacement else 'Deleting'} {key}"
+    objects = {f"PersistentVolumeClaim/{volume.name}": volume.manifest for volume in world.volumes}
+    live, fields = (objects | list_live_children(world)).get(key), ""
+    if live and isinstance(step, Apply | PatchMetadata | ReplaceSecret):
+        fields = mutations.describe_changes(live, step.manifest)
+    return f"Writing {key} ({fields})" if fields else f"Writing {key}"
+
+
+def list_live_children(world: ObservedState) -> dict[str, Manifest]:
+    """Returns the child objects by "Kind/name", including the archiver's Deployment."""
+    archiver = world.archiver.live if world.archiver is not None else None
+    return {**world.children, **({f"Deployment/{archiver['metadata']['name']}": archiver} if archiver else {})}
 
 
 def list_name_conflicts(world: ObservedState) -> list[str]:
@@ -169,23 +212,15 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildSte
         services.build_peers_service(cluster),
         services.build_client_service(cluster, stages),
         *services.build_pod_services(cluster, list_ordinals(world), stages),
-        statefulset.build_statefulset(
-            cluster,
-            diagnosis.replicas,
-            pod_templates.choose_to_write(world),
-            world.statefulset,
-            hibernated_replicas,
-            recorded_defaults.read_defaults(world),
-        ),
     ]
     others = list_name_conflicts(world)
     for manifest in desired:
         key = f"{manifest['kind']}/{manifest['metadata']['name']}"
         live = world.children.get(key)
-        if key in others:
-            continue
-        if live is None or ("deletionTimestamp" not in live["metadata"] and not covers(live, manifest)):
+        if key not in others and _needs_apply(live, manifest):
             yield from _apply_if_changed(services.reset_ip_families(manifest, live), live)
+    if f"StatefulSet/{cluster.name}" not in others:
+        yield from _plan_statefulset(world, diagnosis, hibernated_replicas)
     yield from _restart_copied_pods(world, copies.list_foreign_pods(world))
     yield from _delete_unused_services(world)
     yield from () if is_urgent else budget
@@ -193,6 +228,23 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildSte
         yield from _plan_claim(world, diagnosis, volume)
     yield from _recreate_statefulset(world, diagnosis)
     yield from _plan_archiver(world)
+
+
+def _needs_apply(live: Manifest | None, manifest: Manifest) -> bool:
+    return live is None or ("deletionTimestamp" not in live["metadata"] and not mutations.matches(live, manifest))
+
+
+def _plan_statefulset(world: ObservedState, diagnosis: Diagnosis, hibernated_replicas: int) -> Iterator[ChildStep]:
+    template, defaults = pod_templates.choose_to_write(world), recorded_defaults.read_defaults(world)
+    manifest = statefulset.build_statefulset(
+        world.cluster, diagnosis.replicas, template, world.statefulset, hibernated_replicas, defaults
+    )
+    live = world.children.get(f"StatefulSet/{world.cluster.name}")
+    if _needs_apply(live, manifest):
+        # This annotation is added after the comparison, so that an upgrade of the operator causes no write.
+        image = pod_templates.find_requested_image(world, template)
+        manifest["metadata"]["annotations"][names.IMAGE_ANNOTATION] = image
+        yield from _apply_if_changed(manifest, live, earlier=pod_templates.find_earlier(world, template))
 
 
 def _plan_archiver(world: ObservedState) -> Iterator[ChildStep]:
@@ -224,7 +276,8 @@ def _plan_network_policy(world: ObservedState) -> Iterator[ChildStep]:
         manifest = network_policy.build_policy(cluster, world.operator_namespace)
         is_configured = cluster.spec.network_policy is not None
         # Users of earlier releases may have narrowed the default policy by hand. An upgrade must not open it again.
-        if not (network_policy.is_up_to_date(live, manifest) if is_configured else covers(live, manifest)):
+        must_be_exact = is_configured or (world.statefulset is None and not world.pods)
+        if not mutations.matches(live, manifest) and (must_be_exact or not covers(live, manifest)):
             optional = is_configured and (live is not None or bool(world.pods))
             yield from _apply_if_changed(manifest, live, optional=optional)
     elif live is not None:
@@ -263,6 +316,8 @@ def _plan_claim(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> I
     The annotation is written before the member can store data. A PVC without the annotation has therefore never held
     data.
     """
+    if (patch := pvc.build_common_patch(world.cluster, volume)) is not None:
+        yield PatchMetadata(patch)  # It comes first, because a policy may reject any write without these labels.
     joining_id = _find_joining_member(world, diagnosis, volume)
     member = joining_id or _find_member_on(world, diagnosis, volume)
     new = bool(joining_id) and world.never_held_data(volume)
@@ -357,7 +412,7 @@ def _plan_certificates(world: ObservedState, diagnosis: Diagnosis) -> Iterator[C
     if world.certified and f"ConfigMap/{names.ca_config_map(world.cluster.name)}" not in others:
         manifest = build_ca_config_map(world.cluster, world.authorities)
         live = world.children.get(f"ConfigMap/{manifest['metadata']['name']}")
-        if live is None or not covers(live, manifest):
+        if not mutations.matches(live, manifest):
             yield Apply(pin_uid(manifest, live), optional=True)
 
 
@@ -373,27 +428,59 @@ def _recreate_statefulset(world: ObservedState, diagnosis: Diagnosis) -> Iterato
     """Yields a step that deletes the StatefulSet in order to replace its immutable PVC template. The Pods are kept.
 
     The new PVC template does not make the Pods outdated, because a StatefulSet revision covers only the Pod template.
-    The step waits until every PVC has been expanded, no operation is in progress, and all voters are participating.
     """
     live, cluster = world.statefulset, world.cluster
     # While a cluster awaits its final backup, the StatefulSet must stay. Without it, the cluster would not be managed.
     if cluster.awaits_final_backup or list_name_conflicts(world):
         return
-    if live is None or "deletionTimestamp" in live["metadata"] or diagnosis.verdict is not ClusterHealth.HEALTHY:
+    if live is None or "deletionTimestamp" in live["metadata"]:
         return
+    template = pod_templates.render_spec(world)
+    if pod_templates.read_live_hash(world) != template.hash:
+        return
+    has_old_metadata = statefulset.is_claim_metadata_outdated(cluster, live)
+    if has_old_metadata and (records := _record_substitutes(world)):
+        yield from records
+        return
+    is_urgent = has_old_metadata and _lacks_claim(world, diagnosis)
+    if is_urgent or (_is_at_rest(world, diagnosis) and statefulset.is_claim_template_outdated(cluster, live)):
+        defaults = recorded_defaults.read_defaults(world)
+        replacement = statefulset.build_statefulset(cluster, diagnosis.replicas, template, None, defaults=defaults)
+        yield DeleteChild(live, orphan=True, replacement=replacement)
+
+
+def _record_substitutes(world: ObservedState) -> list[PatchMetadata]:
+    """Returns the steps that keep a new StatefulSet from causing the replacement of PVCs whose class a policy chose."""
+    changes = {"annotations": {names.SUBSTITUTE_ANNOTATION: world.cluster.spec.storage.storage_class_name}}
+    volumes = (volume for volume in world.volumes if has_unrecorded_substitute(world, volume))
+    return [PatchMetadata(build_merge_patch(volume.manifest, changes)) for volume in volumes if not volume.terminating]
+
+
+def _lacks_claim(world: ObservedState, diagnosis: Diagnosis) -> bool:
+    """Returns True if a PVC is missing, which a policy may reject until it has the common labels.
+
+    The result is False if no member reports the membership, because only the StatefulSet then has the cluster's size.
+    """
+    bootstrap = world.cluster.status.bootstrap
+    is_size_known = diagnosis.configuration is not None or bootstrap is None or not bootstrap.cluster_id
+    return is_size_known and any(world.volume(ordinal) is None for ordinal in range(world.live_replicas or 0))
+
+
+def _is_at_rest(world: ObservedState, diagnosis: Diagnosis) -> bool:
+    """Returns True if every PVC has been expanded, no operation is in progress, and all voters are participating."""
+    if diagnosis.verdict is not ClusterHealth.HEALTHY:
+        return False
+    cluster = world.cluster
     operation = cluster.status.operation
     # A storage class change in progress does not block this step, because a user may request a third class meanwhile.
     under_way = operation is not None and operation.type != "ChangeStorageClass"
     busy = under_way or not diagnosis.confirmed or diagnosis.losses
     pods = [pod for pod in world.pods if not pod.terminating]
     if busy or len(world.pods) != len(pods) or len(pods) != diagnosis.replicas or len(pods) != world.live_replicas:
-        return
-    if pod_templates.read_live_hash(world) != pod_templates.render_spec(world).hash:
-        return
+        return False
     needed = [volume for volume in world.volumes if _needs_expansion(world, diagnosis, volume)]
     growing = any(pvc.needs_expansion(cluster, volume) and not has_different_class(world, volume) for volume in needed)
-    if statefulset.is_claim_template_outdated(cluster, live) and not growing:
-        yield DeleteChild(live, orphan=True)
+    return not growing
 
 
 def _plan_budget(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
@@ -415,17 +502,23 @@ def _plan_budget(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildSt
             yield DeleteChild(live)
         return
     manifest = pdb.build_budget(world.cluster, available, find_exempt_pod(world, diagnosis))
-    if live is None or not covers(live, manifest):
+    if not mutations.matches(live, manifest):
         if live is not None and available < current:  # A delayed write must not undo a newer, stricter budget.
             manifest["metadata"]["resourceVersion"] = live["metadata"]["resourceVersion"]
         is_growing = diagnosis.confirmed and bool(find_joining_pods(world, diagnosis)[1])
         yield from _apply_if_changed(manifest, live, optional=0 < current < available and not is_growing)
 
 
-def _apply_if_changed(manifest: Manifest, live: Manifest | None, *, optional: bool = False) -> Iterator[ChildStep]:
+def _apply_if_changed(
+    manifest: Manifest,
+    live: Manifest | None,
+    *,
+    optional: bool = False,
+    earlier: mutations.EarlierTemplate | None = None,
+) -> Iterator[ChildStep]:
     if live is not None and (fields := take_over(live)) is not None:
         yield fields
-    yield Apply(pin_uid(manifest, live), optional)
+    yield Apply(pin_uid(manifest, live), optional, earlier)
 
 
 def _find_member_on(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> str:

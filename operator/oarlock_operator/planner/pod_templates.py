@@ -11,6 +11,7 @@ Invariants:
 * A cluster of an earlier release gets `KEEP_OUTPUT` only with its next rolling update.
 * The StatefulSet's `updateRevision` is trusted only after the StatefulSet controller has observed the current
   generation.
+* A Pod is never compared with a template, so an admission policy that changes Pods causes no restart.
 """
 
 from __future__ import annotations
@@ -22,10 +23,10 @@ from ..diagnosis.copies import has_foreign_template
 from ..diagnosis.hibernation import START_SECONDS, is_resuming
 from ..diagnosis.kept_image import find_kept_image
 from ..diagnosis.tls_migration import can_reach_peers, choose_stage
-from ..resources import recorded_defaults
-from ..resources.statefulset import Template, build_template, without_crash_output
+from ..resources import mutations, recorded_defaults
+from ..resources.statefulset import Template, build_template, read_requested_image, without_crash_output
 from ..state.observed import ObservedState, Pod
-from ..state.pod_status import keeps_crash_output
+from ..state.pod_status import find_member_container, keeps_crash_output
 from ..state.timing import describe_conflict, timing_of_pod, timing_of_spec
 from ..state.tls_stage import stage_of_template
 from . import certificates, user_certificates
@@ -70,6 +71,38 @@ def choose_to_write(world: ObservedState) -> Template:
     return Template(read_live_hash(world), _strip_creation_time(live["spec"]["template"]))
 
 
+def find_requested_image(world: ObservedState, template: Template) -> str:
+    """Returns the image of a result of `choose_to_write`, without the changes of admission policies."""
+    rendered, rollout = render_spec(world), world.cluster.status.rollout
+    if template.hash != rendered.hash:
+        if world.statefulset is not None and template.hash == read_live_hash(world):
+            return read_requested_image(world.statefulset)
+        if rollout is not None:
+            return rollout.good_image
+    return str(find_member_container(rendered.body)["image"])
+
+
+def find_earlier(world: ObservedState, template: Template) -> mutations.EarlierTemplate | None:
+    """Returns how this template was stored before, if Pods that were created from it still exist."""
+    live, rollout = world.statefulset or world.last_statefulset, world.cluster.status.rollout
+    if live is None:
+        return None
+    if _read_hash(live) == template.hash and mutations.has_template(live, template.body):
+        body, revision = live["spec"]["template"], _read_revision(live)
+    elif rollout is not None and template.body == world.good_template:
+        body, revision = template.body, rollout.revision
+    else:
+        return None
+    used = (mutations.read_equivalent_revisions(live, body) | {revision}) & {pod.revision for pod in world.pods}
+    return mutations.EarlierTemplate(body, used | {revision}) if used else None
+
+
+def was_edited(world: ObservedState) -> bool:
+    """Returns True if the StatefulSet had the desired template, but someone has changed it since."""
+    live, template = world.statefulset, choose_to_write(world)
+    return live is not None and _read_hash(live) == template.hash and not mutations.has_template(live, template.body)
+
+
 def is_starting(world: ObservedState) -> bool:
     """Returns True while the operator waits for the Pods to start after hibernation.
 
@@ -91,7 +124,11 @@ def is_recorded(world: ObservedState) -> bool:
 
 def read_live_hash(world: ObservedState) -> str:
     """Returns the template hash in the StatefulSet's annotations, or an empty string if there is none."""
-    meta: Manifest = (world.statefulset or {}).get("metadata", {})
+    return _read_hash(world.statefulset or {})
+
+
+def _read_hash(live: Manifest) -> str:
+    meta: Manifest = live.get("metadata", {})
     return str(meta.get("annotations", {}).get(names.TEMPLATE_ANNOTATION, ""))
 
 
@@ -100,7 +137,17 @@ def read_revision(world: ObservedState) -> str:
 
     The result is empty until the StatefulSet controller has processed the latest change.
     """
-    live = world.statefulset or {}
+    return _read_revision(world.statefulset or {})
+
+
+def list_revisions(live: Manifest | None) -> frozenset[str]:
+    """Returns the revisions of the Pods that use the StatefulSet's template, or nothing if they are not known yet."""
+    if live is None or not (revision := _read_revision(live)):
+        return frozenset()
+    return mutations.read_equivalent_revisions(live, live["spec"]["template"]) | {revision}
+
+
+def _read_revision(live: Manifest) -> str:
     status = live.get("status", {})
     if status.get("observedGeneration", -1) < live.get("metadata", {}).get("generation", 0):
         return ""
@@ -111,8 +158,8 @@ def is_updated(world: ObservedState, pod: Pod) -> bool | None:
     """Returns whether the Pod was created from the desired template, or None if that is not known yet."""
     if read_live_hash(world) != choose_desired(world).hash:
         return False
-    now = read_revision(world)
-    return pod.revision == now if now else None
+    revisions = list_revisions(world.statefulset)
+    return pod.revision in revisions if revisions else None
 
 
 def list_outdated(world: ObservedState) -> list[Pod]:

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
 from .. import names
+from ..api import common_metadata
 from ..api.base import Manifest
 from ..diagnosis import copies
 from ..diagnosis.diagnose import Diagnosis
@@ -74,7 +75,7 @@ def update_secret_metadata(
     live, cluster = copies.find_operator_secret(world, name), world.cluster
     if live is None:
         return
-    meta = dict(live["metadata"])
+    meta = common_metadata.update(live["metadata"], cluster.spec.common_metadata)
     if diagnosis.confirmed:
         meta["annotations"] = meta.get("annotations", {}) | {names.ORIGIN_ANNOTATION: cluster.scope}
     if like_volumes:

@@ -3,7 +3,7 @@
 * The key `token` holds the token that is sent with requests. During a rotation, members also accept `next` or
   `previous`. Each key is mounted as a file in the Pods.
 * The token must be kept for as long as Pods use it. Generating a different token would lock the operator out.
-* The copy has no labels. If a tool deletes the cluster's objects by label, the copy therefore survives.
+* The copy has only the common labels. If a tool deletes objects by the operator's labels, the copy therefore survives.
 """
 
 from __future__ import annotations
@@ -15,8 +15,10 @@ from oarlock.cluster.token import decode_token
 
 from .. import names
 from ..api.base import Manifest
+from ..api.common_metadata import with_common
 from ..state.observed import Cluster, ObservedState
-from .common import build_child, covers
+from .common import build_child
+from .mutations import matches
 
 TOKEN, NEXT, PREVIOUS = "token", "next", "previous"
 
@@ -37,6 +39,7 @@ def build_copy(cluster: Cluster, live: Manifest) -> Manifest:
         cluster, "v1", "Secret", names.admin_copy(cluster.name), type="Opaque", data=_encode_tokens(tokens_in(live))
     )
     del manifest["metadata"]["labels"]
+    manifest["metadata"] = with_common(manifest["metadata"], cluster.spec.common_metadata)
     manifest["metadata"]["annotations"][names.ORIGIN_ANNOTATION] = cluster.scope
     if request := request_of(live):
         manifest["metadata"]["annotations"][names.ROTATE_ANNOTATION] = request
@@ -51,7 +54,7 @@ def is_copy(live: Manifest | None) -> bool:
 def is_copy_current(world: ObservedState, live: Manifest) -> bool:
     """Returns True if the copy is up to date with the admin Secret `live`."""
     live_copy = world.children.get(f"Secret/{names.admin_copy(world.cluster.name)}")
-    return live_copy is not None and covers(live_copy, build_copy(world.cluster, live))
+    return matches(live_copy, build_copy(world.cluster, live))
 
 
 def with_tokens(live: Manifest, tokens: Mapping[str, str], request: str) -> Manifest:

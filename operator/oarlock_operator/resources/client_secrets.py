@@ -22,6 +22,7 @@ from oarlock.tls.ca import KeyPair, common_name
 
 from .. import names
 from ..api.base import Manifest
+from ..api.common_metadata import with_common, with_record
 from ..state.observed import Cluster, ObservedState, read_key_pair
 from ..state.tls_stage import TlsStage, stage_of_spec
 from ..state.users import Key, User
@@ -70,6 +71,7 @@ def build_secret(world: ObservedState, user: User | None, token: str, pair: KeyP
         "labels": {"app.kubernetes.io/managed-by": names.MANAGER},
         "ownerReferences": [owner],
     }
+    meta = with_common(meta, with_record(cluster.spec.common_metadata))
     return annotate_hash({"apiVersion": "v1", "kind": "Secret", "metadata": meta, "type": "Opaque", "data": data})
 
 
@@ -174,7 +176,9 @@ def is_up_to_date(world: ObservedState, user: User | None, live: Manifest | None
     if pair is None and has_issued_certificate(live):
         return False
     desired = build_secret(world, user, token, pair)
-    del desired["metadata"]["ownerReferences"]  # the Secret may have additional owners
+    # The Secret may have additional owners, and an admission policy may change its labels. The hash covers both.
+    digest = desired["metadata"]["annotations"][names.DESIRED_ANNOTATION]
+    desired["metadata"] = {"annotations": {names.DESIRED_ANNOTATION: digest}}
     return covers(live, desired)
 
 

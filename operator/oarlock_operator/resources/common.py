@@ -14,6 +14,7 @@ from typing import Any
 
 from .. import names
 from ..api.base import Manifest
+from ..api.common_metadata import with_common, with_record
 from ..quantities import evaluate_quantity
 from ..state.observed import Cluster
 
@@ -34,13 +35,24 @@ def build_child(
         },
         **body,
     }
+    common = cluster.spec.common_metadata
+    manifest["metadata"] = with_common(manifest["metadata"], with_record(common) if kind == "Secret" else common)
     return annotate_hash(manifest)
+
+
+def build_merge_patch(live: Manifest, changes: Manifest) -> Manifest:
+    """Returns a merge patch with these changes of the metadata. It fails if the object has been re-created."""
+    meta = {key: live["metadata"][key] for key in ("name", "namespace", "uid")}
+    return {"apiVersion": live["apiVersion"], "kind": live["kind"], "metadata": meta | changes}
+
+
+def compute_hash(value: Any) -> str:
+    return hashlib.sha256(json.dumps(value, sort_keys=True, separators=(",", ":")).encode()).hexdigest()[:16]
 
 
 def annotate_hash(manifest: Manifest) -> Manifest:
     """Adds the manifest's hash as an annotation, in place, and returns the manifest."""
-    text = json.dumps(manifest, sort_keys=True, separators=(",", ":"))
-    mark = {names.DESIRED_ANNOTATION: hashlib.sha256(text.encode()).hexdigest()[:16]}
+    mark = {names.DESIRED_ANNOTATION: compute_hash(manifest)}
     manifest["metadata"]["annotations"] = manifest["metadata"].get("annotations", {}) | mark
     return manifest
 

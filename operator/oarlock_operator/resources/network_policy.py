@@ -21,7 +21,7 @@ from .. import names
 from ..api.base import Manifest
 from ..api.network_policy import NetworkPolicySettings, Source
 from ..state.observed import Cluster
-from .common import build_child, covers
+from .common import build_child
 
 NAMESPACE_LABEL = "kubernetes.io/metadata.name"  # set by Kubernetes and immutable
 OPERATOR_LABELS = {"app.kubernetes.io/name": "oarlock-operator"}  # as the chart sets them on the operator's Pod
@@ -50,17 +50,13 @@ def build_policy(cluster: Cluster, operator_namespace: str) -> Manifest:
     return build_child(cluster, "networking.k8s.io/v1", "NetworkPolicy", names.network_policy(cluster.name), spec=spec)
 
 
-def is_up_to_date(live: Manifest | None, desired: Manifest) -> bool:
-    """Returns True if the live policy has exactly the desired rules.
+def list_changed_fields(live: Manifest, desired: Manifest) -> list[str]:
+    """Returns the fields of the spec in which the live policy does not have exactly the desired value.
 
     Unlike in other objects, an additional field is not a harmless default. One more label in `podSelector` exempts the
     members from the policy, and an empty `namespaceSelector` in a source admits every namespace.
     """
-    return (
-        live is not None
-        and covers(live, desired)
-        and all(_normalize(live["spec"][field]) == _normalize(value) for field, value in desired["spec"].items())
-    )
+    return [name for name, value in desired["spec"].items() if _normalize(live["spec"].get(name)) != _normalize(value)]
 
 
 def _normalize(value: Any) -> Any:

@@ -13,9 +13,10 @@ from __future__ import annotations
 
 from .. import names
 from ..api.base import Manifest
+from ..api.common_metadata import build_patch
 from ..quantities import evaluate_quantity, format_size
 from ..state.observed import Cluster, Volume
-from .common import deletes_volumes, is_owned
+from .common import build_merge_patch, deletes_volumes, is_owned
 
 MIN_SIZE = "128Mi"
 """The minimum volume size. A volume of this size holds a new member's log, state file and ballast file (reserved
@@ -44,6 +45,14 @@ def build_metadata_patch(cluster: Cluster, volume: Volume, member: str = "", *, 
     if (deletes_volumes(cluster), node_id, temporary) == live and is_annotated:
         return None
     return _build_claim(cluster, volume, node_id, read_requested_size(volume), temporary=temporary)
+
+
+def build_common_patch(cluster: Cluster, volume: Volume) -> Manifest | None:
+    """Returns a merge patch that updates the PVC's common labels and annotations, or None if none is needed."""
+    if not is_managed(cluster, volume) or volume.terminating:
+        return None
+    changes = build_patch(volume.manifest.get("metadata", {}), cluster.spec.common_metadata)
+    return build_merge_patch(volume.manifest, changes) if changes else None
 
 
 def build_expansion_patch(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = False) -> Manifest | None:

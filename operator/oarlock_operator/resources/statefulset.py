@@ -23,15 +23,16 @@ from typing import Any
 
 from .. import names
 from ..api.base import Manifest
+from ..api.common_metadata import build_patch, with_common, with_record
 from ..api.pod import PodSettings
 from ..api.spec import USAGE, ClientCa
 from ..quantities import evaluate_quantity
 from ..state.observed import Cluster
-from ..state.pod_status import KEEP_OUTPUT
+from ..state.pod_status import KEEP_OUTPUT, find_member_container
 from ..state.timing import DEFAULT_DRAIN_SECONDS, timing_of_pod
 from ..state.tls_stage import TlsStage
 from .certificates import USER_CA_KEY
-from .common import build_child
+from .common import build_child, compute_hash
 from .placement import spread_over_zones
 from .pod_settings import apply_pod_settings, without_ids
 from .recorded_defaults import NO_DEFAULTS, Defaults
@@ -94,6 +95,7 @@ def build_template(
         variables,
         cluster.spec.client_ca,
         cluster.spec.has_user_certificates,
+        json.dumps(cluster.spec.common_metadata),
     )
 
 
@@ -110,6 +112,7 @@ def _build_template(
     variables: tuple[tuple[str, str], ...],
     client_ca: ClientCa | None,
     user_certificates: bool,
+    common_metadata: str,
 ) -> Template:
     metadata = {"labels": names.labels(name), "annotations": SCRAPE_ANNOTATIONS | names.UNPRUNED}
     if USAGE["etcd_metrics"].variable in dict(variables):
@@ -127,6 +130,7 @@ def _build_template(
     _extend_shutdown(body)
     pod_settings = PodSettings.model_validate_json(settings or "{}")
     apply_pod_settings(body, pod_settings)
+    body["metadata"] = with_common(body["metadata"], json.loads(common_metadata))
     if defaults.spread_over_zones:
         spread_over_zones(body["spec"], name, pod_settings)
     text = json.dumps(body, sort_keys=True, separators=(",", ":"))
@@ -194,20 +198,36 @@ def build_statefulset(
 def is_claim_template_outdated(cluster: Cluster, live: Manifest) -> bool:
     """Returns True if the StatefulSet's volume claim template is out of date.
 
-    That is the case if new PVCs would be too small, have the wrong storage class or carry another RaftCluster's UID.
+    That is the case if new PVCs would be too small, have the wrong storage class, carry another RaftCluster's UID, or
+    have outdated common metadata. A size or class that an admission policy has set is kept, because a new StatefulSet
+    would get it too.
     """
     desired = cluster.spec.storage.storage_class_name
     for claim in live["spec"].get("volumeClaimTemplates", []):
         size = claim["spec"]["resources"]["requests"]["storage"]
         made_for = claim["metadata"].get("labels", {}).get(names.CLUSTER_UID_LABEL)
         class_differs = claim["spec"].get("storageClassName") != desired
-        if (
-            class_differs
-            or evaluate_quantity(size) < evaluate_quantity(cluster.spec.storage.size)
-            or made_for != cluster.uid
-        ):
+        is_too_small = evaluate_quantity(size) < evaluate_quantity(cluster.spec.storage.size)
+        was_requested = claim["metadata"].get("annotations", {}).get(names.STORAGE_ANNOTATION) == _hash_storage(cluster)
+        if ((class_differs or is_too_small) and not was_requested) or made_for != cluster.uid:
             return True
-    return False
+    return is_claim_metadata_outdated(cluster, live)
+
+
+def is_claim_metadata_outdated(cluster: Cluster, live: Manifest) -> bool:
+    """Returns True if new PVCs would not get the common labels and annotations of the spec."""
+    claims = live["spec"].get("volumeClaimTemplates", [])
+    return any(build_patch(claim["metadata"], cluster.spec.common_metadata) for claim in claims)
+
+
+def read_requested_image(live: Manifest) -> str:
+    """Returns the image that the operator wrote to the StatefulSet, even if an admission policy has rewritten it."""
+    recorded = live["metadata"].get("annotations", {}).get(names.IMAGE_ANNOTATION)
+    return str(recorded or find_member_container(live["spec"]["template"]).get("image", ""))
+
+
+def _hash_storage(cluster: Cluster) -> str:
+    return compute_hash([cluster.spec.storage.size, cluster.spec.storage.storage_class_name])
 
 
 def _build_claims(live: list[Manifest] | None, cluster: Cluster, defaults: Defaults) -> list[Manifest]:
@@ -220,11 +240,13 @@ def _build_claims(live: list[Manifest] | None, cluster: Cluster, defaults: Defau
     if cluster.spec.storage.storage_class_name is not None:
         spec["storageClassName"] = cluster.spec.storage.storage_class_name
     labels = {**names.labels(cluster.name), names.CLUSTER_UID_LABEL: cluster.uid}
+    annotations = names.UNPRUNED | defaults.annotations() | {names.STORAGE_ANNOTATION: _hash_storage(cluster)}
+    meta = {"name": "data", "labels": labels, "annotations": annotations}
     return [
         {
             "apiVersion": "v1",
             "kind": "PersistentVolumeClaim",
-            "metadata": {"name": "data", "labels": labels, "annotations": names.UNPRUNED | defaults.annotations()},
+            "metadata": with_common(meta, with_record(cluster.spec.common_metadata)),
             "spec": spec,
         }
     ]

@@ -246,6 +246,7 @@ class SnapshotAttempt:
 class ObservedState:
     cluster: Cluster
     statefulset: Manifest | None = None
+    last_statefulset: Manifest | None = None  # the StatefulSet as this process last saw it, even if it is gone now
     children: Mapping[str, Manifest] = field(default_factory=dict, repr=False)  # by "Kind/name"; includes Secrets
     pods: tuple[Pod, ...] = ()
     volumes: tuple[Volume, ...] = ()

@@ -13,6 +13,8 @@ from ..diagnosis.diagnose import Diagnosis
 from ..diagnosis.pod_diagnostics import explain_unreachable
 from ..planner import action_descriptions, pod_templates
 from ..planner.actions import Decision, ReconcileAuth, TakeSnapshot, Wait
+from ..planner.children import list_live_children
+from ..resources.mutations import describe_accepted
 from ..state.observed import ObservedState
 from . import available, degraded
 
@@ -79,7 +81,13 @@ def report_progressing(world: ObservedState, diagnosis: Diagnosis, decision: Dec
     if leading is not None and (version := leading.held_class_version):
         held = f"Version {version} of the state machine is held. To activate it, remove spec.holdClassVersion."
         return make_condition(False, "Idle", f"{decision.message} {held}")
-    return make_condition(False, "Idle", decision.message)
+    return make_condition(False, "Idle", decision.message + _describe_mutations(world))
+
+
+def _describe_mutations(world: ObservedState) -> str:
+    children = sorted(list_live_children(world).items())
+    changed = "; ".join(f"{key} ({fields})" for key, live in children if (fields := describe_accepted(live)))
+    return f" The operator keeps these changes of admission policies or other clients: {changed}." if changed else ""
 
 
 def report_degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValue:

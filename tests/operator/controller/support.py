@@ -123,3 +123,17 @@ class AuthSim(Sim):
     def progressing(self) -> Condition:
         status = Status.model_validate(self.objects[(names.KIND, NAME)]["status"])
         return next(one for one in status.conditions if one.type == "Progressing")
+
+
+def count_working_voters(sim: Sim) -> int:
+    group = sim.group()
+    return len(sim.up(group) & {member.id for member in group.voters}) if group is not None else 0
+
+
+async def assert_quiet(sim: Sim, operator: Reconciler) -> None:
+    """Checks that the spec is in effect, and that neither this operator nor its successor writes anything."""
+    assert progressing(sim) == ("False", "Idle"), condition_text(sim, "Progressing")
+    sim.writes.clear()
+    await (await sim.run(1, operator)).close()
+    await (await sim.run(2, sim.reconciler("successor"))).close()
+    assert sim.writes == []

@@ -75,7 +75,10 @@ def test_recovery_that_runs_out_of_time_is_reported_as_blocked_and_is_retried() 
 
 @pytest.mark.parametrize(
     ("slow", "activity"),
-    [(("configure", "Member"), "Changing the membership"), (("apply", "StatefulSet"), "Creating the child objects")],
+    [
+        (("configure", "Member"), "Changing the membership"),
+        (("apply", "StatefulSet"), "Writing StatefulSet/demo (spec.replicas)"),
+    ],
 )
 def test_write_that_runs_out_of_time_is_named_in_the_status(slow: tuple[str, str], activity: str) -> None:
     sim = AuthSim(1)

@@ -113,12 +113,14 @@ class FakeKube:
         if not force and live is not None and (*key, manager) not in sim.managed:
             raise KubeError(409, "conflict with another manager")
         if dry_run:
-            return copied(manifest)
+            return sim.admit(copied(manifest))
         oracles.check_apply(sim, self.operator_view, manifest, live, subresource)
         before = sim.managed.get((*key, manager), {})
         wanted = {k: v for k, v in manifest.items() if k not in (("metadata", "spec") if subresource else ("status",))}
         merged = merge(copied(live) or {}, wanted)
         prune(merged, before, manifest)
+        if not subresource:
+            sim.admit(merged)
         if live is not None:
             self._refuse(live, merged, subresource)
         merged.setdefault("metadata", {})["resourceVersion"] = live["metadata"]["resourceVersion"] if live else ""
@@ -128,9 +130,10 @@ class FakeKube:
             generation = live["metadata"].get("generation", 1) + spec_changed if live else 1
             merged["metadata"]["generation"] = generation
             sim.put(merged)
+        response = copied(merged)
         sim.effect(f"apply {'/'.join(key)}{f'/{subresource}' if subresource else ''}", write=True)
         sim.maybe_crash()
-        return self._respond(copied(merged))
+        return self._respond(response)
 
     def _refuse(self, live: Manifest, merged: Manifest, subresource: str) -> None:
         if live["kind"] != "StatefulSet" or subresource:
@@ -144,12 +147,12 @@ class FakeKube:
         await self.sim.before("create", *key)
         if key[0] == "Pod" and (why := refusal(manifest["spec"])):
             raise KubeError(403, f'pods "{NAME}-x" is forbidden: {why}')
+        made = self.sim.admit(copied(manifest))
         if dry_run:
-            return copied(manifest)
+            return made
         if key in self.sim.objects:
             raise KubeError(409, "exists")
         oracles.check_create(self.sim, self.operator_view, manifest)
-        made = copied(manifest)
         made["metadata"].setdefault("generation", 1)
         self.sim.put(made)
         if key[0] != "Lease":
@@ -160,7 +163,7 @@ class FakeKube:
     async def replace(self, manifest: Manifest) -> Manifest:
         key = (manifest["kind"], manifest["metadata"]["name"])
         await self.sim.before("replace", *key)
-        live, wanted = self.sim.objects.get(key), copied(manifest)
+        live, wanted = self.sim.objects.get(key), self.sim.admit(copied(manifest))
         version = wanted["metadata"].pop("resourceVersion")
         if live is not None and live["metadata"]["resourceVersion"] != version:
             raise KubeError(409, "resourceVersion differs")
@@ -177,13 +180,20 @@ class FakeKube:
         return self._respond(copied(made))
 
     async def merge(self, manifest: Manifest) -> Manifest:
-        """Applies a merge patch to the data of a Secret."""
+        """Applies a merge patch to the labels and annotations of an object, and to the data of a Secret."""
         key = (manifest["kind"], manifest["metadata"]["name"])
         await self.sim.before("merge", *key)
         live = self.sim.objects.get(key)
-        if live is None or live["metadata"]["resourceVersion"] != manifest["metadata"]["resourceVersion"]:
+        preconditions = {k: value for k, value in manifest["metadata"].items() if k in ("uid", "resourceVersion")}
+        if live is None or not preconditions.items() <= live["metadata"].items():
             raise KubeError(404 if live is None else 409, "the object was deleted or changed")
-        live["data"] = {name: value for name, value in (live["data"] | manifest["data"]).items() if value is not None}
+        patched = copied(live)
+        for target, patch in ((patched, manifest), (patched["metadata"], manifest["metadata"])):
+            for part in patch.keys() & {"data", "labels", "annotations"}:
+                target[part] = {
+                    k: value for k, value in (target.get(part, {}) | patch[part]).items() if value is not None
+                }
+        live |= self.sim.admit(patched)
         self.sim.touch(live)
         self.sim.effect(f"merge {'/'.join(key)}", write=True)
         self.sim.maybe_crash()

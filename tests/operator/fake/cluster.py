@@ -105,6 +105,7 @@ class Sim:
         self.recovery_requests = 0  # 1 while a user's request for a quorum recovery is pending
         self.bootstrapped: dict[str, str] = {}  # the recorded cluster ID, by UID of the RaftCluster
         self.watch: list[Callable[[str], None]] = []  # callbacks that run after each side effect
+        self.policies: list[Callable[[Manifest], None]] = []  # Each may change an object, or raise KubeError.
         self.now = 1000.0
         for number in range(nodes):
             self.add_node(f"node-{number}")
@@ -348,6 +349,12 @@ class Sim:
         return next(iter(self.groups.values()), None)
 
     # ---- helpers for the fake controllers and API server
+
+    def admit(self, manifest: Manifest) -> Manifest:
+        """Runs the admission policies, which change the object in place. Raises KubeError."""
+        for policy in self.policies:
+            policy(manifest)
+        return manifest
 
     def new_disk(self, claim_uid: str, ordinal: int) -> None:
         self.disks[claim_uid] = Disk(self.incarnation(ordinal))

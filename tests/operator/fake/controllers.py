@@ -13,6 +13,7 @@ from __future__ import annotations
 import hashlib
 import json
 import marshal
+from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +22,7 @@ from tests.operator.fake.raft import InvariantViolation
 
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
+from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.resources.admin_secret import tokens_in
 from oarlock_operator.state.tls_stage import stage_of_template
 
@@ -33,6 +35,7 @@ ZONE = "topology.kubernetes.io/zone"
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
 UNREACHABLE = "node.kubernetes.io/unreachable"
 CLASSES = ("standard", "fast", "slow")  # the first is the default
+MIRROR = "mirror.example.com/"  # the prefix that an admission policy adds to images
 CRASH_OUTPUT = "ImportError in the state machine"  # of an image whose name contains "broken"
 LATE_SECONDS = 20.0  # how long an image whose name contains "late" runs before it crashes
 UNREACHABLE_SECONDS = 300.0  # the toleration that every pod has by default
@@ -73,11 +76,12 @@ def statefulset(sim: Sim, name: str) -> bool:
             continue
         if claim is not None and "deletionTimestamp" in claim["metadata"]:
             break
-        if claim is None:
-            _make_claim(sim, sts, ordinal)
-        if not refusal(sts["spec"]["template"]["spec"]):
-            _make_pod(sim, sts, pod_name, ordinal, update)
-            moved = True
+        with suppress(KubeError):  # A policy rejects the PVC or the Pod.
+            if claim is None:
+                _make_claim(sim, sts, ordinal)
+            if not refusal(sts["spec"]["template"]["spec"]):
+                _make_pod(sim, sts, pod_name, ordinal, update)
+                moved = True
     for pod_name, pod in pods.items():
         ordinal_ = names.ordinal_of_pod(name, pod_name)
         surplus = ordinal_ is not None and ordinal_ >= sts["spec"]["replicas"]
@@ -118,7 +122,7 @@ def _make_claim(sim: Sim, sts: Manifest, ordinal: int) -> None:
         "finalizers": [PROTECTION],
     }
     template["spec"].setdefault("storageClassName", CLASSES[0])
-    made = sim.put({**template, "metadata": meta, "status": {"phase": "Pending"}})
+    made = sim.put(sim.admit({**template, "metadata": meta, "status": {"phase": "Pending"}}))
     sim.new_disk(made["metadata"]["uid"], ordinal)
 
 
@@ -133,7 +137,7 @@ def _make_pod(sim: Sim, sts: Manifest, name: str, ordinal: int, update: str) -> 
     data = {"name": "data", "persistentVolumeClaim": {"claimName": f"data-{name}"}}
     spec["volumes"] = [data, *spec.get("volumes", [])]
     status = {"phase": "Pending", "conditions": [{"type": "Ready", "status": "False"}]}
-    sim.put({"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec, "status": status})
+    sim.put(sim.admit({"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec, "status": status}))
 
 
 def _keep_revision(sim: Sim, sts: Manifest, name: str) -> None:

@@ -18,7 +18,8 @@ import json
 from typing import Any
 
 from ... import names, quantities
-from ...api.job import JobSettings
+from ...api.common_metadata import read_common, with_common
+from ...api.job import InheritedSettings
 from ...state.observed import Cluster
 from ..job_protocol import ORDER_VARIABLE, SCRATCH_VARIABLE, JobOrder
 from ..observed_state import Backup, ObservedBackups
@@ -63,7 +64,7 @@ def build_restore_job(cluster: Cluster, order: JobOrder, image: str, account: st
     return manifest
 
 
-def inherit_settings(view: ObservedBackups, backup: Backup) -> JobSettings:
+def inherit_settings(view: ObservedBackups, backup: Backup) -> InheritedSettings:
     """Returns the Job settings that a RaftBackup inherits from its RaftCluster and its RaftBackupSchedule.
 
     The operator saves these settings in an annotation of the RaftBackup. If the cluster or the schedule is gone, the
@@ -74,7 +75,9 @@ def inherit_settings(view: ObservedBackups, backup: Backup) -> JobSettings:
     job_settings = dump_settings(cluster_settings(cluster.spec) if cluster is not None else backup.remembered)
     if backup.schedule:
         job_settings |= dump_settings(schedule.spec.job if schedule is not None else backup.remembered)
-    return JobSettings.model_validate(job_settings)
+    if cluster is not None:
+        job_settings |= job_pod.dump_common(cluster.spec)
+    return InheritedSettings.model_validate(job_settings)
 
 
 def _apply_settings(manifest: dict[str, Any], order: JobOrder, job_settings: dict[str, Any]) -> None:
@@ -91,6 +94,7 @@ def _apply_settings(manifest: dict[str, Any], order: JobOrder, job_settings: dic
         container["env"].append({"name": SCRATCH_VARIABLE, "value": str(size_bytes)})
     digest = hashlib.sha256(json.dumps(job_settings, sort_keys=True).encode()).hexdigest()[:16]
     manifest["metadata"]["annotations"] = {names.JOB_ANNOTATION: digest}
+    manifest["metadata"] = with_common(manifest["metadata"], read_common(job_settings))
 
 
 def _build_job(order: JobOrder, image: str, account: str | None) -> dict[str, Any]:

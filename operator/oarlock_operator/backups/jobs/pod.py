@@ -11,8 +11,9 @@ from typing import Any
 from ... import names
 from ...api.archive import RestoreTarget
 from ...api.base import Manifest
+from ...api.common_metadata import read_common, with_common
 from ...api.destination import Destination
-from ...api.job import JobSettings
+from ...api.job import InheritedSettings, JobSettings
 from ...api.spec import Spec
 from ..job_protocol import EPHEMERAL_VARIABLE, IDENTITY, NAMESPACE_VARIABLE, SECRETS
 from .store_mounts import build_store_mounts
@@ -111,14 +112,18 @@ def prepare_archive_reader(pod: Manifest, destination: Destination, target: Rest
         pod["containers"][0]["volumeMounts"].append({"name": "identity", "mountPath": IDENTITY, "readOnly": True})
 
 
-def cluster_settings(spec: Spec) -> JobSettings:
-    """Returns `spec.job`, with defaults from `spec.pod`.
+def cluster_settings(spec: Spec) -> InheritedSettings:
+    """Returns `spec.job`, with defaults from `spec.pod`, and with the common labels and annotations.
 
     The Job inherits only the settings in `INHERITED_FIELDS`, which every Pod in a namespace usually needs.
     """
     pod = spec.pod
     shared = pod.model_dump(mode="json", by_alias=True, exclude_none=True, include=INHERITED_FIELDS) if pod else {}
-    return JobSettings.model_validate(shared | dump_settings(spec.job))
+    return InheritedSettings.model_validate(shared | dump_settings(spec.job) | dump_common(spec))
+
+
+def dump_common(spec: Spec) -> dict[str, Any]:
+    return spec.model_dump(by_alias=True, include={"common_labels", "common_annotations"})
 
 
 def dump_settings(settings: JobSettings | None) -> dict[str, Any]:
@@ -135,17 +140,19 @@ def apply_settings(template: Manifest, job_settings: dict[str, Any], *, with_scr
     meta["labels"] = {**labels, **meta["labels"]}
     if job_settings.get("annotations"):
         meta["annotations"] = job_settings["annotations"]
+    common = read_common(job_settings)
+    meta |= with_common(meta, common)
     spec |= {field: job_settings[field] for field in POD_SPEC_FIELDS if job_settings.get(field)}
     spec["securityContext"] = job_settings.get("securityContext", spec["securityContext"])
     container["securityContext"] = job_settings.get("containerSecurityContext", container["securityContext"])
     container["resources"] = job_settings.get("resources", container["resources"])
     if with_scratch:
-        _provide_scratch(spec, job_settings.get("scratch", {}))
+        _provide_scratch(spec, job_settings.get("scratch", {}), common)
     reserved_names = {variable["name"] for variable in container["env"]}
     container["env"] += [variable for variable in job_settings.get("env", ()) if variable["name"] not in reserved_names]
 
 
-def _provide_scratch(pod: dict[str, Any], scratch: dict[str, Any]) -> None:
+def _provide_scratch(pod: dict[str, Any], scratch: dict[str, Any], common: Manifest) -> None:
     """Sets the volume of the Pod's temporary directory, and passes the Pod's storage limit to the program.
 
     The program must know the limits of an emptyDir in advance. A write beyond them succeeds, and the kubelet then
@@ -159,7 +166,7 @@ def _provide_scratch(pod: dict[str, Any], scratch: dict[str, Any]) -> None:
             "storageClassName": scratch["storageClassName"],
             "resources": {"requests": {"storage": scratch["size"]}},
         }
-        source = {"ephemeral": {"volumeClaimTemplate": {"spec": claim}}}
+        source = {"ephemeral": {"volumeClaimTemplate": {"spec": claim, **({"metadata": common} if common else {})}}}
     else:  # This reference also reveals a limit that comes from a LimitRange.
         limit = {"resourceFieldRef": {"resource": "limits.ephemeral-storage"}}
         container["env"].append({"name": EPHEMERAL_VARIABLE, "valueFrom": limit})

@@ -28,6 +28,7 @@ from ...api.status import OperationStatus, RolloutStatus
 from ...diagnosis.diagnose import Diagnosis, list_blocked_claims
 from ...diagnosis.isolation import cannot_elect, has_health_drain, has_stayed_isolated, is_isolated
 from ...diagnosis.pod_names import explain_stale_names
+from ...resources.statefulset import read_requested_image
 from ...state.observed import MemberObservation, ObservedState, Pod, voters_of
 from ...state.pod_status import find_member_container
 from .. import pod_templates
@@ -187,7 +188,8 @@ def _record_last_good(world: ObservedState, diagnosis: Diagnosis) -> RolloutStat
     if not pod_templates.has_failed(world):
         rollout = rollout.model_copy(update={"failed_hash": "", "failed_reason": ""})
     unfinished = operation is not None and (operation.type, operation.target) == (ROLLING, live)
-    runs = any(_is_participating(world, diagnosis, pod) for pod in world.pods if pod.revision == revision)
+    revisions = pod_templates.list_revisions(world.statefulset)
+    runs = any(_is_participating(world, diagnosis, pod) for pod in world.pods if pod.revision in revisions)
     if (
         pod_templates.choose_desired(world).hash in (live, rollout.good_hash)
         or unfinished
@@ -198,7 +200,7 @@ def _record_last_good(world: ObservedState, diagnosis: Diagnosis) -> RolloutStat
     container = find_member_container(world.statefulset["spec"]["template"])
     return RolloutStatus(
         revision=revision,
-        good_image=container["image"],
+        good_image=read_requested_image(world.statefulset),
         good_resources=Resources.model_validate(container["resources"]) if container.get("resources") else None,
         good_hash=live,
     )
