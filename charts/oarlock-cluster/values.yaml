@@ -124,6 +124,13 @@ logLevel: null
 
 # END member settings
 
+# Labels for every object of this release and of its cluster, including Pods, PVCs, Secrets and Jobs. A change starts a
+# rolling update, and keeps all volumes.
+commonLabels: {}
+
+# Annotations for the same objects as commonLabels. A change starts a rolling update.
+commonAnnotations: {}
+
 # Settings for the members' Pods, as in spec.pod of a RaftCluster. The supported fields are labels, annotations,
 # nodeSelector, tolerations, affinity, topologySpreadConstraints, priorityClassName, serviceAccountName,
 # imagePullSecrets, securityContext, containerSecurityContext, env, volumes, volumeMounts and extraContainers.

@@ -97,6 +97,11 @@ dashboard:
   # Annotations for the dashboard's ConfigMap, such as grafana_folder.
   annotations: {}
 
+# Labels for every object of this release, including the operator's Pod and the Lease of its leader election. The
+# clusters do not inherit them.
+commonLabels: {}
+# Annotations for the same objects as commonLabels.
+commonAnnotations: {}
 # Additional annotations for the operator's Pod.
 podAnnotations: {}
 # Additional labels for the operator's Pod.

@@ -6,13 +6,35 @@
 {{- $name -}}
 {{- end -}}
 
-{{- define "oarlock-cluster.labels" -}}
+{{- define "oarlock-cluster.ownLabels" -}}
 app.kubernetes.io/name: oarlock-cluster
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/version: {{ regexReplaceAll "[-_.]+$" (.Chart.AppVersion | replace "+" "_" | trunc 63) "" | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- /* Flux appends +REVISION to the version, but a label value cannot contain a plus sign. */}}
 helm.sh/chart: {{ regexReplaceAll "[-_.]+$" (printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63) "" | quote }}
+{{- end -}}
+
+{{- define "oarlock-cluster.labels" -}}
+{{- include "oarlock-cluster.ownLabels" . }}
+{{- with omit (.Values.commonLabels | default dict) "app.kubernetes.io/version" "helm.sh/chart" }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
+{{- /* Takes a list of additional labels and the root context. The chart's own labels take precedence. */ -}}
+{{- define "oarlock-cluster.labelsWith" -}}
+{{- $root := index . 1 -}}
+{{- merge (include "oarlock-cluster.ownLabels" $root | fromYaml) (index . 0 | default dict) ($root.Values.commonLabels | default dict) | toYaml -}}
+{{- end -}}
+
+{{- /* Takes a list of an object's own annotations, which take precedence, and the root context. Returns the indented
+       field `annotations` of the object's metadata, or nothing. */ -}}
+{{- define "oarlock-cluster.annotations" -}}
+{{- with merge (dict) (index . 0 | default dict) ((index . 1).Values.commonAnnotations | default dict) }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+{{- end }}
 {{- end -}}
 
 {{- /* Returns YAML with the repositories that apply if image.repository is empty:

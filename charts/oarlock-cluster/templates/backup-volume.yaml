@@ -10,11 +10,8 @@
 {{- end -}}
 metadata:
   labels:
-    {{- merge (dict "app.kubernetes.io/name" "oarlock-bind-volume") ($job.labels | default dict) | toYaml | nindent 4 }}
-  {{- with $job.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+    {{- merge (dict "app.kubernetes.io/name" "oarlock-bind-volume") ($job.labels | default dict) (.Values.commonLabels | default dict) | toYaml | nindent 4 }}
+  {{- include "oarlock-cluster.annotations" (list $job.annotations $) }}
 spec:
   restartPolicy: Never
   automountServiceAccountToken: false
@@ -55,10 +52,8 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-cluster.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/resource-policy: keep
-    argocd.argoproj.io/sync-options: Prune=false,Delete=false
-    kustomize.toolkit.fluxcd.io/prune: disabled
+  {{- $kept := dict "helm.sh/resource-policy" "keep" "argocd.argoproj.io/sync-options" "Prune=false,Delete=false" "kustomize.toolkit.fluxcd.io/prune" "disabled" }}
+  {{- include "oarlock-cluster.annotations" (list $kept $) }}
 spec:
   accessModes: [{{ .Values.backupVolume.accessMode | default "ReadWriteOnce" }}]
   {{- with .Values.backupVolume.storageClassName }}
@@ -79,6 +74,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-cluster.labels" . | nindent 4 }}
+  {{- include "oarlock-cluster.annotations" (list (dict) $) }}
 spec:
   template:
     {{- $pod | nindent 4 }}

@@ -5,7 +5,8 @@ metadata:
   name: {{ include "oarlock-cluster.name" . }}-members
   namespace: {{ .Release.Namespace | quote }}
   labels:
-    {{- merge (include "oarlock-cluster.labels" . | fromYaml) (.Values.metrics.monitorLabels | default dict) | toYaml | nindent 4 }}
+    {{- include "oarlock-cluster.labelsWith" (list .Values.metrics.monitorLabels .) | nindent 4 }}
+  {{- include "oarlock-cluster.annotations" (list (dict) $) }}
 spec:
   selector:
     matchLabels:
@@ -38,7 +39,8 @@ metadata:
   name: {{ include "oarlock-cluster.name" . }}-archiver
   namespace: {{ .Release.Namespace | quote }}
   labels:
-    {{- merge (include "oarlock-cluster.labels" . | fromYaml) (.Values.metrics.monitorLabels | default dict) | toYaml | nindent 4 }}
+    {{- include "oarlock-cluster.labelsWith" (list .Values.metrics.monitorLabels .) | nindent 4 }}
+  {{- include "oarlock-cluster.annotations" (list (dict) $) }}
 spec:
   selector:
     matchLabels:

@@ -18,9 +18,8 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-cluster.labels" . | nindent 4 }}
-  annotations:
-    # A failed backup must not block `helm upgrade --wait`.
-    oarlock.dev/failure-condition: Degraded
+  {{- /* A failed backup must not block `helm upgrade --wait`. */}}
+  {{- include "oarlock-cluster.annotations" (list (dict "oarlock.dev/failure-condition" "Degraded") $) }}
 spec:
   {{- toYaml $spec | nindent 2 }}
 {{- end }}

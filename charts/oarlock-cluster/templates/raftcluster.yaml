@@ -10,8 +10,7 @@ metadata:
   {{- /* With `helm template`, only the operator can tell which repository the members use. */}}
   {{- $_ := set $annotations "oarlock.dev/keep-repository" "true" }}
   {{- end }}
-  annotations:
-    {{- merge $annotations (.Values.annotations | default dict) | toYaml | nindent 4 }}
+  {{- include "oarlock-cluster.annotations" (list (merge $annotations (.Values.annotations | default dict)) $) }}
 spec:
   {{- $fields := omit .Values "global" "name" "annotations" "test" "users" "backupSchedule" "backupVolume" "metrics" }}
   {{- if include "oarlock-cluster.ownMonitor" . }}

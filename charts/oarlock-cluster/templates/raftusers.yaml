@@ -37,6 +37,7 @@ metadata:
   namespace: {{ $namespace | quote }}
   labels:
     {{- include "oarlock-cluster.labels" $ | nindent 4 }}
+  {{- include "oarlock-cluster.annotations" (list (dict) $) }}
 spec:
   {{- toYaml $spec | nindent 2 }}
 {{- end }}

@@ -10,3 +10,11 @@
 {{- if and .Values.archive (not (.Values.archive).destination) }}
 {{- fail "archive.destination must have either s3 or persistentVolumeClaim" }}
 {{- end }}
+{{- range $field := list "commonLabels" "commonAnnotations" }}
+{{- range $key, $_ := get $.Values $field | default dict }}
+{{- $isOwnLabel := and (eq $field "commonLabels") (regexMatch "^app[.]kubernetes[.]io/(name|instance|managed-by)$" $key) }}
+{{- if or $isOwnLabel (hasPrefix "oarlock.dev/" $key) }}
+{{- fail (printf "%s must not set %s, because that key is reserved for Oarlock. Use a different key." $field $key) }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -63,7 +63,7 @@ app.kubernetes.io/name: oarlock-operator
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
-{{- define "oarlock-operator.labels" -}}
+{{- define "oarlock-operator.ownLabels" -}}
 {{ include "oarlock-operator.selector" . }}
 app.kubernetes.io/version: {{ regexReplaceAll "[-_.]+$" (.Chart.AppVersion | replace "+" "_" | trunc 63) "" | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
@@ -71,9 +71,26 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ regexReplaceAll "[-_.]+$" (printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63) "" | quote }}
 {{- end -}}
 
+{{- define "oarlock-operator.labels" -}}
+{{- include "oarlock-operator.ownLabels" . }}
+{{- with omit (.Values.commonLabels | default dict) "app.kubernetes.io/version" "helm.sh/chart" }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
 {{- /* Takes a list of additional labels and the root context. The chart's own labels take precedence. */ -}}
 {{- define "oarlock-operator.labelsWith" -}}
-{{- merge (include "oarlock-operator.labels" (index . 1) | fromYaml) (index . 0 | default dict) | toYaml -}}
+{{- $root := index . 1 -}}
+{{- merge (include "oarlock-operator.ownLabels" $root | fromYaml) (index . 0 | default dict) ($root.Values.commonLabels | default dict) | toYaml -}}
+{{- end -}}
+
+{{- /* Takes a list of an object's own annotations, which take precedence, and the root context. Returns the indented
+       field `annotations` of the object's metadata, or nothing. */ -}}
+{{- define "oarlock-operator.annotations" -}}
+{{- with merge (dict) (index . 0 | default dict) ((index . 1).Values.commonAnnotations | default dict) }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+{{- end }}
 {{- end -}}
 
 {{- /* The default sets no user ID, because the image defines a user and OpenShift assigns a different one. */ -}}

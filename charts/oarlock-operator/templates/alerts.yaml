@@ -7,6 +7,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-operator.labelsWith" (list .Values.metrics.monitorLabels .) | nindent 4 }}
+  {{- include "oarlock-operator.annotations" (list (dict) $) }}
 spec:
   {{- $runbook := printf "runbook_url: '%s#${1}'" (.Values.metrics.runbook | default "docs/runbook.md" | replace "'" "''" | replace "$" "$$") }}
   {{- regexReplaceAll "runbook_url: docs/runbook.md#(.*)" (.Files.Get "files/alerts.yaml") $runbook | trimSuffix "\n" | nindent 2 }}

@@ -8,10 +8,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-operator.labelsWith" (list .Values.dashboard.labels .) | nindent 4 }}
-  {{- with .Values.dashboard.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "oarlock-operator.annotations" (list .Values.dashboard.annotations $) }}
 data:
   oarlock.json: |-
     {{- $dashboard | trimSuffix "\n" | nindent 4 }}

@@ -5,6 +5,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
+  {{- include "oarlock-operator.annotations" (list (dict) $) }}
 spec:
   replicas: {{ .Values.replicas | default 1 }}
   strategy:
@@ -27,7 +28,7 @@ spec:
       labels:
         {{- include "oarlock-operator.labelsWith" (list .Values.podLabels .) | nindent 8 }}
       {{- $scraped := dict "prometheus.io/scrape" "true" "prometheus.io/port" "8080" "prometheus.io/path" "/metrics" }}
-      {{- with mergeOverwrite (ternary $scraped dict (not (empty .Values.metrics.scrapeAnnotations))) (.Values.podAnnotations | default dict) }}
+      {{- with mergeOverwrite (dict) (.Values.commonAnnotations | default dict) (ternary $scraped dict (not (empty .Values.metrics.scrapeAnnotations))) (.Values.podAnnotations | default dict) }}
       annotations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -69,6 +70,10 @@ spec:
             # The dot keeps this name apart from the names of the clusters' Leases.
             - name: OARLOCK_OPERATOR_LEADER_LEASE
               value: {{ printf "leader.%s" .Release.Name | quote }}
+            {{- if or .Values.commonLabels .Values.commonAnnotations }}
+            - name: OARLOCK_OPERATOR_LEADER_LEASE_METADATA
+              value: {{ dict "labels" (.Values.commonLabels | default dict) "annotations" (.Values.commonAnnotations | default dict) | toJson | replace "$" "$$" | quote }}
+            {{- end }}
             {{- end }}
             {{- with include "oarlock-operator.namespaces" . }}
             - name: OARLOCK_OPERATOR_WATCH_NAMESPACE

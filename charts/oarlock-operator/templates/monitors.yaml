@@ -6,6 +6,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-operator.labelsWith" (list .Values.metrics.monitorLabels .) | nindent 4 }}
+  {{- include "oarlock-operator.annotations" (list (dict) $) }}
 spec:
   selector:
     matchLabels:
@@ -25,6 +26,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-operator.labelsWith" (list .Values.metrics.monitorLabels .) | nindent 4 }}
+  {{- include "oarlock-operator.annotations" (list (dict) $) }}
 spec:
   namespaceSelector:
     {{- with include "oarlock-operator.namespaces" . }}
@@ -65,6 +67,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-operator.labelsWith" (list .Values.metrics.monitorLabels .) | nindent 4 }}
+  {{- include "oarlock-operator.annotations" (list (dict) $) }}
 spec:
   namespaceSelector:
     {{- with include "oarlock-operator.namespaces" . }}

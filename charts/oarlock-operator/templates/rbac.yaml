@@ -13,6 +13,7 @@ metadata:
   {{- end }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
+  {{- include "oarlock-operator.annotations" (list (dict) $) }}
 rules:
   - apiGroups: [oarlock.dev]
     resources: [raftclusters]
@@ -115,6 +116,7 @@ metadata:
   {{- end }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
+  {{- include "oarlock-operator.annotations" (list (dict) $) }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: {{ ternary "Role" "ClusterRole" (ne $one "") }}
@@ -135,6 +137,7 @@ metadata:
   name: {{ include "oarlock-operator.nodeReader" . | quote }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
+  {{- include "oarlock-operator.annotations" (list (dict) $) }}
 rules:
   - apiGroups: [""]
     resources: [nodes]
@@ -149,6 +152,7 @@ metadata:
   name: {{ include "oarlock-operator.nodeReader" . | quote }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
+  {{- include "oarlock-operator.annotations" (list (dict) $) }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole

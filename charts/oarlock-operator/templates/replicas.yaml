@@ -7,6 +7,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
+  {{- include "oarlock-operator.annotations" (list (dict) $) }}
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -22,6 +23,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
+  {{- include "oarlock-operator.annotations" (list (dict) $) }}
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -38,6 +40,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
+  {{- include "oarlock-operator.annotations" (list (dict) $) }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role

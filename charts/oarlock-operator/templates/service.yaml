@@ -5,6 +5,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
+  {{- include "oarlock-operator.annotations" (list (dict) $) }}
 spec:
   selector:
     {{- include "oarlock-operator.selector" . | nindent 4 }}

@@ -5,8 +5,5 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
-  {{- with .Values.serviceAccount.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "oarlock-operator.annotations" (list .Values.serviceAccount.annotations $) }}
 automountServiceAccountToken: false

@@ -3,15 +3,17 @@
 {{- $required := and (.Values.tls).clientCA (not (.Values.auth).enabled) -}}
 {{- $certificate := ternary (.Values.test.certificateSecretName | default "") "" (not (not $required)) -}}
 {{- $delete := "before-hook-creation,hook-succeeded" -}}
+{{- $early := dict "helm.sh/hook" $hook "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" $delete -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $name | quote }}
   namespace: {{ .Release.Namespace | quote }}
-  annotations:
-    helm.sh/hook: {{ $hook }}
-    helm.sh/hook-weight: "-1"
-    helm.sh/hook-delete-policy: {{ $delete }}
+  {{- with .Values.commonLabels }}
+  labels:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- include "oarlock-cluster.annotations" (list $early $) }}
 automountServiceAccountToken: false
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -19,10 +21,11 @@ kind: Role
 metadata:
   name: {{ $name | quote }}
   namespace: {{ .Release.Namespace | quote }}
-  annotations:
-    helm.sh/hook: {{ $hook }}
-    helm.sh/hook-weight: "-1"
-    helm.sh/hook-delete-policy: {{ $delete }}
+  {{- with .Values.commonLabels }}
+  labels:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- include "oarlock-cluster.annotations" (list $early $) }}
 rules:
   - apiGroups: [oarlock.dev]
     resources: [raftclusters]
@@ -34,10 +37,11 @@ kind: RoleBinding
 metadata:
   name: {{ $name | quote }}
   namespace: {{ .Release.Namespace | quote }}
-  annotations:
-    helm.sh/hook: {{ $hook }}
-    helm.sh/hook-weight: "-1"
-    helm.sh/hook-delete-policy: {{ $delete }}
+  {{- with .Values.commonLabels }}
+  labels:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- include "oarlock-cluster.annotations" (list $early $) }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -56,7 +60,13 @@ metadata:
     app.kubernetes.io/name: oarlock-cluster-test
     oarlock.dev/client-of: {{ include "oarlock-cluster.name" . | quote }}
     app.kubernetes.io/instance: {{ .Release.Name | quote }}
+    {{- with .Values.commonLabels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
   annotations:
+    {{- with omit (.Values.commonAnnotations | default dict) "helm.sh/hook" "helm.sh/hook-delete-policy" }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
     helm.sh/hook: {{ $hook }}
     helm.sh/hook-delete-policy: {{ $delete }}
 spec:

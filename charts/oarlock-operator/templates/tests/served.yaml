@@ -7,9 +7,10 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator-test
     app.kubernetes.io/instance: {{ .Release.Name | quote }}
-  annotations:
-    helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    {{- with .Values.commonLabels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+  {{- include "oarlock-operator.annotations" (list (dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded") $) }}
 spec:
   restartPolicy: Never
   serviceAccountName: {{ include "oarlock-operator.serviceAccount" . | quote }}
