@@ -72,6 +72,7 @@ E2E = {  # These are pytest's arguments for each scenario. Each scenario gets it
     "access": ("tests/e2e/scenarios/auth.py", "tests/e2e/scenarios/console.py"),
     "pods": ("tests/e2e/scenarios/pod_settings.py",),
     "restricted namespace": ("tests/e2e/scenarios/restricted_namespace.py",),
+    "policies": ("tests/e2e/scenarios/policies.py",),
     "backups": ("tests/e2e/scenarios/backups.py",),
     "backup records": ("tests/e2e/scenarios/backup_records.py",),
     "bucket": ("tests/e2e/scenarios/restore_from_store.py",),
