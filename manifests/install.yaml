@@ -610,6 +610,35 @@ spec:
                 maximum: 86400
                 minimum: 1
                 type: integer
+              commonAnnotations:
+                additionalProperties:
+                  type: string
+                description: Annotations for the same objects as commonLabels. More
+                  specific annotations and those of the operator take precedence.
+                  A change starts a rolling update, and keeps all volumes.
+                maxProperties: 64
+                type: object
+                x-kubernetes-validations:
+                - message: annotations with the prefix oarlock.dev/ are reserved for
+                    the operator
+                  rule: '!(self.exists(key, key.startsWith(''oarlock.dev/'')))'
+              commonLabels:
+                additionalProperties:
+                  maxLength: 63
+                  pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                  type: string
+                description: Labels for every object of the cluster, including its
+                  Pods, PVCs, Secrets and Jobs. More specific labels take precedence.
+                  A change starts a rolling update, and keeps all volumes.
+                maxProperties: 64
+                type: object
+                x-kubernetes-validations:
+                - message: the labels app.kubernetes.io/name, app.kubernetes.io/instance
+                    and app.kubernetes.io/managed-by, and labels with the prefix oarlock.dev/,
+                    are reserved for the operator
+                  rule: '!(self.exists(key, key.startsWith(''oarlock.dev/'') || key
+                    in [''app.kubernetes.io/name'', ''app.kubernetes.io/instance'',
+                    ''app.kubernetes.io/managed-by'', ''oarlock.dev/cluster'']))'
               console:
                 description: Whether the members serve the web console at /console
                   on the client port. If unset, the console is enabled. Disabling

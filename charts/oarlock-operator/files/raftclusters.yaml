@@ -311,6 +311,30 @@ spec:
                 type: string
                 description: 'Minimum level of the events that the members log: debug, info, warning or error. If unset, the
                   level is info. A change starts a rolling update.'
+              commonLabels:
+                additionalProperties:
+                  maxLength: 63
+                  pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                  type: string
+                maxProperties: 64
+                type: object
+                description: Labels for every object of the cluster, including its Pods, PVCs, Secrets and Jobs. More specific
+                  labels take precedence. A change starts a rolling update, and keeps all volumes.
+                x-kubernetes-validations:
+                - message: the labels app.kubernetes.io/name, app.kubernetes.io/instance and app.kubernetes.io/managed-by,
+                    and labels with the prefix oarlock.dev/, are reserved for the operator
+                  rule: '!(self.exists(key, key.startsWith(''oarlock.dev/'') || key in [''app.kubernetes.io/name'', ''app.kubernetes.io/instance'',
+                    ''app.kubernetes.io/managed-by'', ''oarlock.dev/cluster'']))'
+              commonAnnotations:
+                additionalProperties:
+                  type: string
+                maxProperties: 64
+                type: object
+                description: Annotations for the same objects as commonLabels. More specific annotations and those of the
+                  operator take precedence. A change starts a rolling update, and keeps all volumes.
+                x-kubernetes-validations:
+                - message: annotations with the prefix oarlock.dev/ are reserved for the operator
+                  rule: '!(self.exists(key, key.startsWith(''oarlock.dev/'')))'
               pod:
                 description: Settings for the members' Pods. A change starts a rolling update.
                 properties:
