@@ -83,6 +83,8 @@ def test_every_value_reaches_the_spec() -> None:
         dnsCacheSeconds=0,
         **extreme_settings("maximum"),
         hibernated=True,
+        commonLabels={"team": "a"},
+        commonAnnotations={"owner": "b"},
         snapshots={"entries": 5000, "intervalSeconds": 600},
         auth={"enabled": False, "userNamespaces": ["team"]},
         tls={
@@ -126,6 +128,8 @@ def test_every_value_reaches_the_spec() -> None:
             "opsPort": True,
             "userCertificates": True,
         },
+        "commonLabels": {"team": "a"},
+        "commonAnnotations": {"owner": "b"},
         "pod": {"priorityClassName": "high"},
         "service": {"type": "LoadBalancer"},
         "bootstrap": {"restore": {"persistentVolumeClaim": {"claimName": "backups", "path": "one"}}},

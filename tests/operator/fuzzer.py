@@ -67,6 +67,9 @@ class _NoLease:
     held = True
     acquisitions = 1
 
+    def set_common_metadata(self, common: object) -> None:
+        """There is no Lease object to label."""
+
     async def ensure(self) -> bool:
         return True
 
