@@ -43,7 +43,8 @@ def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
     back. If they do not, the cluster must be recovered from a surviving member. If no member has survived, a backup
     must be restored.
     """
-    voters = observed.voters()
+    configuration = observed.configuration
+    voters = configuration.voter_ids if configuration is not None else observed.voters()
     if observed.leader is not None or EXEC in observed.denied:
         return
     ready = [pod["metadata"]["name"] for pod in observed.pods if is_ready(pod)]
@@ -74,7 +75,8 @@ def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
     losses = {voter: loss for voter in voters if (loss := find_disk_loss(observed, voter))}
     lost = {voter: loss.why for voter, loss in losses.items()}
     absent = {voter: why for voter in voters if voter not in lost and (why := _explain_absence(observed, voter))}
-    needed = quorum(len(voters))
+    outgoing = [member.id for member in configuration.outgoing] if configuration is not None else []
+    needed = "a majority of both the old and the new" if outgoing else f"{quorum(len(voters))} of {len(voters)}"
     evidence = (
         ". ".join(f"{voter}: {why}" for voter, why in {**lost, **absent}.items())
         or "all voters respond, so an election is in progress"
@@ -88,7 +90,7 @@ def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
             "docs/run/recover.md#restore-a-backup",
         )
         return
-    if is_quorum_lost(voters, lost):
+    if is_quorum_lost(observed.voters(), lost, outgoing):
         yield Finding(
             "QuorumLost",
             f"The quorum is lost, because {len(lost)} of {len(voters)} voters have lost their disks.",
@@ -100,7 +102,7 @@ def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
     pods = [names.member_name(voter) for voter in absent]
     yield finding_for(
         problems.NO_LEADER,
-        f"The cluster has no leader. An election is still possible, but it needs {needed} of {len(voters)} voters that "
+        f"The cluster has no leader. An election is still possible, but it needs {needed} voters that "
         "can reach each other.",
         evidence,
         *(

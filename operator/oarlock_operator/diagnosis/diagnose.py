@@ -267,7 +267,7 @@ def _assess_health(
     voters = voters_of(configuration)
     if leader is not None:
         return ClusterHealth.HEALTHY if participating == voters else ClusterHealth.DEGRADED
-    if is_quorum_lost(voters, lost):
+    if is_quorum_lost(voters, lost, [member.id for member in configuration.outgoing]):
         return ClusterHealth.QUORUM_LOST
     if not recorded_id and list_foreign_claims(world):
         return ClusterHealth.FOREIGN_VOLUMES

@@ -90,6 +90,11 @@ def prove_disk_loss(evidence: DiskEvidence) -> DiskLoss | None:
     return DiskLoss(evidence.why_stranded) if evidence.why_stranded else None
 
 
-def is_quorum_lost(voters: Collection[str], lost: Collection[str]) -> bool:
-    """Returns True if the voters that still have their disks are not a majority."""
+def is_quorum_lost(voters: Collection[str], lost: Collection[str], outgoing: Collection[str] = ()) -> bool:
+    """Returns True if the voters that still have their disks are not a majority.
+
+    A joint configuration also needs a majority of its `outgoing` voters.
+    """
+    if outgoing and is_quorum_lost(outgoing, lost):
+        return True
     return spare_voters(len(voters), available=sum(voter not in lost for voter in voters)) < 0

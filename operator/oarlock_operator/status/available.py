@@ -140,7 +140,7 @@ RULES: tuple[Rule, ...] = (
 def _describe_voters(world: ObservedState, diagnosis: Diagnosis) -> str:
     """Describes the state of each voter, to explain why the quorum is lost."""
     statuses = {status.node_id: status for _, status in iter_statuses(world)}
-    voters = voters_of(diagnosis.configuration) if diagnosis.configuration is not None else frozenset()
+    voters = diagnosis.configuration.voter_ids if diagnosis.configuration is not None else ()
     sentences = []
     for id_ in sorted(voters):
         ordinal = world.ordinal(id_)

@@ -36,6 +36,20 @@ def test_a_healthy_cluster_is_left_alone() -> None:
     assert diagnose(world()).verdict is ClusterHealth.HEALTHY
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "lost", "is_lost"),
+    [(1, 3, [0], True), (1, 3, [1], False), (3, 1, [1, 2], True), (3, 1, [2], False), (3, 5, [2, 3, 4], True)],
+)
+def test_joint_configuration_loses_its_quorum_with_either_majority(
+    old: int, new: int, lost: list[int], is_lost: bool
+) -> None:
+    joint = configuration(range(new), committed=False, outgoing=[member(n) for n in range(old)])
+    statuses = {n: member_status(n, joint, None, state=State.ISOLATED) for n in range(max(old, new))}
+    statuses |= {n: member_status(n, None, None, node_id=node_id(n, 2)) for n in lost}
+    verdict = diagnose(world(spec=new, config=joint, leader=None, statuses=statuses)).verdict
+    assert verdict is (ClusterHealth.QUORUM_LOST if is_lost else ClusterHealth.QUORUM_UNCERTAIN)
+
+
 # ---- replicas
 
 
