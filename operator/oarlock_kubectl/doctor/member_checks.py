@@ -81,7 +81,10 @@ def check_quorum(observed: ObservedCluster) -> Iterator[Finding]:
         ". ".join(f"{voter}: {why}" for voter, why in {**lost, **absent}.items())
         or "all voters respond, so an election is in progress"
     )
-    if len(lost) == len(voters) and RESTORED_VOLUME not in losses.values():  # A recovery can use a restored volume.
+    # A recovery can use a restored volume, or the data of a learner.
+    learners = configuration.learners if configuration is not None else []
+    has_copy = RESTORED_VOLUME in losses.values() or any(not find_disk_loss(observed, one.id) for one in learners)
+    if len(lost) == len(voters) and not has_copy:
         yield Finding(
             "DataLost",
             f"All data is lost, because every voter ({len(voters)} in total) has lost its disk.",

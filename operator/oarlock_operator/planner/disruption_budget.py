@@ -12,7 +12,7 @@ from ..diagnosis.diagnose import Diagnosis, list_blocked_claims
 from ..diagnosis.isolation import has_health_drain, is_isolated
 from ..state.observed import RESTART_SECONDS, MemberObservation, ObservedState, voters_of
 from ..state.working_voters import explain_not_working
-from .rules.scale_up import find_joining_pods
+from .rules.scale_up import find_next_voters
 
 
 def compute_min_available(world: ObservedState, diagnosis: Diagnosis, current: int) -> int:
@@ -45,7 +45,7 @@ def _list_voter_sets(world: ObservedState, diagnosis: Diagnosis) -> list[frozens
         return []
     voters, outgoing = voters_of(configuration), frozenset(member.id for member in configuration.outgoing)
     promoted = {member.id for member in configuration.learners if member.promote}
-    joining = {pod.status.node_id for pod in find_joining_pods(world, diagnosis)[1] if pod.status is not None}
+    joining = find_next_voters(world, diagnosis)
     return [members for members in (voters, outgoing, voters | promoted | joining) if members]
 
 

@@ -108,7 +108,9 @@ def _find_change_goal(diagnosis: Diagnosis, change: Configure) -> Goal:
     before = set(diagnosis.configuration.member_ids) if diagnosis.configuration else set()
     after = {member.id for member in (*change.voters, *change.learners)}
     gone = before - after
-    if before == after:
+    learners = diagnosis.configuration.learners if diagnosis.configuration else []
+    promotes = sum(member.promote for member in change.learners) > sum(member.promote for member in learners)
+    if before == after and not promotes:
         return "ChangeURLs", change.voters[0].peer_url.partition(":")[0]
     if lost := sorted(gone & diagnosis.lost):
         return "Replace", lost[0]

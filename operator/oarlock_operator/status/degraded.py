@@ -28,6 +28,7 @@ from ..diagnosis.pod_diagnostics import (
 from ..diagnosis.storage_class import describe_progress, has_different_class
 from ..planner import certificates, pod_templates
 from ..planner.rules import divergence, wait_for_detach
+from ..planner.rules.scale_up import is_waiting_learner
 from ..planner.rules.volume_replacement import find_obstacle
 from ..resources.pvc import explain_too_small, is_shrink_requested, read_requested_class
 from ..state.observed import RESTART_SECONDS, ObservedState, voters_of
@@ -166,13 +167,26 @@ def _voters_missing(world: ObservedState, diagnosis: Diagnosis) -> Verdict | Non
         )
         for condition in cluster.status.conditions
     )
-    if not is_replacing and not is_known:
+    if not is_replacing and not is_known and not _is_regrowing(world, voters):
         return None
     vacant = sorted(set(range(cluster.spec.replicas)) - set(map(world.ordinal, voters)))
     summary = f"The cluster has {len(voters)} of the {cluster.spec.replicas} voters that spec.replicas requests."
+    learners = [ordinal for ordinal in vacant if is_waiting_learner(diagnosis, world.member_at(ordinal))]
     return report(
-        problems.VOTERS_MISSING, summary, _describe_tolerance(voters, diagnosis), explain_absence(world, vacant)
+        problems.VOTERS_MISSING,
+        summary,
+        _describe_tolerance(voters, diagnosis),
+        *(f"{names.pod(cluster.name, ordinal)} is a learner until a further Pod can join." for ordinal in learners),
+        explain_absence(world, (ordinal for ordinal in vacant if ordinal not in learners)),
     )
+
+
+def _is_regrowing(world: ObservedState, voters: frozenset[str]) -> bool:
+    """Returns True after a quorum recovery. Its record disappears with the request, so the sole survivor counts too."""
+    bootstrap, recovery = world.cluster.status.bootstrap, world.cluster.status.recovery
+    if recovery is not None:
+        return not recovery.outcome
+    return bootstrap is not None and bool(bootstrap.recovered_from) and voters == {bootstrap.node_id}
 
 
 def _certificate_unusable(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.operator.builders import NAME, NAMESPACE, member_status, node_id
+from tests.operator.builders import NAME, NAMESPACE, configuration, member, member_status, node_id
 from tests.operator.kubectl.support import (
     HEALTHY,
     STALE,
@@ -306,6 +306,17 @@ TERMINATING = tuple(claim(n, deletionTimestamp=stamp()) for n in range(3))
 )
 def test_doctor_accepts_the_same_proofs_of_disk_loss_as_the_operator(observed: ObservedCluster, verdict: str) -> None:
     assert {finding.code for finding in examine(observed)} & {"QuorumLost", "QuorumUncertain", "DataLost"} == {verdict}
+
+
+@pytest.mark.parametrize(
+    "config",
+    [configuration(range(3), outgoing=[member(0)]), configuration([0], learners=[member(1)])],
+    ids=["joint", "learner"],
+)
+def test_doctor_advises_a_recovery_if_the_only_old_voter_is_lost_but_has_a_copy(config: Any) -> None:
+    statuses = {f"{NAME}-{n}": member_status(n, config, None, state=State.ISOLATED) for n in (1, 2)}
+    statuses[f"{NAME}-0"] = member_status(0, None, None, node_id=node_id(0, 2))
+    assert examine(replace(HEALTHY, statuses=statuses))[0].code == "QuorumLost"
 
 
 @pytest.mark.parametrize(("timeout", "codes"), [("1000", ["MemberAway"]), ("10000", [])])

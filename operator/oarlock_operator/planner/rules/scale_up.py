@@ -3,7 +3,9 @@
 All missing members are added in one change, and the leader promotes them together once they have caught up. The cluster
 therefore never passes through an even number of voters. An even number is avoided because it tolerates no more failures
 than the odd number below it. If some Pods are not available yet, the operator adds members only for the available Pods.
-If that would make the number of voters even, it adds one member fewer.
+If that would make the number of voters even, one of these Pods is left over. Once a missing Pod is overdue or rejected,
+the leftover Pod joins as a learner without the flag `promote`, so that the data has one more copy. That learner gets
+the flag when a further Pod joins, or when `spec.replicas` no longer needs one.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ from ...diagnosis.disk_loss import explain_replacement
 from ...diagnosis.pod_diagnostics import explain_unreachable
 from ...diagnosis.storage_class import needs_new_class
 from ...diagnosis.tls_migration import collect_schemes
-from ...state.observed import MemberObservation, ObservedState
+from ...state.observed import MemberObservation, ObservedState, voters_of
 from ..actions import Configure, Decision, Wait
 from .bootstrap import adopt_unused_volume, record_volume_uid
 from .volume_replacement import find_obstacle
@@ -34,38 +36,85 @@ def add_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
             "WaitingForPods",
             f"Waiting for {_describe_pending_pods(world, diagnosis, missing)} before adding them as members.",
         )
-    for observation in ready:
+    newcomers = [observation for observation in ready if _is_idle(world, observation)]
+    for observation in newcomers:
         if world.volume(observation.pod.ordinal) is None:
             return Wait("WaitingForPods", f"{observation.pod.name} has no PVC yet.")
         if (first := adopt_unused_volume(world, observation) or record_volume_uid(world, observation)) is not None:
             return first
     scheme = "https" if collect_schemes(configuration) == {"https"} else "http"  # the same as the existing members
-    added = tuple(_build_member(world, candidate, scheme) for candidate in ready)
+    added = tuple(_build_member(world, candidate, scheme) for candidate in newcomers)
+    promoted = find_next_voters(world, diagnosis)
+    learners = tuple(
+        member.model_copy(update={"promote": True}) if member.id in promoted else member
+        for member in (*configuration.learners, *added)
+    )
     return Configure(
         leader=leader.pod,
         voters=tuple(configuration.voters),
-        learners=(*configuration.learners, *added),
+        learners=learners,
         if_config=configuration.id,
-        why=f"adding {', '.join(member.id for member in added)}",
+        why=f"adding {', '.join(m.id for m in added)}" if added else f"promoting {', '.join(sorted(promoted))}",
     )
 
 
 def find_joining_pods(world: ObservedState, diagnosis: Diagnosis) -> tuple[list[int], list[MemberObservation]]:
-    """Returns the ordinals that still need a member, and the Pods that will join in the next membership change."""
+    """Returns the ordinals that still need a voter, and the Pods that the next change adds or flags for promotion."""
+    missing, ready, leftover = _split_candidates(world, diagnosis)
+    if leftover is not None and _is_idle(world, leftover) and _needs_copy(world, diagnosis, missing):
+        return missing, [*ready, leftover]
+    return missing, ready
+
+
+def find_next_voters(world: ObservedState, diagnosis: Diagnosis) -> set[str]:
+    """Returns the node IDs that the next membership change flags for promotion."""
+    _, ready, _ = _split_candidates(world, diagnosis)
+    return {observation.status.node_id for observation in ready if observation.status is not None}
+
+
+def is_waiting_learner(diagnosis: Diagnosis, observation: MemberObservation | None) -> bool:
+    """Returns True if the Pod runs an intact learner that is not flagged for promotion."""
+    status = observation.status if observation is not None and not observation.pod.terminating else None
+    if status is None or diagnosis.configuration is None or status.node_id in diagnosis.lost:
+        return False
+    waiting_ids = [member.id for member in diagnosis.configuration.learners if not member.promote]
+    return status.node_id in waiting_ids and status.state in (State.LAGGING, State.PARTICIPATING)
+
+
+def _split_candidates(
+    world: ObservedState, diagnosis: Diagnosis
+) -> tuple[list[int], list[MemberObservation], MemberObservation | None]:
+    """Returns the ordinals that still need a voter, the Pods that may become voters now, and the leftover Pod."""
     configuration = diagnosis.configuration
     if configuration is None:
-        return [], []
+        return [], [], None
+    flagged = [member for member in configuration.learners if member.promote]
+    voter_ordinals = {world.ordinal(member.id) for member in (*configuration.all_voters, *flagged)}
     member_ordinals = {world.ordinal(member.id) for member in configuration.members}
-    missing = [ordinal for ordinal in range(diagnosis.target) if ordinal not in member_ordinals]
-    ready = [
-        observation
-        for observation in (world.member_at(ordinal) for ordinal in missing)
-        if observation is not None and _is_idle(world, observation)
-    ]
-    future_voters = len(configuration.voters) + sum(member.promote for member in configuration.learners)
-    if len(ready) < len(missing) and (future_voters + len(ready)) % 2 == 0:
-        ready = ready[:-1]
-    return missing, ready
+    missing = [ordinal for ordinal in range(diagnosis.target) if ordinal not in voter_ordinals]
+    pods = [observation for observation in map(world.member_at, missing) if observation is not None]
+    ready = [observation for observation in pods if is_waiting_learner(diagnosis, observation)]
+    ready += [seen for seen in pods if seen.pod.ordinal not in member_ordinals and _is_idle(world, seen)]
+    future_voters = len(configuration.voters) + len(flagged)
+    if ready and len(ready) < len(missing) and (future_voters + len(ready)) % 2 == 0:
+        return missing, ready[:-1], ready[-1]
+    return missing, ready, None
+
+
+def _needs_copy(world: ObservedState, diagnosis: Diagnosis, missing: list[int]) -> bool:
+    """Returns True if one of the `missing` Pods is overdue or rejected, so that the wait for it may be long.
+
+    While a voter has no Node, the leftover Pod stays empty, because it may have to make room (`displaced_voter.py`).
+    """
+    assert diagnosis.configuration is not None
+    absent = set(map(world.ordinal, voters_of(diagnosis.configuration) - diagnosis.participating))
+    if any(pod.ordinal in absent and not pod.node for pod in world.pods):
+        return False
+    is_rejected = world.surroundings is not None and world.cluster.name in world.surroundings.warnings
+    return any(
+        is_rejected if seen is None else seen.status is None and seen.pod.is_overdue(world.now)
+        for seen in map(world.member_at, missing)
+    )
 
 
 def wait_for_learners(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
@@ -96,7 +145,7 @@ def _is_idle(world: ObservedState, observation: MemberObservation) -> bool:
 def _build_member(world: ObservedState, observation: MemberObservation, scheme: str) -> MemberModel:
     assert observation.status is not None
     peer, client = world.urls(observation.pod.name, scheme)
-    return MemberModel(id=observation.status.node_id, peer_url=peer, client_url=client, promote=True)
+    return MemberModel(id=observation.status.node_id, peer_url=peer, client_url=client)
 
 
 def _describe_pending_pods(world: ObservedState, diagnosis: Diagnosis, ordinals: list[int]) -> str:
@@ -109,6 +158,8 @@ def _describe_pending_pods(world: ObservedState, diagnosis: Diagnosis, ordinals:
             why = f"{why_new}. {find_obstacle(world, diagnosis, volume)}".strip(" .")
         elif observation is None or observation.status is None:
             why = explain_unreachable(world, ordinal)
+        elif is_waiting_learner(diagnosis, observation):
+            why = "a learner until a further Pod can join"
         else:
             why = f"{observation.status.state}"
         words.append(f"{names.pod(world.cluster.name, ordinal)} ({why})")
