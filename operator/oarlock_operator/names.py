@@ -161,6 +161,7 @@ VOLUME_MANAGER = "oarlock-operator-volume"
 ROLLOUT_MANAGER = "oarlock-operator-rollout"
 BACKUP_MANAGER = "oarlock-operator-backup"
 RECOVERY_MANAGER = "oarlock-operator-recovery"
+SCHEDULES_MANAGER = "oarlock-operator-schedules"
 LAST_BACKUP_MANAGER = "oarlock-operator-last-backup"
 FINAL_MANAGER = "oarlock-operator-final-backup"
 

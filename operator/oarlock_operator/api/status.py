@@ -394,6 +394,10 @@ class Status(Model):
     last_backup: Annotated[
         LastBackupStatus | None, Field(description="The newest successful backup of this cluster's data.")
     ] = None
+    failing_schedules: Annotated[
+        tuple[str, ...] | None,
+        Field(description="The cluster's RaftBackupSchedules that are invalid, or whose backups fail or cannot start."),
+    ] = None
     archive: Annotated[ArchiveStatus | None, Field(description="The restorable times of spec.archive.")] = None
     snapshot_now: str = Field(
         default="",

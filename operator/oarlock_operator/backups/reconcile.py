@@ -112,6 +112,8 @@ class BackupReconciler:
             for schedule in view.schedules
         ]
         self._export_conditions(names.SCHEDULE_KIND, schedules)
+        for cluster in view.clusters.values():
+            await self._write_failing_schedules(cluster, statuses.list_failing_schedules(schedules, cluster))
         for step in plan.delete_leftovers(view, now) if statuses_written else ():
             await self._perform(step)
         self._update_metrics(view)
@@ -184,6 +186,12 @@ class BackupReconciler:
         for step in steps if statuses_written else ():
             await self._perform(step)
         return replace(schedule, status=current_status)
+
+    async def _write_failing_schedules(self, cluster: Cluster, failing: list[str]) -> None:
+        """The cluster's reconciler derives its condition from this field, so it never has to read the schedules."""
+        if tuple(failing) != (cluster.status.failing_schedules or ()):
+            patch = _build_cluster_patch(cluster, status={"failingSchedules": failing} if failing else {})
+            await self._write_status(patch, names.SCHEDULES_MANAGER)
 
     @contextmanager
     def _isolate_errors(self, uid: str) -> Iterator[None]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime
 from functools import partial
 
@@ -367,6 +367,16 @@ def _report_ready(view: ObservedBackups, schedule: Schedule, now: datetime) -> C
             "older operator that first ran it. After you edit spec.schedule, a match of either field is enough."
         )
     return make_condition(True, "Scheduled", f"Backups are taken on schedule.{legacy}")
+
+
+def list_failing_schedules(schedules: Iterable[Schedule], cluster: Cluster) -> list[str]:
+    """Returns the names for `status.failingSchedules`. A schedule that is inactive on purpose does not count."""
+    return sorted(
+        schedule.name
+        for schedule in schedules
+        if schedule.spec.cluster.name == cluster.name
+        and any(condition.reason in SCHEDULE_GRACE_SECONDS for condition in schedule.status.conditions)
+    )
 
 
 def find_last_success(view: ObservedBackups, schedule: Schedule) -> datetime | None:

@@ -72,6 +72,8 @@ class BackupEvents:
             self.handle_event(raw, gone=False)
         restore_spec = ((raw.get("spec") or {}).get("bootstrap") or {}).get("restore")
         status = raw.get("status") or {}
+        if status.get("failingSchedules"):  # The schedules may have been deleted while no operator was running.
+            self.handle_event(raw, gone=False)
         unsettled = (status.get("restore") or {}).get("reason") in UNFINISHED_REASONS
         if unsettled or (restore_spec and not (status.get("bootstrap") or {}).get("clusterID")):
             self._wake(raw["metadata"]["namespace"])

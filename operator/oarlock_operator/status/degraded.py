@@ -324,6 +324,10 @@ def _healthy(world: ObservedState, diagnosis: Diagnosis) -> Verdict:
     summary = f"All {voters} voters participate."
     if archive is not None and not archive.is_archiving and archive.reason not in HARMLESS_REASONS:
         return Verdict(False, "ArchiveFailing", f"{summary} However, the condition Archiving reports {archive.reason}.")
+    if failing := " ".join(world.cluster.status.failing_schedules or ()):
+        command = f"kubectl -n {world.cluster.namespace} describe raftbackupschedule {failing}"
+        why = f"However, scheduled backups are failing. To see the cause, run: {command}"
+        return Verdict(False, "BackupFailing", f"{summary} {why}")
     if kept := kept_image.explain(world):
         return Verdict(False, kept_image.REASON, f"{summary} {kept}")
     if voters % 2 == 0:

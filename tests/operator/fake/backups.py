@@ -277,6 +277,8 @@ class BackupSim:
             raise KubeError(409, "uid differs")
         if subresource:
             kept = live.get("status", {}) if manifest["kind"] == names.KIND else {}
+            if manager == names.SCHEDULES_MANAGER:
+                kept.pop("failingSchedules", None)
             if manager == names.LAST_BACKUP_MANAGER:
                 kept.pop("lastBackup", None)
             live["status"] = {**kept, **copied(manifest["status"])}
