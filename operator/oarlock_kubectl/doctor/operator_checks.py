@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from oarlock.base.release_version import parse_release_version
-from oarlock_kubectl.doctor.finding import Finding, format_kubectl_raft
+from oarlock_kubectl.doctor.finding import Finding, format_kubectl, format_kubectl_raft
 from oarlock_kubectl.observed_state import ObservedCluster, explain_pod_absence
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
@@ -69,6 +69,43 @@ def check_presence(observed: ObservedCluster) -> Iterator[Finding]:
             fix_command = f"kubectl -n {where} describe pods -l app.kubernetes.io/name=oarlock-operator"
             why = f"{name} is not Ready: {'; '.join(filter(None, map(explain_pod_absence, pods))) or 'check its log'}."
         yield Finding("NoOperator", what, why, (fix_command,), _RUNBOOK)
+
+
+def check_duplicates(observed: ObservedCluster) -> Iterator[Finding]:
+    """Reports several installations that watch the cluster. The replicas of one Deployment are one installation."""
+    installations = sorted(
+        (workload["metadata"]["namespace"], workload["metadata"]["name"])
+        for workload in observed.surroundings.operators
+        if workload["kind"] == "Deployment"
+        and workload["spec"].get("replicas", 1) > 0
+        and {"", observed.namespace} & _find_watched_namespaces(workload)
+    )
+    if len(installations) > 1:
+        yield Finding(
+            "DuplicateOperator",
+            f"{len(installations)} operators watch this cluster: {', '.join(map('/'.join, installations))}.",
+            "Only one of them manages the members at a time, but each can take over. If their versions or settings "
+            "differ, a takeover can restart the members.",
+            tuple(
+                f"kubectl -n {where} scale deployment/{name} --replicas=0  # unless you want to keep this operator"
+                for where, name in installations
+            ),
+            "docs/run/kubernetes.md#install-the-operator",
+            "Keep one operator. Do not run `kubectl delete -f install.yaml`, because deleting the CRDs deletes every "
+            "RaftCluster.",
+        )
+
+
+def check_kept_image(observed: ObservedCluster) -> Iterator[Finding]:
+    """Reports that the members do not follow the operator's image, although the condition Degraded is False."""
+    if (degraded := observed.condition("Degraded")) is not None and degraded.reason == "ImageKept":
+        yield Finding(
+            "ImageKept",
+            "The members keep an image in the former default repository.",
+            degraded.message,
+            (format_kubectl(observed, f"edit raft/{observed.name}"),),
+            "docs/run/upgrade.md#image-repositories",
+        )
 
 
 def _find_watched_namespaces(deployment: ReadOnlyManifest) -> set[str]:

@@ -34,6 +34,7 @@ CHECKS: tuple[Check, ...] = (
     member_checks.check_class_version,
     member_checks.check_machine,
     operator_checks.check_presence,
+    operator_checks.check_duplicates,
     operator_checks.check_definition,
     operator_checks.check_pause,
     object_checks.check_pods,
@@ -42,11 +43,13 @@ CHECKS: tuple[Check, ...] = (
     member_checks.check_certificates,
     object_checks.check_clocks,
     zone_checks.check_zones,
+    operator_checks.check_kept_image,
     backup_and_user_checks.check_auth,
 )
 
 CHECKS_WITHOUT_MEMBERS: tuple[Check, ...] = (
     operator_checks.check_presence,
+    operator_checks.check_duplicates,
     operator_checks.check_definition,
     operator_checks.check_pause,
 )

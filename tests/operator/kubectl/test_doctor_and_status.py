@@ -187,6 +187,8 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
         ),
         *("DefinitionOutdated", "helm upgrade"),
     ),
+    "a second operator": (around(operators=(deployment(), deployment(only=NAMESPACE))), "DuplicateOperator", "scale"),
+    "a kept image": (changed(status={"conditions": [condition("Degraded", "False", "ImageKept")]}), "ImageKept", "edit"),
     "a forgotten pause": (paused(7200), "PausedLong", "raft resume"),
     "a memory limit that is too small": (
         without_pod(1, crashed(exitCode=137, reason="OOMKilled")),
@@ -264,6 +266,11 @@ def test_doctor_finds_each_fault_and_suggests_a_remedy(case: str) -> None:
     assert code in found, f"found only {list(found)}"
     assert found[code].why
     assert any(remedy in command for command in found[code].commands), found[code].commands
+
+
+def test_standby_stopped_and_unrelated_operators_are_not_duplicates() -> None:
+    operators = deployment(replicas=2), deployment(replicas=0), deployment(only="other"), pod(0), pod(1)
+    assert examine(around(operators=operators)) == []
 
 
 def test_doctor_reports_only_the_node_of_a_member_that_it_cannot_reach() -> None:
