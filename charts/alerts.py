@@ -134,8 +134,16 @@ or {by_cluster("max", '(up{pod=""} and on (job, instance) present_over_time(oarl
 
 UNSEEN = f"""\
 time() - max by (namespace, cluster) (last_over_time(oarlock_operator_cluster_seen_timestamp_seconds[1d])) > 120
-# Only clusters with running members count, so that a deleted cluster does not fire the alert.
-and on (namespace, cluster) {bridged(by_cluster, "oarlock_member_ready")}"""
+# A deleted cluster has no members, and no operator tries to reconcile it.
+and on (namespace, cluster) ({bridged(by_cluster, "oarlock_member_ready")}
+  or ({bridged(by_resource, "oarlock_operator_reconcile_failures_total")}
+  # A hibernated cluster needs no repairs.
+  unless {bridged(by_resource, "oarlock_operator_cluster_desired_members", gap="1d")} == 0))"""
+
+OPERATOR_DOWN = """\
+# Every installation that was scraped within the last day counts, even if its targets have disappeared.
+max by (namespace, job) (present_over_time(oarlock_operator_leader[1d]))
+unless on (namespace, job) (oarlock_operator_leader == 1 unless oarlock_operator_ready == 0)"""
 
 NOT_ARCHIVING = f'oarlock_operator_condition{{type="Archiving",status!="True",reason!~"{"|".join(INACTIVE_REASONS)}"}}'
 ARCHIVER_UP = '(up{pod=""} and on (job, instance) present_over_time(oarlock_archive_lag_seconds[1d]))'
@@ -427,13 +435,22 @@ ALERTS = (
         "A RaftUser cannot get its credentials, or a RaftBackupSchedule is invalid.",
     ),
     Alert(
+        problems.OPERATOR_DOWN,
+        "warning",
+        10,
+        OPERATOR_DOWN,
+        "The operator{{ with $labels.namespace }} in namespace {{ . }}{{ end }} has had no working replica for 10 "
+        "minutes, so the status of its clusters is out of date.",
+        "No replica of the operator is active, has access to the API server and can be scraped.",
+    ),
+    Alert(
         problems.OPERATOR_BLIND,
         "warning",
         5,
         UNSEEN,
         f"The operator has not observed cluster {CLUSTER} for {{{{ $value | humanizeDuration }}}}, "
         "so the cluster is not being repaired, scaled or updated.",
-        "A RaftCluster's members are running, but the operator has not observed the cluster for 2 minutes.",
+        "The operator has not observed a RaftCluster for 2 minutes, and the cluster is not hibernated.",
     ),
 )
 

@@ -31,6 +31,7 @@ LEFT_OUT = {
     "oarlock_defragmentation_failures": "A failure changes nothing, and the member logs its cause.",
     "oarlock_cold_reads": "It helps to size the memory. The latency panels show its effect on clients.",
     "oarlock_tokens": "At the limit, the request that creates a token returns an error.",
+    "oarlock_operator_ready": "The panel 'Availability and last observation' shows whether the operator has access.",
     "oarlock_operator_leader": "The panel 'Availability and last observation' shows whether any replica is active.",
     "process_virtual_memory_bytes": "It is not informative, because the store always maps 1 TiB of address space.",
 }

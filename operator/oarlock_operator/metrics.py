@@ -108,6 +108,12 @@ class Metrics:
             "Whether this replica of the operator is the active one. A standby exports no metrics about clusters.",
             unit=FLAG,
         )
+        self.ready = self._declare(
+            Gauge,
+            "oarlock_operator_ready",
+            "Whether this replica of the operator passes its readiness probe, which requires access to RaftClusters.",
+            unit=FLAG,
+        )
         self.seen = self._declare(
             Gauge,
             "oarlock_operator_cluster_seen_timestamp_seconds",

@@ -186,7 +186,7 @@ async def test_unresponsive_api_server_fires_the_operator_blind_alert(
             seen = "oarlock_operator_cluster_seen_timestamp_seconds"
             await asyncio.to_thread(now.prometheus.until, seen, bool, by="cluster")
             server.signal("kube-apiserver", signal.SIGSTOP)
-            await now.fires("OarlockOperatorBlind warning", seconds=200)
+            await now.fires("OarlockOperatorDown warning", "OarlockOperatorBlind warning", seconds=200)
             server.signal("kube-apiserver", signal.SIGCONT)
             await now.calms(120)
 

@@ -149,6 +149,7 @@ async def test_two_replicas_manage_the_namespaces_that_exist_with_the_roles_of_t
             await until(lambda: first.get("readyz") == second.get("readyz") == "ok\n")
             standby = second.get("metrics")
             assert "\noarlock_operator_leader 0.0" in standby
+            assert "\noarlock_operator_ready 1.0" in standby
             assert "\nprocess_cpu_seconds_total " in standby
             assert 'cluster="demo"' not in standby
             first.process.send_signal(signal.SIGSTOP)

@@ -69,10 +69,14 @@ def condition(type_: str, reason: str, status: str = "True", kind: str = "RaftCl
 
 OPERATOR = {
     condition("Degraded", "AllHealthy", "False"): "1",
+    "oarlock_operator_cluster_desired_members": "3",
+    "oarlock_operator_reconcile_failures_total": "0",
     "oarlock_operator_cluster_available": "1",
     "oarlock_operator_cluster_seen_timestamp_seconds": "0+30",
     'oarlock_operator_backup_due_timestamp_seconds{schedule="nightly"}': "90000",
 }
+REPLICA = {"oarlock_operator_leader": "1", "oarlock_operator_ready": "1"}
+ACTIVE, STANDBY, NEIGHBOR = 5, 6, 7  # the keys in `Changes` of the operator's replicas, and of another installation
 ARCHIVER = {"up": "1", "oarlock_archive_lag_seconds": "5", "oarlock_archive_last_gap_timestamp_seconds": "0"}
 ARCHIVER_NUMBER = 8  # the key of the archiver in `Changes`
 GONE = "stale"
@@ -122,6 +126,10 @@ class Scenario:
         if self.kubernetes:
             about = {"namespace": "shop", "cluster": "db", "job": "oarlock", "instance": "10.0.0.9:8080"}
             found += self._of(OPERATOR, self.changes.get(None, {}), about)
+            for n, namespace in ((ACTIVE, "ops"), (STANDBY, "ops"), (NEIGHBOR, "other")):
+                own = REPLICA | ({"oarlock_operator_leader": "0"} if n == STANDBY else {})
+                target = {"namespace": namespace, "job": "oarlock", "instance": f"10.0.0.{n}:8080"}
+                found += self._of(own, self.changes.get(n, {}), target)
         return found if self.replaced is None else [part for one in found for part in _split(one, self.replaced)]
 
     def labels(self, number: int) -> dict[str, str]:

@@ -14,6 +14,7 @@ import pytest
 import yaml
 from prometheus_client import generate_latest
 from tests.charts.alerting import (
+    ACTIVE,
     ARCHIVER,
     ARCHIVER_NUMBER,
     BEGIN,
@@ -24,6 +25,8 @@ from tests.charts.alerting import (
     MEMBER,
     NUMBERS,
     OPERATOR,
+    REPLICA,
+    STANDBY,
     Changes,
     Fired,
     Scenario,
@@ -72,6 +75,13 @@ NO_LEADER = "Cluster {} has had no leader for 2 minutes and cannot serve writes 
 SILENT = {n: {"oarlock_raft_leader_contact_age_seconds": "9+30"} for n in NUMBERS}
 DOWN = {n: {**gone(n)[n], "up": "0"} for n in NUMBERS}
 APPEARS = f"_ 1x{END - BEGIN}"  # A new series would otherwise start one sample before the scenario.
+NO_CLUSTER = {**gone(*NUMBERS), None: dict.fromkeys(OPERATOR, GONE)}
+UNOBSERVED = {"oarlock_operator_cluster_seen_timestamp_seconds": str(STARTED_AT)}
+OPERATOR_FAULTS = {
+    "the operator's targets disappear": {n: dict.fromkeys(REPLICA, GONE) for n in (ACTIVE, STANDBY)},
+    "the standby does not take over": {ACTIVE: dict.fromkeys(REPLICA, GONE)},
+    "the operator restarts without permissions": {ACTIVE: {"oarlock_operator_ready": "0"}},
+}
 CASES = {
     "nobody hears a leader": Case("NoLeader", "critical", 2, NO_LEADER.format("shop/db"), SILENT),
     "every pod is gone": Case(
@@ -304,6 +314,22 @@ CASES = {
         {"cluster": "db"},
         kubernetes=False,
     ),
+    **{
+        name: Case(
+            *("OperatorDown", "warning", 10),
+            "The operator in namespace ops has had no working replica for 10 minutes, "
+            "so the status of its clusters is out of date.",
+            {**NO_CLUSTER, **changes},
+            {"namespace": "ops", "job": "oarlock"},
+        )
+        for name, changes in OPERATOR_FAULTS.items()
+    },
+    "an unobserved cluster has no members": Case(
+        *("OperatorBlind", "warning", 7.5),
+        "The operator has not observed cluster shop/db for 7m 30s, "
+        "so the cluster is not being repaired, scaled or updated.",
+        {**gone(*NUMBERS), None: UNOBSERVED},
+    ),
     "no operator": Case(
         *("OperatorBlind", "warning", 7),
         "The operator has not observed cluster shop/db for 7m 30s, "
@@ -413,7 +439,12 @@ INTENDED = {
         n: {"oarlock_raft_term": "70", LEADER_TERM: GONE, 'oarlock_raft_leader_term{raft_cluster_id="b"}': "70"}
         for n in NUMBERS
     },
-    "the cluster is deleted": {**gone(*NUMBERS), None: dict.fromkeys(OPERATOR, GONE)},
+    "the cluster is deleted": NO_CLUSTER,
+    "the standby takes over": {ACTIVE: dict.fromkeys(REPLICA, GONE), STANDBY: {"oarlock_operator_leader": "0 0 1x200"}},
+    "a hibernated cluster is not observed": {
+        **gone(*NUMBERS),
+        None: BOOTSTRAPPING | UNOBSERVED | {"oarlock_operator_cluster_desired_members": "0"},
+    },
     "the pods of a paused cluster are stopped": {**gone(*NUMBERS), None: BOOTSTRAPPING},
     "members wait to be bootstrapped": {
         **{n: {"oarlock_raft_term": "0", "oarlock_raft_leader_contact_age_seconds": "9+30"} for n in NUMBERS},
@@ -430,6 +461,10 @@ INTENDED = {
 @pytest.mark.parametrize("changes", INTENDED.values(), ids=INTENDED)
 def test_normal_operations_fire_no_alert(tmp_path: pathlib.Path, changes: Changes) -> None:
     assert ever_fired(tmp_path, FILE, Scenario(changes)) == ""
+
+
+def test_hosts_without_an_operator_fire_no_alert(tmp_path: pathlib.Path) -> None:
+    assert ever_fired(tmp_path, FILE, Scenario(kubernetes=False)) == ""
 
 
 def test_check_for_fired_alerts_detects_a_firing_alert(tmp_path: pathlib.Path) -> None:
@@ -461,7 +496,7 @@ async def test_alerts_use_only_exported_metrics(tmp_path: pathlib.Path) -> None:
     exported |= {metric.name for metric in ARCHIVER_METRICS}
     asked = set(re.findall(r"\boarlock_\w+", " ".join(alert.expression for alert in alerts.ALERTS)))
     assert {name.removesuffix("_bucket") for name in asked} - exported - {CERTIFICATE} == set()
-    series = {name.partition("{")[0] for name in (*MEMBER, *LEADS, *ARCHIVER, *OPERATOR)}
+    series = {name.partition("{")[0] for name in (*MEMBER, *LEADS, *ARCHIVER, *OPERATOR, *REPLICA)}
     assert asked - series == set(), "a scenario without it proves nothing"
 
 

@@ -418,6 +418,13 @@ RESOURCE_STALLED: Final = Problem(
     "A RaftUser cannot get its credentials, or a RaftBackupSchedule is invalid.",
     "Follow the message of the object's condition Stalled.",
 )
+OPERATOR_DOWN: Final = Problem(
+    "operator_down",
+    "warning",
+    "OarlockOperatorDown",
+    "No replica of the operator is working, so no cluster is repaired, and every status is out of date.",
+    "Check that the operator is running, and that the API server accepts its requests.",
+)
 OPERATOR_BLIND: Final = Problem(
     "operator_blind",
     "warning",

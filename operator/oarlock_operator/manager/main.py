@@ -279,6 +279,7 @@ async def operate(settings: Settings) -> None:
     def unready() -> str:
         return readiness.unready() or watches.rejected(REQUIRED) or (election.error if election else "")
 
+    metrics.ready.set_function(lambda: not unready())
     try:
         _, stop_serving = serve(settings.host, settings.port, metrics.registry, check_liveness, unready)
     except OSError as error:
