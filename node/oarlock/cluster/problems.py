@@ -125,6 +125,40 @@ OUT_OF_MEMORY: Final = Problem(
     "Raise the memory limit of the member's service.",
     findings=("OutOfMemory",),
 )
+NODE_OUT_OF_MEMORY: Final = Problem(
+    "node_out_of_memory",
+    "warning",
+    "OarlockMemberDown",
+    "The kernel has killed a member that has no memory limit, because its Node ran out of memory.",
+    "The member has no memory limit, so its Node ran out of memory. Raise spec.resources.requests.memory.",
+    findings=("OutOfMemory",),
+)
+MEMBER_KILLED: Final = Problem(
+    "member_killed",
+    "warning",
+    "OarlockMemberDown",
+    "A member's process was killed, usually because it did not respond to its liveness or startup probe.",
+    "A hung volume, an overloaded Node or a low CPU limit can make a member fail its probes, so check these. "
+    "`kubectl describe pod POD` shows the failed probes.",
+    findings=("MemberCrashed",),
+)
+MEMBER_STOPPED: Final = Problem(
+    "member_stopped",
+    "warning",
+    "OarlockMemberDown",
+    "A member's process has stopped normally, although its Pod was not deleted.",
+    "The process stopped normally, as it does after a SIGTERM. If that repeats, look for the sender in the Pod's "
+    "Events and on its Node, and check the image's entrypoint.",
+    findings=("MemberCrashed",),
+)
+IMAGE_NOT_PULLED: Final = Problem(
+    "image_not_pulled",
+    "warning",
+    "OarlockMemberDown",
+    "A Node cannot pull the image of a member.",
+    "Check spec.image, the credentials in spec.pod.imagePullSecrets, and that the Node can reach the registry.",
+    findings=("ImageNotPulled",),
+)
 MEMBER_CRASHED: Final = Problem(
     "member_crashed",
     "warning",

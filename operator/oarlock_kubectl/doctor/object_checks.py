@@ -13,15 +13,14 @@ from oarlock_kubectl.observed_state import ObservedCluster, explain_pod_absence,
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.state.pod_status import (
+    IMAGE_ERRORS,
     Crash,
-    find_last_crash,
     find_member_container,
+    find_member_crash,
     find_scheduling_obstacle,
-    split_status,
 )
 
 SKEW_SECONDS = 30.0  # A Node renews its Lease every 10 s.
-_IMAGE_ERRORS = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
 
 
 def check_pods(observed: ObservedCluster) -> Iterator[Finding]:
@@ -36,19 +35,13 @@ def check_pods(observed: ObservedCluster) -> Iterator[Finding]:
             continue  # `check_nodes` or `check_crashes` reports the cause.
         if not why or (pod is None and (number is None or number >= observed.replicas)):
             continue
-        if why.startswith(_IMAGE_ERRORS):
+        if why.startswith(IMAGE_ERRORS):
             image = find_member_container(pod or {}).get("image", "")
             rollout = observed.status.rollout
             patch = json.dumps({"spec": {"image": rollout.good_image}}) if rollout and rollout.good_image else ""
             rollback_command = f"patch raft/{observed.name} --type=merge -p {shlex.quote(patch)}"
             fix_command = format_kubectl(observed, rollback_command if patch else f"edit raft/{observed.name}")
-            yield Finding(
-                "ImageNotPulled",
-                f"{name} cannot pull {image}.",
-                why,
-                (fix_command,),
-                "docs/reference/conditions.md#progressing",
-            )
+            yield finding_for(problems.IMAGE_NOT_PULLED, f"{name} cannot pull {image}.", why, fix_command)
             continue
         if pod is None:
             claim = observed.claim(name)
@@ -97,11 +90,14 @@ def check_crashes(observed: ObservedCluster) -> Iterator[Finding]:
         name, crash = pod["metadata"]["name"], _find_recent_crash(observed, pod)
         if crash is None or _find_unready_node(observed, pod):
             continue
-        why = f"Its container ended with {crash.description}, and has crashed {max(crash.restarts, 1)} times in total."
-        if crash.problem is problems.OUT_OF_MEMORY:
-            limit = find_member_container(pod).get("resources", {}).get("limits", {}).get("memory")
+        why = f"Its container ended with {crash.description}, and has exited {max(crash.restarts, 1)} times in total."
+        if crash.problem in (problems.OUT_OF_MEMORY, problems.NODE_OUT_OF_MEMORY):
+            limit = crash.memory_limit
             what = f"{name} ran out of memory{f' with a limit of {limit}' if limit else ', although it has no limit'}."
             yield finding_for(crash.problem, what, why, format_kubectl(observed, f"edit raft/{observed.name}"))
+        elif crash.is_from_signal:
+            what = f"{name} was {'stopped' if crash.is_clean else 'killed'}."
+            yield finding_for(crash.problem, what, why, format_kubectl(observed, f"describe pod {name}"))
         else:
             logs = format_kubectl(observed, f"logs {name} --previous")
             yield finding_for(crash.problem, f"{name} has crashed.", why, logs)
@@ -112,7 +108,7 @@ def explain_deeper_cause(observed: ObservedCluster, pod: ReadOnlyManifest | None
     if node := _find_unready_node(observed, pod):
         return f"its Node {node} is not ready"
     crash = _find_recent_crash(observed, pod)
-    return f"it crashed with {crash.description}" if crash is not None else ""
+    return crash.clause if crash is not None else ""
 
 
 def _find_unready_node(observed: ObservedCluster, pod: ReadOnlyManifest | None) -> str:
@@ -123,9 +119,7 @@ def _find_unready_node(observed: ObservedCluster, pod: ReadOnlyManifest | None) 
 
 
 def _find_recent_crash(observed: ObservedCluster, pod: ReadOnlyManifest | None) -> Crash | None:
-    if pod is None or "deletionTimestamp" in pod["metadata"]:
-        return None
-    crash = find_last_crash(split_status(pod.get("status", {}))[0])
+    crash = find_member_crash(pod) if pod is not None else None
     return crash if crash is not None and crash.is_recent(observed.now.timestamp()) else None
 
 

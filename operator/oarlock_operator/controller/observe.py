@@ -48,6 +48,8 @@ from ..state.pod_status import (
     find_container_error,
     find_last_crash,
     find_member_container,
+    find_member_crash,
+    find_pull_error,
     find_start_time,
     keeps_crash_output,
     parse_timestamp,
@@ -55,6 +57,7 @@ from ..state.pod_status import (
 )
 from ..state.timing import timing_of_pod
 from ..state.tls_stage import stage_of_template
+from .warning_events import read_warnings
 
 log = structlog.get_logger(__name__)
 
@@ -352,11 +355,11 @@ async def _read_mounts(kube: Kube, world: ObservedState) -> dict[str, tuple[str,
 
 
 async def _read_nodes(kube: Kube, world: ObservedState, known: list[KubeNode]) -> tuple[KubeNode, ...]:
-    """Returns the Nodes of the started Pods that are unreachable or overdue. `known` need not be read again."""
+    """Returns the Nodes of the Pods that are overdue, or started but unreachable. `known` need not be read again."""
     wanted = {
         seen.pod.node
         for seen in world.observations
-        if (seen.status is None or seen.pod.is_overdue(world.now)) and seen.pod.node and not seen.pod.why
+        if seen.pod.node and ((seen.status is None and not seen.pod.why) or seen.pod.is_overdue(world.now))
     }
     missing = sorted(wanted - {node.name for node in known})
     found = await asyncio.gather(*(kube.list("v1", "Node", "", fields=f"metadata.name={name}") for name in missing))
@@ -373,18 +376,11 @@ async def _read_warnings(kube: Kube, world: ObservedState) -> dict[str, str]:
     subjects += [("Pod", name) for name in uids]
     warnings = {}
     for kind, name in subjects:
-        fields = f"type=Warning,involvedObject.kind={kind},involvedObject.name={name}"
-        try:
-            events = await kube.list("v1", "Event", cluster.namespace, fields=fields)
-        except KubeError as error:
-            log.warning("events_not_read", cluster=cluster.name, why=error.why)
+        events = await read_warnings(kube, cluster, kind, name, uids.get(name, ""))
+        if events is None:
             break
-        if kind == "Pod":  # The events of an earlier Pod with this name remain for an hour.
-            events = [event for event in events if event["involvedObject"].get("uid") == uids[name]]
-        if last := max(
-            events, key=lambda event: str(event.get("lastTimestamp") or event.get("eventTime")), default=None
-        ):
-            warnings[name] = str(last.get("message", "")).strip()
+        if events:
+            warnings[name] = str(events[0].get("message", "")).strip()
     return warnings
 
 
@@ -432,7 +428,8 @@ def parse_node(raw: Manifest) -> KubeNode:
     meta, taints = raw["metadata"], raw.get("spec", {}).get("taints") or []
     off = any(taint["key"] == OUT_OF_SERVICE for taint in taints)
     conditions = raw.get("status", {}).get("conditions") or []
-    return KubeNode(meta["name"], off, any(c["type"] == "Ready" and c["status"] == "True" for c in conditions))
+    ready: Manifest = next((c for c in conditions if c["type"] == "Ready" and c["status"] == "True"), {})
+    return KubeNode(meta["name"], off, bool(ready), parse_timestamp(ready.get("lastTransitionTime")))
 
 
 def parse_cluster(raw: Manifest) -> Cluster:
@@ -480,7 +477,7 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
     changed = parse_timestamp(readiness.get("lastTransitionTime"))
     member, sidecars = split_status(status)
     crashes = (
-        f"{crash.description} in container {name}" for name in sidecars if (crash := find_last_crash(sidecars[name]))
+        f"{crash.description} in container {name}" for name in sidecars if (crash := find_last_crash(sidecars[name])) and not crash.is_clean
     )
     return Pod(
         name=meta["name"],
@@ -502,7 +499,8 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
         unready_message=readiness.get("message", ""),
         deletion_due=parse_timestamp(meta.get("deletionTimestamp")),
         deletion=describe_deletion(raw) if "deletionTimestamp" in meta else "",
-        crash=find_last_crash(member) if "deletionTimestamp" not in meta else None,
+        crash=find_member_crash(raw),
+        pull_error=find_pull_error(member),
         sidecar_crash=next(crashes, ""),
         unready_sidecar=describe_unready_sidecar(status) if "deletionTimestamp" not in meta else "",
         tls_stage=stage_of_template(raw),

@@ -28,6 +28,7 @@ from .auth import AuthReconciler
 from .context import ClusterKey, OperatorContext
 from .namespace_limits import choose_defaults
 from .pod_admission_check import find_template_rejection
+from .warning_events import explain_pods
 from .reconcile_limiter import waiting_for_members
 
 REREAD_SECONDS = 30.0
@@ -100,6 +101,7 @@ class Observer:
             return None
         self._read_at = context.monotonic()
         context.metrics.seen.labels(*cluster.labels).set(context.wall().timestamp())
+        objects = await explain_pods(kube, objects, context.wall().timestamp())
         world = await self._query_processes(objects, are_objects_new=True)
         # The Kubernetes objects showed no need for a certificate, but the members report https URLs.
         if needs_certificate(world) and not needs_certificate(objects):

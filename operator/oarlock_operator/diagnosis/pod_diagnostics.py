@@ -13,7 +13,7 @@ from oarlock.cluster import problems
 from oarlock.wire.admin_models import State
 
 from .. import names
-from ..state.observed import ObservedState, Pod
+from ..state.observed import KubeNode, ObservedState, Pod
 from ..state.pod_status import Crash
 
 
@@ -36,7 +36,7 @@ def explain_unreachable(world: ObservedState, ordinal: int) -> str:
     elif pod.name in warnings:
         why = f"{why}: {warnings[pod.name].rstrip('.')}"
     if (crash := _find_recent_crash(world, pod)) is not None:
-        why = f"it crashed with {crash.description}; now {why}" if why else f"it crashed with {crash.description}"
+        why = f"{crash.clause}; now {why}" if why else crash.clause
     return ". ".join(filter(None, (why, claim_warning)))
 
 
@@ -120,6 +120,8 @@ def _list_remedies(world: ObservedState, ordinal: int) -> Iterator[str]:
     observation = world.member_at(ordinal)
     if _find_unready_node(world, ordinal):
         yield problems.NODE_NOT_READY.on_kubernetes
+    elif observation is not None and observation.pod.pull_error is not None:
+        yield problems.IMAGE_NOT_PULLED.on_kubernetes
     elif observation is not None and (crash := _find_recent_crash(world, observation.pod)) is not None:
         yield crash.problem.on_kubernetes
 
@@ -129,12 +131,15 @@ def _find_recent_crash(world: ObservedState, pod: Pod) -> Crash | None:
 
 
 def _find_unready_node(world: ObservedState, ordinal: int) -> str:
-    """Returns the Node of the member's Pod, or else of its local volume, if that Node is known not to be ready."""
+    return next((node.name for node in list_nodes(world, ordinal) if not node.is_ready), "")
+
+
+def list_nodes(world: ObservedState, ordinal: int) -> Sequence[KubeNode]:
+    """Returns the Node of an unreachable or overdue Pod, or else of its local volume, if that Node is known."""
     surroundings, observation, volume = world.surroundings, world.member_at(ordinal), world.volume(ordinal)
     if surroundings is None or observation is None:
-        return ""
+        return ()
     if observation.status is not None and not observation.pod.is_overdue(world.now):
-        return ""
+        return ()
     hosts = surroundings.hosts.get(volume.disk, ()) if volume is not None else ()
-    nodes = [node for node in surroundings.nodes if node.name == observation.pod.node] or hosts
-    return next((node.name for node in nodes if not node.is_ready), "")
+    return [node for node in surroundings.nodes if node.name == observation.pod.node] or hosts

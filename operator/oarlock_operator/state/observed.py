@@ -109,6 +109,7 @@ class Pod:
     deletion_due: float = 0.0  # the end of a terminating Pod's grace period, in Unix seconds
     deletion: str = ""  # a clause that says what a terminating Pod waits for
     crash: Crash | None = None  # the last crash of the member's container
+    pull_error: str | None = None  # why the member's image cannot be pulled; empty if the cause is unknown
     sidecar_crash: str = ""  # how another container last crashed, and its name
     unready_sidecar: str = ""  # a clause about another container that keeps the Pod of a ready member unready
     tls_stage: TlsStage = TlsStage.PLAIN
@@ -191,6 +192,7 @@ class KubeNode:
     name: str
     out_of_service: bool = False
     is_ready: bool = True
+    ready_since: float = 0.0  # Unix seconds; 0 unless the Node is ready
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,8 @@ name. The failure of a sidecar makes the Pod unready, but does not show that the
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import re
+from dataclasses import dataclass, replace
 from datetime import datetime
 
 from oarlock.base.stdio import printable
@@ -18,6 +19,9 @@ from ..api.base import ReadOnlyManifest
 
 RECENT_SECONDS = 600.0
 OUTPUT_CHARACTERS = 400
+IMAGE_ERRORS = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
+_PULL_PREFIX = re.compile(r'^(Back-off pulling|Failed to pull) image "[^"]*"(: )?(ErrImagePull: )?')
+_SIGKILL_EXIT, _SIGTERM_EXITS = 137, (0, 143)  # The code is 143 before the process has installed its signal handler.
 KEEP_OUTPUT = {"terminationMessagePolicy": "FallbackToLogsOnError"}
 """With this field, the kubelet copies the end of a crashed container's log into the Pod's status."""
 
@@ -30,17 +34,39 @@ class Crash:
     at: float  # Unix seconds, from the kubelet's clock
     why: str  # for example "exit code 137 (OOMKilled)"
     output: str = ""  # the end of the container's log, on one line
+    exit_code: int = 1
+    has_disk_failed: bool = False  # whether the end of the log shows an I/O error or a hung disk
+    memory_limit: str = ""  # set only for the member's container
+    has_failed_probe: bool = False  # whether the Pod's Events show that the liveness probe failed before the exit
 
     @property
     def problem(self) -> Problem:
-        return problems.OUT_OF_MEMORY if "OOMKilled" in self.why else problems.MEMBER_CRASHED
+        if "OOMKilled" in self.why:
+            return problems.OUT_OF_MEMORY if self.memory_limit else problems.NODE_OUT_OF_MEMORY
+        if self.has_failed_probe or self.exit_code == _SIGKILL_EXIT:
+            return problems.MEMBER_KILLED
+        return problems.MEMBER_STOPPED if self.exit_code in _SIGTERM_EXITS else problems.MEMBER_CRASHED
+
+    @property
+    def is_clean(self) -> bool:
+        return self.problem is problems.MEMBER_STOPPED
+
+    @property
+    def is_from_signal(self) -> bool:
+        """Whether another process, such as the kubelet, has ended the container."""
+        return self.problem in (problems.MEMBER_STOPPED, problems.MEMBER_KILLED)
 
     @property
     def description(self) -> str:
-        """The log says nothing about an out-of-memory kill, so it is omitted in that case."""
-        if self.problem is problems.OUT_OF_MEMORY or not self.output:
-            return self.why
-        return f'{self.why} and the output "{self.output}"'
+        """The log does not explain a signal or an out-of-memory kill, so it is omitted in those cases."""
+        if self.problem is problems.MEMBER_CRASHED:
+            return f'{self.why} and the output "{self.output}"' if self.output else self.why
+        probe = " following a failed liveness probe" if self.has_failed_probe else ""
+        return f"{self.why}{probe}{' while its disk was failing' if self.has_disk_failed else ''}"
+
+    @property
+    def clause(self) -> str:
+        return f"it {'stopped' if self.is_clean else 'crashed'} with {self.description}"
 
     def is_recent(self, now: float) -> bool:
         return now - self.at < RECENT_SECONDS
@@ -139,9 +165,25 @@ def find_container_error(status: ReadOnlyManifest) -> str:
     return "ImagePullBackOff" if obstacle.reason == "ErrImagePull" else obstacle.reason
 
 
+def find_pull_error(status: ReadOnlyManifest) -> str | None:
+    """Returns why an image cannot be pulled, or None. During a back-off, older kubelets leave the cause empty."""
+    obstacle = find_container_obstacle(status)
+    if obstacle is None or obstacle.reason not in IMAGE_ERRORS:
+        return None
+    return "" if obstacle.message == "no message" else parse_pull_error(obstacle.message)
+
+
+def parse_pull_error(message: str) -> str:
+    """Returns the part that a failed pull, its back-off and its Event have in common, so that no status flaps."""
+    return _shorten(_PULL_PREFIX.sub("", message))
+
+
 def _describe_container_error(status: ReadOnlyManifest) -> str:
-    """Adds Kubernetes' message if it names a cause, such as a missing Secret. That of a back-off keeps changing."""
+    """Adds Kubernetes' message if it names a cause, such as a missing Secret. That of a crash loop keeps changing."""
     error, obstacle = find_container_error(status), find_container_obstacle(status)
+    if (response := find_pull_error(status)) is not None:
+        image = status["containerStatuses"][0].get("image")
+        return error + (f" for the image {image}" if image else "") + (f" ({response})" if response else "")
     return f"{error} ({obstacle.message})" if obstacle is not None and error.startswith("CreateContainer") else error
 
 
@@ -183,10 +225,27 @@ def find_last_crash(status: ReadOnlyManifest) -> Crash | None:
         ended = now or last
         if ended and ended.get("reason") not in ("Unknown", "ContainerStatusUnknown"):
             restarts = int(container.get("restartCount", 0)) + bool(now)
-            output = printable(" ".join(str(ended.get("message", "")).split()))
-            output = output if len(output) <= OUTPUT_CHARACTERS else f"...{output[-OUTPUT_CHARACTERS:]}"
-            return Crash(restarts, parse_timestamp(ended.get("finishedAt")), describe_exit(ended), output)
+            at, log = parse_timestamp(ended.get("finishedAt")), str(ended.get("message", ""))
+            code = ended.get("exitCode", 1)
+            was_hung = code == _SIGKILL_EXIT and "disk_hung" in log.rpartition("member_impairment_ended")[2]
+            has_disk_failed = was_hung or "Input/output error" in _shorten(log)
+            return Crash(restarts, at, describe_exit(ended), _shorten(log), code, has_disk_failed)
     return None
+
+
+def find_member_crash(pod: ReadOnlyManifest) -> Crash | None:
+    """Returns the last crash of the member's container, unless the Pod is being deleted."""
+    crash = find_last_crash(split_status(pod.get("status", {}))[0])
+    if crash is None or "deletionTimestamp" in pod["metadata"]:
+        return None
+    limits = find_member_container(pod).get("resources", {}).get("limits", {})
+    return replace(crash, memory_limit=str(limits.get("memory", "")))
+
+
+def _shorten(text: str) -> str:
+    """Returns the end of a text, on one line."""
+    line = printable(" ".join(text.split()))
+    return line if len(line) <= OUTPUT_CHARACTERS else f"...{line[-OUTPUT_CHARACTERS:]}"
 
 
 def describe_exit(ended: ReadOnlyManifest) -> str:

@@ -194,6 +194,7 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
         without_pod(1, crashed(exitCode=137, reason="OOMKilled")),
         *("OutOfMemory", f"edit raft/{NAME}"),
     ),
+    "a kill": (without_pod(1, crashed(exitCode=137)), "MemberCrashed", f"describe pod {NAME}-1"),
     "a crash": (without_pod(1, crashed()), "MemberCrashed", f"logs {NAME}-1 --previous"),
     "a Node without power": (NODE_LOST, "NodeNotReady", "delete node node-1"),
     "a pod without a Node": (without_pod(1, UNSCHEDULABLE), "PodNotRunning", f"describe pod {NAME}-1"),

@@ -24,7 +24,8 @@ from oarlock_operator.planner.operation_record import with_operation_record
 from oarlock_operator.planner.plan import plan
 from oarlock_operator.planner.rules.rolling_update import ERROR_DEADLINE_SECONDS, START_DEADLINE_SECONDS
 from oarlock_operator.resources import statefulset
-from oarlock_operator.state.observed import Crash, ObservedState
+from oarlock_operator.state.observed import Crash, KubeNode, ObservedState, Surroundings
+from oarlock_operator.state.pod_status import find_last_crash
 from oarlock_operator.status import conditions
 
 OLD = "demo-older-revision"
@@ -207,6 +208,54 @@ def test_crash_of_the_first_updated_member_causes_a_rollback_even_once_ready() -
     assert isinstance(action, WriteRollout)
     assert action.rollout.failed_hash == hash_of("a:2")
     assert "demo-2 crashed: exit code 1" in action.rollout.failed_reason
+
+
+def exited(code: int, log: str = "", **changes: Any) -> Crash:
+    status = {"containerStatuses": [{"state": {"terminated": {"exitCode": code, "message": log}}}]}
+    return replace(find_last_crash(status), at=NOW - 5, **changes)
+
+
+HUNG = '{"event": "member_impaired", "cause": "disk_hung"}'
+EXITS = {
+    "SIGTERM": (exited(0), False),
+    "early SIGTERM": (exited(143), False),
+    "I/O error": (exited(1, "OSError: [Errno 5] Input/output error"), False),
+    "hung disk": (exited(137, HUNG), False),
+    "recovered disk": (exited(137, HUNG + '{"event": "member_impairment_ended"}'), True),
+    "exception beside a hung disk": (exited(1, HUNG), True),
+    "unexplained kill": (exited(137), True),
+    "failed probe": (exited(0, has_failed_probe=True), True),
+    "endless clean exits": (exited(0, restarts=3), True),
+}
+
+
+@pytest.mark.parametrize(("crash", "is_rolled_back"), EXITS.values(), ids=EXITS)
+def test_exit_causes_a_rollback_unless_its_cause_is_external(crash: Crash, is_rolled_back: bool) -> None:
+    pod = {"ready": False, "created": NOW - 3600, "waiting": "CrashLoopBackOff", "crash": crash}
+    assert isinstance(decide(rolling(2, statuses={2: None}, pods={2: pod})), WriteRollout if is_rolled_back else Wait)
+
+
+def test_killed_member_that_reports_a_hung_disk_causes_no_rollback() -> None:
+    hung = member_status(2, configuration(range(3)), 0, state=State.LAGGING, impairment="disk_hung")
+    pod = {"ready": False, "running_since": NOW - 4, "crash": exited(137)}
+    assert "must participate first" in waits(decide(rolling(2, statuses={2: hung}, pods={2: pod})))
+
+
+@pytest.mark.parametrize(
+    ("node", "warning", "is_rolled_back"),
+    [
+        (KubeNode("a", is_ready=False), "", False),
+        (KubeNode("a", ready_since=NOW - 5), "", False),
+        (KubeNode("a"), 'AttachVolume.Attach failed for volume "pv-2"', False),
+        (KubeNode("a"), 'MountVolume.SetUp failed for volume "extra"', True),
+        (KubeNode("b", is_ready=False), "", True),
+    ],
+)
+def test_failed_node_or_data_volume_causes_no_rollback(node: KubeNode, warning: str, is_rolled_back: bool) -> None:
+    found = rolling(2, statuses={2: None}, pods={2: {"ready": False, "created": NOW - 3600, "node": "a"}})
+    found.volume(2).manifest["spec"] = {"volumeName": "pv-2"}
+    found = replace(found, surroundings=Surroundings(nodes=(node,), warnings={"demo-2": warning}))
+    assert isinstance(decide(found), WriteRollout if is_rolled_back else Wait)
 
 
 def test_crash_of_a_later_member_pauses_the_update_without_a_rollback() -> None:

@@ -120,6 +120,59 @@ async def test_failed_mount_is_named_but_not_a_warning_of_an_earlier_pod(sim: Ob
     assert 'secret "tls" not found' in sim.condition("Degraded")["message"]
 
 
+def warn(sim: Observed, message: str, container: str = "oarlock", age: float = 30, count: int = 6) -> None:
+    uid, stamp = sim.objects["Pod", POD]["metadata"]["uid"], sim.stamp(sim.now - age)
+    subject = {"kind": "Pod", "name": POD, "uid": uid, "fieldPath": f"spec.containers{{{container}}}"}
+    event = {"apiVersion": "v1", "kind": "Event", "type": "Warning", "message": message, "involvedObject": subject}
+    times = {"firstTimestamp": stamp, "lastTimestamp": stamp, "count": count}
+    sim.put(event | times | {"metadata": {"name": "warning", "namespace": NAMESPACE}})
+
+
+async def restart(sim: Observed, shapes: dict, **ended: object) -> str:
+    """Reports a restart of the member's container, and returns the message of Degraded."""
+    last = {"restartCount": 1, "lastState": {"terminated": {"finishedAt": sim.stamp(), **ended}}}
+    shapes[POD] = lambda it: it | {"containerStatuses": [RUNNING | last]}
+    await sim.wait(1)
+    assert health(sim) == ("True", "MembersRestarted")
+    return sim.condition("Degraded")["message"]
+
+
+async def test_remedy_fits_the_cause_of_a_restart(sim: Observed, shapes: dict) -> None:
+    assert "its output names" in await restart(sim, shapes, exitCode=1, message="KeyError")
+    assert "SIGTERM" in await restart(sim, shapes, exitCode=0, reason="Completed")
+    killed = await restart(sim, shapes, exitCode=137, message="an ordinary line")
+    assert ("hung volume" in killed, "an ordinary line" in killed) == (True, False)
+    assert "requests.memory" in await restart(sim, shapes, exitCode=137, reason="OOMKilled")
+    sim.objects["Pod", POD]["spec"]["containers"][0]["resources"]["limits"] = {"memory": "1Gi"}
+    assert "limits.memory" in await restart(sim, shapes, exitCode=137, reason="OOMKilled")
+
+
+async def test_failed_probe_is_named_only_if_it_explains_the_restart(sim: Observed, shapes: dict) -> None:
+    for unrelated in ({"container": "proxy"}, {"age": 500}, {"age": -2}, {"count": 1}, {}):
+        warn(sim, "Liveness probe failed: context deadline exceeded", **unrelated)
+        assert ("failed liveness probe" in await restart(sim, shapes, exitCode=137)) == (not unrelated)
+    assert "failed liveness probe" in await restart(sim, shapes, exitCode=0)
+    assert "probe" not in await restart(sim, shapes, exitCode=1)
+
+
+async def test_failed_pull_has_one_message_with_the_image_the_response_and_a_remedy(sim: Observed, shapes: dict) -> None:
+    response, back_off, messages = "failed to authorize: 401 Unauthorized", 'Back-off pulling image "a:1"', set()
+    sim.down.add(POD)
+    warn(sim, f'Failed to pull image "a:1": {response}')
+    for reason, text in (
+        ("ErrImagePull", response),
+        ("ImagePullBackOff", back_off),
+        ("ImagePullBackOff", f"{back_off}: ErrImagePull: {response}"),
+    ):
+        container = waiting("oarlock", reason, message=text) | {"image": "a:1"}
+        shapes[POD] = lambda it, one=container: pending(it, podIP=it["podIP"], containerStatuses=[one])
+        await sim.wait(1)
+        messages.add(sim.condition("Degraded")["message"])
+    (message,) = messages
+    assert f"for the image a:1 ({response})" in message
+    assert "spec.pod.imagePullSecrets" in message
+
+
 async def test_cluster_without_its_service_is_unavailable(sim: Observed) -> None:
     sim.annotate(names.PAUSED_ANNOTATION, "true")
     await sim.wait(2)

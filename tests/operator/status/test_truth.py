@@ -101,7 +101,7 @@ def assert_true(sim: Observed) -> None:
             assert f"Node {node} is not ready" in messages
         elif node and name in sim.out_of_memory and "deletionTimestamp" not in pod["metadata"]:
             assert "OOMKilled" in messages
-            assert "spec.resources.limits.memory" in messages
+            assert "spec.resources.requests.memory" in messages
     if sim.is_broken and "crashed" in sim.status.get("rollout", {}).get("failedReason", "") and not sim.out_of_memory:
         assert CRASH_OUTPUT in messages or sim.condition("Degraded")["reason"] != "RolledBack"
     assert not EXCEPTION.search(messages)
@@ -158,7 +158,7 @@ async def test_new_cluster_that_runs_out_of_memory_names_the_remedy() -> None:
     sim = Observed(3)
     exhaust_all_memory(sim)
     await sim.run(10)
-    assert "spec.resources.limits.memory" in sim.condition("Available")["message"]
+    assert "spec.resources.requests.memory" in sim.condition("Available")["message"]
 
 
 async def test_missing_voter_is_reported_until_another_node_is_available() -> None:

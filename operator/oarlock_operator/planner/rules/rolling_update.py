@@ -26,6 +26,7 @@ from oarlock.wire.admin_models import State
 from ...api.spec import Resources
 from ...api.status import OperationStatus, RolloutStatus
 from ...diagnosis.diagnose import Diagnosis, list_blocked_claims
+from ...diagnosis.external_failures import count_starting_seconds, is_crash_external
 from ...diagnosis.isolation import cannot_elect, has_health_drain, has_stayed_isolated, is_isolated
 from ...diagnosis.pod_names import explain_stale_names
 from ...resources.statefulset import read_requested_image
@@ -221,7 +222,7 @@ def _mark_template_failed(world: ObservedState, diagnosis: Diagnosis) -> Decisio
         return None
     none_participates = not any(_is_participating(world, diagnosis, pod) for pod in new)
     reasons = (
-        (_describe_crash(pod) if len(new) == 1 else None)
+        (_describe_crash(world, pod) if len(new) == 1 else None)
         or (_explain_overdue(world, pod) if none_participates else None)
         or _explain_overdue_sidecar(world, pod)
         for pod in new
@@ -247,8 +248,8 @@ def _has_stepped_aside(world: ObservedState, pod: Pod) -> bool:
     return has_kept_running and (_is_impaired(world, pod) or has_health_drain(member.status))
 
 
-def _describe_crash(pod: Pod) -> str | None:
-    why = pod.crash.description if pod.crash is not None else pod.sidecar_crash
+def _describe_crash(world: ObservedState, pod: Pod) -> str | None:
+    why = pod.crash.description if pod.crash is not None and not is_crash_external(world, pod) else pod.sidecar_crash
     return f"{pod.name} crashed: {why}" if why and not pod.terminating else None
 
 
@@ -261,7 +262,7 @@ def _explain_overdue_sidecar(world: ObservedState, pod: Pod) -> str | None:
 
 def _explain_overdue(world: ObservedState, pod: Pod) -> str | None:
     """Returns a clause that explains why a new Pod has failed, or None if it may still start."""
-    observation, age = world.member_at(pod.ordinal), world.now - pod.created
+    observation, age = world.member_at(pod.ordinal), count_starting_seconds(world, pod)
     state = observation.status.state if observation is not None and observation.status is not None else None
     if pod.ready or pod.terminating or not pod.created or state not in (None, State.OUTDATED):
         return None
