@@ -10,8 +10,6 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import replace
 
-import structlog
-
 from oarlock.wire.admin_models import Role
 
 from .. import names
@@ -58,8 +56,6 @@ from ..state.pod_status import (
 from ..state.timing import timing_of_pod
 from ..state.tls_stage import stage_of_template
 from .warning_events import read_warnings
-
-log = structlog.get_logger(__name__)
 
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
 
@@ -477,7 +473,9 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
     changed = parse_timestamp(readiness.get("lastTransitionTime"))
     member, sidecars = split_status(status)
     crashes = (
-        f"{crash.description} in container {name}" for name in sidecars if (crash := find_last_crash(sidecars[name])) and not crash.is_clean
+        f"{crash.description} in container {name}"
+        for name in sidecars
+        if (crash := find_last_crash(sidecars[name])) and not crash.is_clean
     )
     return Pod(
         name=meta["name"],

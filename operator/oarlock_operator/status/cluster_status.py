@@ -44,7 +44,16 @@ from ..state.observed import Cluster, MemberObservation, ObservedState
 from ..state.tls_stage import TlsStage
 from . import conditions, convergence, kstatus, stall_detection
 
-INTENT_FIELDS = ("bootstrap", "operation", "rollout", "restore", "recovery", "final_backup", "last_backup", "failing_schedules")
+INTENT_FIELDS = (
+    "bootstrap",
+    "operation",
+    "rollout",
+    "restore",
+    "recovery",
+    "final_backup",
+    "last_backup",
+    "failing_schedules",
+)
 EVENT_REASONS = (*problems.DISK_FULL.reasons, *problems.VOTERS_MISSING.reasons)  # of the condition Degraded
 BEHIND_ENTRIES = 10_000  # the same threshold as for the member state Lagging
 

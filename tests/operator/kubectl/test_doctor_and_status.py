@@ -188,7 +188,11 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
         *("DefinitionOutdated", "helm upgrade"),
     ),
     "a second operator": (around(operators=(deployment(), deployment(only=NAMESPACE))), "DuplicateOperator", "scale"),
-    "a kept image": (changed(status={"conditions": [condition("Degraded", "False", "ImageKept")]}), "ImageKept", "edit"),
+    "a kept image": (
+        changed(status={"conditions": [condition("Degraded", "False", "ImageKept")]}),
+        "ImageKept",
+        "edit",
+    ),
     "a forgotten pause": (paused(7200), "PausedLong", "raft resume"),
     "a memory limit that is too small": (
         without_pod(1, crashed(exitCode=137, reason="OOMKilled")),

@@ -78,7 +78,7 @@ async def test_learner_that_is_down_is_not_promoted() -> None:
 async def test_cluster_is_recovered_from_its_learner() -> None:
     sim, operator = await add_learner()
     sim.annotate(names.RECOVER_ANNOTATION, None)
-    sim.empty_disk(0)
+    sim.delete_node(sim.node_of(0))
     await sim.run(4, operator)
     assert condition_of(sim, "Available").reason == "QuorumLost"
     ask(sim)

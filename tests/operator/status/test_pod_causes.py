@@ -155,7 +155,9 @@ async def test_failed_probe_is_named_only_if_it_explains_the_restart(sim: Observ
     assert "probe" not in await restart(sim, shapes, exitCode=1)
 
 
-async def test_failed_pull_has_one_message_with_the_image_the_response_and_a_remedy(sim: Observed, shapes: dict) -> None:
+async def test_failed_pull_has_one_message_with_the_image_the_response_and_a_remedy(
+    sim: Observed, shapes: dict
+) -> None:
     response, back_off, messages = "failed to authorize: 401 Unauthorized", 'Back-off pulling image "a:1"', set()
     sim.down.add(POD)
     warn(sim, f'Failed to pull image "a:1": {response}')
