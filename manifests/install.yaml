@@ -1997,6 +1997,12 @@ spec:
                   It is unset if there are none.
                 format: int64
                 type: integer
+              failingSchedules:
+                description: The cluster's RaftBackupSchedules that are invalid, or
+                  whose backups fail or cannot start.
+                items:
+                  type: string
+                type: array
               finalBackup:
                 description: Progress of the final backup while the RaftCluster is
                   being deleted.

@@ -363,12 +363,28 @@ groups:
           summary: "The operator cannot apply {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} ({{ $labels.reason }})."
           runbook_url: docs/runbook.md#oarlockresourcestalled
           description: "A RaftUser cannot get its credentials, or a RaftBackupSchedule is invalid. Follow the message of the object's condition Stalled."
+      - alert: OarlockOperatorDown
+        expr: |-
+          # Every installation that was scraped within the last day counts, even if its targets have disappeared.
+          max by (namespace, job) (present_over_time(oarlock_operator_leader[1d]))
+          unless on (namespace, job) (oarlock_operator_leader == 1 unless oarlock_operator_ready == 0)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The operator{{ with $labels.namespace }} in namespace {{ . }}{{ end }} has had no working replica for 10 minutes, so the status of its clusters is out of date."
+          runbook_url: docs/runbook.md#oarlockoperatordown
+          description: "No replica of the operator is working, so no cluster is repaired, and every status is out of date. Check that the operator is running, and that the API server accepts its requests."
       - alert: OarlockOperatorBlind
         expr: |-
           time() - max by (namespace, cluster) (last_over_time(oarlock_operator_cluster_seen_timestamp_seconds[1d])) > 120
-          # Only clusters with running members count, so that a deleted cluster does not fire the alert.
-          and on (namespace, cluster) (max by (namespace, cluster) (label_replace(label_replace(oarlock_member_ready, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+          # A deleted cluster has no members, and no operator tries to reconcile it.
+          and on (namespace, cluster) ((max by (namespace, cluster) (label_replace(label_replace(oarlock_member_ready, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
             or max by (namespace, cluster) (label_replace(label_replace(last_over_time(oarlock_member_ready[3m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")))
+            or ((max by (namespace, cluster) (oarlock_operator_reconcile_failures_total)
+            or max by (namespace, cluster) (last_over_time(oarlock_operator_reconcile_failures_total[3m])))
+            # A hibernated cluster needs no repairs.
+            unless (max by (namespace, cluster) (oarlock_operator_cluster_desired_members)
+            or max by (namespace, cluster) (last_over_time(oarlock_operator_cluster_desired_members[1d]))) == 0))
         for: 5m
         labels: {severity: warning}
         annotations:

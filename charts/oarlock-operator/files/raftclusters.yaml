@@ -1902,6 +1902,11 @@ spec:
                 - location
                 type: object
                 description: The newest successful backup of this cluster's data.
+              failingSchedules:
+                items:
+                  type: string
+                type: array
+                description: The cluster's RaftBackupSchedules that are invalid, or whose backups fail or cannot start.
               archive:
                 properties:
                   location:
