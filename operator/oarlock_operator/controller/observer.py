@@ -28,8 +28,8 @@ from .auth import AuthReconciler
 from .context import ClusterKey, OperatorContext
 from .namespace_limits import choose_defaults
 from .pod_admission_check import find_template_rejection
-from .warning_events import explain_pods
 from .reconcile_limiter import waiting_for_members
+from .warning_events import explain_pods
 
 REREAD_SECONDS = 30.0
 
