@@ -145,6 +145,8 @@ async def test_a_scale_out_without_progress_is_stuck_until_it_continues() -> Non
     sim.down.add("demo-2")
     sim.scale(3)
     await sim.run(8, operator)
+    sim.now += 60  # demo-1 then joins as a learner, which is the last progress.
+    await sim.run(8, operator)
     sim.now += stall_detection.STUCK_SECONDS - 20
     await sim.run(1, operator)
     assert progress(sim) == ("True", "WaitingForPods")
