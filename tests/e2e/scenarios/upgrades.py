@@ -39,7 +39,8 @@ def former(installed: Kubernetes, release: str, tmp_path_factory: pytest.TempPat
     """Sources of the release, whose images are on every node, with its commit as their tag."""
     directory = tmp_path_factory.mktemp("former")
     load(installed, release, directory, *IMAGES)
-    load_under_former_names(installed)
+    if release not in since(V0_5_0):
+        load_under_former_names(installed)
     return directory
 
 
