@@ -328,9 +328,5 @@ async def test_schedule_invariants_hold_under_random_faults(seed: int) -> None:
     complete = [files for files in sim.stored.values() if "manifest" in files]
     assert all(files == {"manifest", "data"} for files in complete)
     if "keepLast" in spec["retention"]:
-        assert (
-            len(
-                [one for one in sim.of(names.BACKUP_KIND) if sim.condition(one["metadata"]["name"])["status"] == "True"]
-            )
-            <= 3
-        )
+        conditions = [sim.condition(one["metadata"]["name"]) for one in sim.of(names.BACKUP_KIND)]
+        assert sum(one.get("status") == "True" for one in conditions) <= 3  # The newest may have no status yet.
