@@ -7,7 +7,18 @@ import itertools
 import re
 
 import pytest
-from tests.operator.controller.support import DAY, HOSTS, AuthSim, authority, condition_text, give, pods, status
+from tests.operator.controller.support import (
+    DAY,
+    HOSTS,
+    AuthSim,
+    authority,
+    condition_text,
+    count_working_voters,
+    disruptions,
+    give,
+    pods,
+    status,
+)
 from tests.operator.fake.cluster import NAMESPACE, Sim
 from tests.operator.fake.controllers import copied
 from tests.operator.fake.tls import trusts
@@ -178,3 +189,21 @@ async def test_switch_from_another_issuer_is_not_a_loss() -> None:
     await sim.run(4)
     assert status(sim).tls.next_authority
     assert (degraded(sim), list_warnings(sim)) == ("False AllHealthy", [])
+
+
+@pytest.mark.parametrize("procedure", ["update", "volume replacement"])
+async def test_procedure_in_progress_removes_no_pod_until_the_certificate_is_back(procedure: str) -> None:
+    sim = await Production(3).start()
+    if procedure == "update":
+        sim.edit(image="a:2")
+        await sim.run(5)
+        assert len(disruptions(sim)) == 1
+    else:
+        sim.delete_claim(2)
+    before = pods(sim)
+    sim.delete_secrets("certificate", "authority")
+    await sim.run(12)
+    assert (pods(sim), count_working_voters(sim)) == (before, 3)
+    sim.restore("demo-certificate")
+    await sim.run(12)
+    assert pods(sim) != before

@@ -34,6 +34,7 @@ from ...state.observed import MemberObservation, ObservedState, Pod, voters_of
 from ...state.pod_status import find_member_container
 from .. import pod_templates
 from ..actions import Decision, RemovePod, Transfer, Wait, WriteOperation, WriteRollout
+from ..certificates import is_postponed
 
 ROLLING: Literal["RollingUpdate"] = "RollingUpdate"
 
@@ -302,6 +303,8 @@ def _plan_next_pod(world: ObservedState, diagnosis: Diagnosis, pods: list[Pod]) 
     assert configuration is not None
     if (why := explain_unsettled(world, diagnosis) or next(_describe_unready_pods(world, diagnosis), None)) is not None:
         return _wait(world, why)
+    if is_postponed(world):
+        return _wait(world, "the members' certificate must be restored first, because no new Pod could start")
     participating_pods = [pod for pod in pods if _is_participating(world, diagnosis, pod)]
     # A Pod with an impaired member or a broken sidecar goes first, because the disruption budget protects the others.
     impaired = [pod for pod in pods if _is_impaired(world, pod)]

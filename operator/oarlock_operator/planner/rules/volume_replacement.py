@@ -16,6 +16,7 @@ from ...diagnosis.disk_loss import explain_replacement
 from ...resources.pvc import is_managed
 from ...state.observed import ObservedState, Volume, voters_of
 from ..actions import Decision, DeleteVolume, RemovePod
+from ..certificates import explain_postponement
 
 PROTECTION = "kubernetes.io/pvc-protection"
 
@@ -44,14 +45,14 @@ def find_obstacle(world: ObservedState, diagnosis: Diagnosis, volume: Volume, me
     """Returns a message that explains why this volume cannot be replaced and what to do, or an empty string.
 
     `member` is the node ID of the member that uses this volume. The volume can be replaced only while all other voters
-    are participating.
+    are participating, and while a new Pod could mount the members' certificate.
     """
     if why := explain_undeletable(world, volume):
         return why
     voters = voters_of(diagnosis.configuration) if diagnosis.configuration is not None else frozenset()
     if absent := sorted(voters - diagnosis.participating - {member}):
         return f"{', '.join(absent)} must be healthy and participating before PVC {volume.name} is replaced."
-    return ""
+    return explain_postponement(world)
 
 
 def explain_undeletable(world: ObservedState, volume: Volume) -> str:
