@@ -144,6 +144,7 @@ def _members_unhealthy(world: ObservedState, diagnosis: Diagnosis) -> Verdict | 
         describe_partial_failures(world),
         describe_full_disks(world, diagnosis) or describe_expansions(world, diagnosis),
         world.surroundings.hidden if world.surroundings is not None else "",
+        certificates.explain_postponement(world),
     )
     return Verdict(True, "MembersUnhealthy", join(*sentences))
 
@@ -167,6 +168,8 @@ def _voters_missing(world: ObservedState, diagnosis: Diagnosis) -> Verdict | Non
         )
         for condition in cluster.status.conditions
     )
+    if certificates.is_postponed(world):  # No new Pod can start, and the next rule has the remedy.
+        return None
     if not is_replacing and not is_known and not _is_regrowing(world, voters):
         return None
     vacant = sorted(set(range(cluster.spec.replicas)) - set(map(world.ordinal, voters)))

@@ -207,3 +207,14 @@ async def test_procedure_in_progress_removes_no_pod_until_the_certificate_is_bac
     sim.restore("demo-certificate")
     await sim.run(12)
     assert pods(sim) != before
+
+
+@pytest.mark.parametrize("loses_volume", [False, True])
+async def test_pod_that_cannot_start_does_not_hide_the_deleted_certificate(loses_volume: bool) -> None:
+    sim = await Production(3).start()
+    sim.delete_secrets("certificate", "authority")
+    if loses_volume:
+        sim.delete_claim(2)
+    sim.delete_pod(2)
+    await sim.run(8)
+    assert condition_text(sim, "Degraded").endswith("kubectl create -n default -f -")
