@@ -1,4 +1,4 @@
-"""A recovered cluster of three has Nodes for only two Pods."""
+"""A recovered or growing cluster of three has too few Nodes."""
 
 from __future__ import annotations
 
@@ -84,3 +84,28 @@ async def test_cluster_is_recovered_from_its_learner() -> None:
     ask(sim)
     await sim.run(10, operator)
     assert (voters(sim), condition_of(sim, "Available").status) == ([1], "True")
+
+
+async def grow_in_one_zone(nodes: int, *, network_disks: bool = False) -> tuple[Sim, Reconciler]:
+    sim = Sim(1, nodes=0)
+    sim.one_pod_per_node, sim.network_disks = True, network_disks
+    for number in range(nodes):
+        sim.add_node(f"node-{number}", "zone")
+    operator = await sim.run(10)
+    sim.scale(3)
+    await wait(sim, operator)
+    assert (voters(sim), len(sim.group().learners)) == ([0], nodes - 1)
+    return sim, operator
+
+
+async def wait(sim: Sim, operator: Reconciler) -> None:
+    for _ in range(12):
+        sim.now += 15
+        await sim.run(1, operator)
+
+
+async def test_only_voter_gets_its_node_back_from_empty_pods() -> None:
+    sim, operator = await grow_in_one_zone(1)
+    sim.delete_pod(0)
+    await wait(sim, operator)
+    assert condition_of(sim, "Available").status == "True"

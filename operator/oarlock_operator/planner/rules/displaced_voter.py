@@ -29,12 +29,18 @@ def make_room_for_voter(world: ObservedState, diagnosis: Diagnosis) -> Decision 
 
 
 def list_displacements(world: ObservedState, diagnosis: Diagnosis) -> Iterator[tuple[Pod, Volume, Pod]]:
-    """Yields each empty Pod that may have displaced a voter, together with its PVC and the voter's Pod."""
+    """Yields each empty Pod that may have displaced a voter, together with its PVC and the voter's Pod.
+
+    If no running member knows the configuration, every Pod whose PVC has held a member counts as a voter.
+    """
     configuration = diagnosis.configuration
-    if configuration is None or diagnosis.verdict is not ClusterHealth.QUORUM_UNCERTAIN or diagnosis.copied_from:
+    if diagnosis.verdict is not ClusterHealth.QUORUM_UNCERTAIN or diagnosis.copied_from:
         return
-    member_ordinals = {world.ordinal(member.id) for member in configuration.members}
-    voter_ordinals = set(map(world.ordinal, voters_of(configuration) - diagnosis.lost))
+    if configuration is not None:
+        member_ordinals = {world.ordinal(member.id) for member in configuration.members}
+        voter_ordinals = set(map(world.ordinal, voters_of(configuration) - diagnosis.lost))
+    else:
+        member_ordinals = voter_ordinals = {volume.ordinal for volume in world.volumes if volume.member}
     voters = [pod for pod in world.pods if pod.ordinal in voter_ordinals]
     for observation, status in iter_statuses(world):
         pod, volume = observation.pod, world.volume(observation.pod.ordinal)
