@@ -6,7 +6,7 @@ The rules run in this order:
    paused or hibernated, or if its cluster token is missing. If a user has requested a quorum recovery, nothing else
    happens until the cluster has a leader again.
 2. If the members report different cluster IDs, a user must choose which cluster to keep. If the IDs agree, the operator
-   removes an empty Pod that has displaced a voter, and recreates the outdated Pods of members that are not
+   removes a Pod that has displaced a voter, and recreates the outdated Pods of members that are not
    participating. These steps need no quorum, and may bring the quorum back.
 3. If the cluster is a copy or runs on restored volumes, the operator waits until a user requests a recovery. If the
    cluster does not exist yet, the operator bootstraps it or adopts the cluster on the volumes.

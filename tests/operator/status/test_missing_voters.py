@@ -109,3 +109,15 @@ async def test_only_voter_gets_its_node_back_from_empty_pods() -> None:
     sim.delete_pod(0)
     await wait(sim, operator)
     assert condition_of(sim, "Available").status == "True"
+
+
+@pytest.mark.parametrize("network_disks", [True, False])
+async def test_learner_gives_up_its_node_only_if_the_voter_can_use_it(network_disks: bool) -> None:
+    sim, operator = await grow_in_one_zone(2, network_disks=network_disks)
+    disk, node = sim.disk_of("demo-1"), sim.node_of(0)
+    sim.power_off(node)
+    sim.delete_pod(0)
+    await wait(sim, operator)
+    assert condition_of(sim, "Available").status == str(network_disks)
+    assert sim.writes.count("delete Pod/demo-1") == int(network_disks)
+    assert sim.disk_of("demo-1") is disk

@@ -1,17 +1,21 @@
-"""Returns a Node to a voter after an empty Pod has taken its place.
+"""Returns a Node to a voter after an empty Pod or a waiting learner has taken its place.
 
 If Nodes are scarce, the Pod of a new member waits for one. When a voter restarts, the scheduler gives its Node to that
 waiting Pod. The voter's volume may be tied to the Node, and the new member cannot join without a quorum, so the outage
 would be permanent. The operator deletes the empty PVC and its Pod, so that the waiting voter gets the Node.
+
+A voter with a network disk may also lose its Node while a waiting learner (see `scale_up.py`) occupies the only other
+Node. The operator then removes the learner's Pod, and keeps its PVC.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import product
 
 from oarlock.wire.admin_models import State
 
-from ...diagnosis.diagnose import ClusterHealth, Diagnosis, iter_statuses
+from ...diagnosis.diagnose import ClusterHealth, Diagnosis, iter_statuses, list_blocked_claims
 from ...state.observed import ObservedState, Pod, Volume, voters_of
 from ..actions import Decision, DeleteVolume, RemovePod
 from .volume_replacement import explain_undeletable
@@ -25,6 +29,22 @@ def make_room_for_voter(world: ObservedState, diagnosis: Diagnosis) -> Decision 
         if not explain_undeletable(world, volume):
             why = f"{pod.name} has no data and runs on Node {pod.node}, while the voter {voter.name} finds no Node"
             return RemovePod(pod, why) if volume.terminating else DeleteVolume(volume, why)
+    return _remove_learner_pod(world, diagnosis)
+
+
+def _remove_learner_pod(world: ObservedState, diagnosis: Diagnosis) -> RemovePod | None:
+    configuration = diagnosis.configuration
+    if configuration is None or diagnosis.verdict is not ClusterHealth.QUORUM_UNCERTAIN or diagnosis.copied_from:
+        return None
+    if list_blocked_claims(world, diagnosis):  # The learner could lose its data, or its Pod might not be recreated.
+        return None
+    waiting_ids = {member.id for member in configuration.learners if not member.promote}
+    learners = [seen.pod for seen, status in iter_statuses(world) if status.node_id in waiting_ids]
+    voter_ordinals = set(map(world.ordinal, voters_of(configuration) - diagnosis.lost))
+    for pod, voter in product(learners, world.pods):
+        if voter.ordinal in voter_ordinals and not pod.terminating and _may_have_displaced(world, pod, voter):
+            why = f"{pod.name} is a learner and runs on Node {pod.node}, while the voter {voter.name} finds no Node"
+            return RemovePod(pod, why)
     return None
 
 
@@ -54,7 +74,7 @@ def list_displacements(world: ObservedState, diagnosis: Diagnosis) -> Iterator[t
 
 def _may_have_displaced(world: ObservedState, pod: Pod, voter: Pod) -> bool:
     """Only an older Pod qualifies, so the operator tries once, even if the voter has a different problem."""
-    if voter.node or not pod.created <= voter.created < world.now - SCHEDULING_SECONDS:
+    if voter.node or not pod.node or not pod.created <= voter.created < world.now - SCHEDULING_SECONDS:
         return False
     volume = world.volume(voter.ordinal)
     hosts = world.surroundings.hosts.get(volume.disk) if world.surroundings is not None and volume is not None else None
