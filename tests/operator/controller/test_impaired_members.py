@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.operator.builders import node_id, world
 from tests.operator.controller.support import disruptions, progressing, running, status
+from tests.operator.status.support import outcome
 
 from oarlock_operator.diagnosis.diagnose import choose_transfer_target, diagnose
 from oarlock_operator.k8s.client import KubeError
@@ -93,3 +94,11 @@ def test_member_that_only_the_leader_reports_as_impaired_is_no_transfer_target(i
     peers = observed.member_at(0).status.peers
     peers[node_id(impaired)] = peers[node_id(impaired)].model_copy(update={"impaired": True})
     assert choose_transfer_target(diagnose(observed), {node_id(0)}) == node_id(target)
+
+
+async def test_storage_class_change_that_waits_for_a_slow_member_is_not_reported_as_done():
+    sim, operator = await running(3)
+    sim.impaired["demo-1"] = "disk_slow"
+    sim.edit(storage={"size": "1Gi", "storageClassName": "fast"})
+    await sim.run(4, operator)
+    assert outcome(sim) == "Reconciling StorageClassDiffers"
