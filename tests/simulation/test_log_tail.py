@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 from contextlib import AbstractContextManager
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from tests.simulation.infrastructure.process import Process
@@ -12,6 +14,7 @@ from tests.simulation.scripted import ScriptedCluster, running_cluster
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.log_tail import SILENT_PEER_SECONDS
 from oarlock.storage.checkpoint_record import RecordFiles
+from oarlock.storage.errors import LogUnavailable
 
 KIB = 1024
 SETTINGS = {
@@ -204,3 +207,20 @@ def test_damaged_log_before_the_checkpoint_leaves_a_usable_snapshot(damaged: str
         member.start()
         wait_for_index(cluster, member, index)
         assert cluster.world.reached["log: checkpoint_not_used"] == 1
+
+
+def test_failed_volume_does_not_shorten_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    with cluster_of(1) as cluster:
+        write(cluster)
+        cover_log(cluster)
+        tail = driver(cluster.leader).data.log_tail
+
+        async def read(_: object) -> None:
+            with monkeypatch.context() as patch:
+                patch.setattr(cluster.leader.disk, "read", Mock(side_effect=OSError(errno.EIO, "Input/output error")))
+                with pytest.raises(LogUnavailable, match="cannot be read"):
+                    await tail.read(1, KIB)
+
+        cluster.on(cluster.leader, read)
+        cluster.sleep(5)
+        assert tail.stored_from == 1

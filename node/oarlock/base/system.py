@@ -202,7 +202,7 @@ def copy_in_kernel(source: int, destination: int, size: int) -> bool:
         if copied == 0:  # Some file systems copy zero bytes instead of reporting that they cannot copy.
             return False
         remaining -= copied
-        _evict(source, size - remaining)  # Otherwise the page cache would hold the data twice.
+        evict(source, size - remaining)  # Otherwise the page cache would hold the data twice.
     return True
 
 
@@ -243,7 +243,8 @@ def major_faults() -> int:
     return resource.getrusage(getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF)).ru_majflt
 
 
-def _evict(handle: int, length: int) -> None:
+def evict(handle: int, length: int) -> None:
+    """Asks the kernel to drop the start of a file from the page cache, or the whole file if `length` is 0."""
     advise, dont_need = getattr(os, "posix_fadvise", None), getattr(os, "POSIX_FADV_DONTNEED", None)
     if advise is not None and dont_need is not None:
         with contextlib.suppress(OSError):

@@ -29,7 +29,10 @@ def main() -> None:
     digest = sys.argv[1]
     # Without this check, a damaged snapshot would be sent with a valid checksum.
     with open(sys.stdin.fileno(), "rb", closefd=False) as snapshot:
-        if hashlib.file_digest(snapshot, "sha256").hexdigest() != digest:
+        try:
+            if hashlib.file_digest(snapshot, "sha256").hexdigest() != digest:
+                sys.exit(DAMAGED_EXIT_CODE)
+        except OSError:  # The member verifies the snapshot itself before it gives it up.
             sys.exit(DAMAGED_EXIT_CODE)
     path = Path(f"/dev/fd/{sys.stdin.fileno()}")  # LMDB opens files only by name.
     plan = plan_export(path)

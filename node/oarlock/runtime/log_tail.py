@@ -80,6 +80,7 @@ class LogTail:
         self._next_release: asyncio.TimerHandle | None = None
         self._next_snapshot_at = context.now()
         self._intact_from = 0  # the index after the last entry that may be affected by known damage
+        self._useful_from = 0  # the same index without failures of the volume, after which the entries may return
 
     def start(self) -> None:
         """Raises OSError if the writer thread cannot be started."""
@@ -163,6 +164,7 @@ class LogTail:
                     result = self._context.loop.run_in_executor(None, read)
                 return await result
             except LogDamaged as error:
+                self._useful_from = max(self._useful_from, min(error.resumes_at, last + 1))
                 self._report_damage(error, min(error.resumes_at, last + 1))
                 raise
             except OSError as error:
@@ -281,7 +283,7 @@ class LogTail:
             limit = min(settings.log_tail_bytes + self._state.environment.page_usage().copy, self._spare_bytes)
             oldest = max(wal.tail_start(limit, 0), self.first_index - 1)
             index = min([index, *(position for position in positions if position >= oldest)])
-        return max(index, max(self.stored_from, self._intact_from) - 1)
+        return max(index, max(self.stored_from, self._useful_from) - 1)
 
     # -- housekeeping -----------------------------------------------------------------------------------------------
 

@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
+from oarlock.base.unreadable_blocks import UnreadableBlock
 from oarlock.raft.types import SnapshotMeta
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.filesystem import CHUNK_BYTES, FileSystem
@@ -90,7 +91,7 @@ def decompress(path: Path, files: FileSystem) -> Iterator[bytes]:
         try:
             while part := uncompressed.read(CHUNK_BYTES):
                 yield part
-        except (zstd.ZstdError, EOFError) as error:
+        except (zstd.ZstdError, EOFError, UnreadableBlock) as error:
             raise Corrupt(f"{path} is damaged: {error}") from error
 
 

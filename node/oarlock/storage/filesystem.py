@@ -5,8 +5,8 @@ All storage I/O goes through this interface, so that the production code can als
 Invariants:
 * A write either completes or raises OSError.
 * File contents are durable only after `sync` returns, and file names only after `sync_directory` returns.
-* The only operation that is retried is opening a file or a directory. The retries continue for as long as the kernel is
-  out of file descriptors or memory. Retrying is safe because a failed open has not written anything that could be lost.
+* Only opening and reading are retried, because they write nothing that could be lost. Opening is retried for as long as
+  the kernel is out of file descriptors or memory.
 """
 
 from __future__ import annotations
@@ -16,11 +16,13 @@ import errno
 import os
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import ClassVar, Protocol, TypeVar
 
 from oarlock.base import system
 from oarlock.base.event_logging import log
+from oarlock.base.unreadable_blocks import read_at, read_or_zeros
 
 CHUNK_BYTES = 1024 * 1024
 WRITE_BYTES = 64 << 10
@@ -65,7 +67,10 @@ class FileSystem(Protocol):
     def close(self, handle: int) -> None: ...
 
     def read(self, handle: int, length: int, offset: int) -> bytes:
-        """Returns `length` bytes from `offset`. The result is shorter only at the end of the file."""
+        """Returns `length` bytes from `offset`. The result is shorter only at the end of the file.
+
+        UnreadableBlock is the only OSError that shows damage to the file.
+        """
         ...
 
     def write(self, handle: int, buffers: Sequence[bytes], offset: int) -> None: ...
@@ -147,6 +152,7 @@ class RealFiles:
 
     pause: ClassVar[Callable[[float], None]] = time.sleep
     _warned_of_weak_sync = False
+    _paths: ClassVar[dict[int, Path]] = {}  # by handle; the kernel reuses the numbers, which limits the size
 
     def create(self, path: Path) -> int:
         return self._open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL)
@@ -167,14 +173,7 @@ class RealFiles:
         os.close(handle)
 
     def read(self, handle: int, length: int, offset: int) -> bytes:
-        first = os.pread(handle, length, offset)
-        if len(first) == length or not first:
-            return first
-        parts, read_bytes = [first], len(first)
-        while read_bytes < length and (part := os.pread(handle, length - read_bytes, offset + read_bytes)):
-            parts.append(part)
-            read_bytes += len(part)
-        return b"".join(parts)
+        return read_at(handle, self._paths[handle], length, offset)
 
     write = staticmethod(system.write)
     write_durably = staticmethod(system.write_durably)
@@ -269,7 +268,9 @@ class RealFiles:
         return stat.f_bavail * stat.f_frsize
 
     def _open(self, path: Path, flags: int) -> int:
-        return self._retry_open(path, lambda: os.open(path, flags | os.O_CLOEXEC, 0o600))
+        handle = self._retry_open(path, lambda: os.open(path, flags | os.O_CLOEXEC, 0o600))
+        self._paths[handle] = path
+        return handle
 
     def _retry_open(self, path: Path, operation: Callable[[], T]) -> T:
         has_warned = False
@@ -299,10 +300,13 @@ def _is_last_reference(handle: int) -> bool:
 
 
 def read_file(files: FileSystem, path: Path) -> bytes:
-    """Returns the entire contents of a file. Raises FileNotFoundError or another OSError."""
+    """Returns the entire contents of a file that has a checksum. Raises FileNotFoundError or another OSError.
+
+    An unreadable block is returned as zeros, so it has the same effect as any other damage.
+    """
     handle = files.open(path)
     try:
-        return files.read(handle, files.size(handle), 0)
+        return read_or_zeros(partial(files.read, handle), set(), files.size(handle), 0)
     finally:
         files.close(handle)
 

@@ -13,6 +13,8 @@ from pathlib import Path
 import msgspec
 from google_crc32c import value as crc32c
 
+from oarlock.base.unreadable_blocks import UnreadableBlock, read_at
+
 NAME = "integrity"
 BLOCK_BYTES = 8192
 MAX_REASON_CHARACTERS = 500
@@ -32,13 +34,14 @@ class IntegrityRecord(msgspec.Struct, frozen=True):
 def read_record(state: Path) -> tuple[IntegrityRecord, str]:
     """Returns the record of the state file `state`, and the traceback of a fatal signal since the record's update."""
     try:
-        data = state.with_name(NAME).read_bytes()
+        with (path := state.with_name(NAME)).open("rb") as file:
+            data = read_at(file.fileno(), path, os.fstat(file.fileno()).st_size, 0)
         body = data[4:BLOCK_BYTES]
         if data[:4] == crc32c(body).to_bytes(4, "little"):
             record = msgspec.json.decode(body, type=IntegrityRecord)
             if record.file == state.name:
                 return record, data[BLOCK_BYTES:].decode(errors="replace")
-    except (FileNotFoundError, msgspec.DecodeError):
+    except (FileNotFoundError, UnreadableBlock, msgspec.DecodeError):
         pass
     return IntegrityRecord(state.name), ""
 

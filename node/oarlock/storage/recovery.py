@@ -9,6 +9,7 @@ Invariants:
 * An invalid frame means that the log is corrupt if a later watermark shows that the frame was once durable. If no
   watermark shows that, the frame is a torn write, and the log ends there (safety rule 2, torn tail or corruption). To
   find the frames after an invalid frame, recovery scans for aligned headers that carry the segment's nonce.
+* An unreadable block after the last valid frame is corruption, because it may hold durable frames or their watermark.
 * The first frame of each segment records a *link*, which is the position at which the preceding frame ends. Only the
   links determine which segments belong to the log. A link can skip data, such as the end of the previous segment. The
   skipped data is superseded, even if it is valid. Recovery uses such a link to replace the unconfirmed frames at the
@@ -34,6 +35,7 @@ from contextlib import closing
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from oarlock.base.unreadable_blocks import BLOCK_BYTES, UnreadableBlock
 from oarlock.raft.log import ENTRY_MEMORY_BYTES
 from oarlock.raft.types import Entry, HardState, SnapshotMeta
 from oarlock.storage.errors import Corrupt
@@ -190,6 +192,8 @@ def _read_segment_start(directory: Path, files: FileSystem, sequence: int) -> _S
     try:
         size = files.size(handle)
         data = files.read(handle, SEGMENT_HEADER_BYTES + HEADER_BYTES, 0)
+    except UnreadableBlock as error:
+        raise Corrupt(f"the header of log segment {sequence} is damaged: {error.strerror}") from error
     finally:
         files.close(handle)
     nonce = decode_segment_header(data, sequence)
@@ -253,7 +257,7 @@ def _skip_within(files: FileSystem, segment: Segment, limit: int, needed_from: i
     handle = files.open(segment.path)
     try:
         for base in reversed(range(PROBE_BYTES, limit, PROBE_BYTES)):
-            data = files.read(handle, min(READ_BYTES, limit - base), base)
+            data = segment.read(files, handle, min(READ_BYTES, limit - base), base)
             headers = headers_after(data, 0, segment.sequence, segment.nonce, base)
             header = next((one for one in headers if one.entries and one.watermark == one.position), None)
             frame = decode_frame(data, header, base) if header is not None else None
@@ -379,7 +383,7 @@ class _LogReader:
 def _check_rest(starts: dict[int, _SegmentStart], files: FileSystem, end: LogPosition) -> int:
     """Returns how many bytes the segment files contain beyond `end`, which is where the valid log ends.
 
-    Raises Corrupt if a later frame shows that the log was durable beyond `end`.
+    Raises Corrupt if a later frame shows that the log was durable beyond `end`, or if that part is unreadable.
     """
     cut_bytes = 0
     for sequence, segment_start in starts.items():
@@ -397,7 +401,7 @@ def _check_segment_rest(files: FileSystem, segment: Segment, start: int, end: Lo
     handle = files.open(segment.path)
     try:
         for base in range(start, segment.size_bytes, CHUNK_BYTES):
-            data = files.read(handle, CHUNK_BYTES + HEADER_BYTES, base)  # A header can span two chunks.
+            data = segment.read(files, handle, CHUNK_BYTES + HEADER_BYTES, base)  # A header can span two chunks.
             if zeros.startswith(data):
                 continue
             written = base + len(data.rstrip(b"\0"))
@@ -410,6 +414,12 @@ def _check_segment_rest(files: FileSystem, segment: Segment, start: int, end: Lo
                     )
     finally:
         files.close(handle)
+    # This includes a block that failed when the frames were read, even if the disk has just returned it.
+    if blocks := [block for block in segment.unreadable if block + BLOCK_BYTES > start]:
+        raise Corrupt(
+            f"the log may continue after {end}, but the disk cannot read the block at byte {min(blocks)} of"
+            f" {segment.path.name}"
+        )
     return written - start
 
 

@@ -43,7 +43,10 @@ class DamagedFiles(RealFiles):
 
     def read(self, handle: int, length: int, offset: int) -> bytes:
         try:
-            return super().read(handle, length, offset)
+            data = os.pread(handle, length, offset)  # `RealFiles` would test the failing disk with writes.
+            if len(data) in (0, length):
+                return data
+            return data + self.read(handle, length - len(data), offset + len(data))
         except OSError as error:
             if error.errno != errno.EIO:
                 raise

@@ -13,12 +13,14 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Generator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from struct import Struct as Layout
 
 from google_crc32c import value as crc32c
 
+from oarlock.base.unreadable_blocks import read_or_zeros
 from oarlock.storage.errors import Corrupt, NewerFormat, WalFailed, out_of_space
 from oarlock.storage.filesystem import WRITE_BYTES, FileSystem
 from oarlock.storage.frame import (
@@ -116,6 +118,14 @@ class Segment:
     # shows which index the log has reached.
     anchored: bool = False
     handle: int | None = None  # None if the file is not open.
+    unreadable: set[int] = field(default_factory=set)  # The offsets of the blocks for which `read` has returned zeros.
+
+    def read(self, files: FileSystem, handle: int, length: int, offset: int) -> bytes:
+        """Reads a part of the file. An unreadable block affects only its own frames, which fail their checksums."""
+        found: set[int] = set()  # Several threads can read a segment.
+        data = read_or_zeros(partial(files.read, handle), found, length, offset)
+        self.unreadable.update(found)
+        return data
 
     def note(self, frame: Frame, keeps_tail: bool) -> None:
         """Updates `max_index`, `time_ms` and `anchored` to include `frame`, which is stored in this segment."""
@@ -138,14 +148,14 @@ def read_frames(
         data, base, crc = b"", offset, None
         while offset < limit:
             if offset + HEADER_BYTES > base + len(data):
-                data, base = files.read(handle, READ_BYTES, offset), offset
+                data, base = segment.read(files, handle, READ_BYTES, offset), offset
             header = decode_header(data, offset - base, segment.sequence, segment.nonce, base)
             if header is None or (end := offset + frame_bytes(header.length)) > limit:
                 return
             if crc is not None and (header.previous_crc != crc or header.follows != header.position):
                 return
             if end > base + len(data):
-                data, base = files.read(handle, max(READ_BYTES, end - offset + HEADER_BYTES), offset), offset
+                data, base = segment.read(files, handle, max(READ_BYTES, end - offset + HEADER_BYTES), offset), offset
             if (frame := decode_frame(data, header, base)) is None:
                 return
             yield header, frame
@@ -173,7 +183,7 @@ def _next_header(files: FileSystem, segment: Segment, offset: int, limit: int) -
     handle = files.open(segment.path)
     try:
         for base in range(offset, limit, READ_BYTES):
-            data = files.read(handle, min(READ_BYTES + HEADER_BYTES, limit - base), base)
+            data = segment.read(files, handle, min(READ_BYTES + HEADER_BYTES, limit - base), base)
             if headers := headers_after(data, 0, segment.sequence, segment.nonce, base):
                 return headers[0]
     finally:

@@ -25,6 +25,7 @@ from pathlib import Path
 import msgspec
 from google_crc32c import value as crc32c
 
+from oarlock.base.unreadable_blocks import UnreadableBlock
 from oarlock.raft.types import SnapshotMeta
 from oarlock.storage import compressed
 from oarlock.storage.errors import Corrupt, NewerFormat, WalFailed, out_of_space
@@ -255,7 +256,7 @@ class SnapshotStore:
             return compressed.matches(compressed.compressed_path(self.path(meta)), meta, self._files)
         try:
             return digest_file(self.path(meta), self._files) == (meta.digest, meta.size_bytes)
-        except FileNotFoundError:
+        except (FileNotFoundError, UnreadableBlock):
             return False
 
     def mark_damaged(self, meta: SnapshotMeta) -> None:

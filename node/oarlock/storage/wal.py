@@ -23,6 +23,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TypeAlias
 
+from oarlock.base.unreadable_blocks import UnreadableBlock
 from oarlock.raft.types import HardState
 from oarlock.storage.errors import OutOfSpace, WalFailed, out_of_space
 from oarlock.storage.filesystem import FileSystem
@@ -418,18 +419,32 @@ class Wal:
             if segment.sequence == watermark.segment:
                 segment.end = min(segment.end, watermark.offset)
             if segment.size_bytes > segment.end:
-                handle = files.open(segment.path)
-                try:
-                    files.truncate(handle, segment.end)
-                    files.sync(handle)
-                finally:
-                    files.close(handle)
-                segment.size_bytes = segment.end
+                self._truncate(segment)
         kept = {segment.sequence for segment in self._segments}
         for sequence in log_scan.present:
             if sequence not in kept:
                 files.unlink(segment_path(self._directory, sequence))
         files.sync_directory(self._directory)
+
+    def _truncate(self, segment: Segment) -> None:
+        """Frees the unused end of a segment, unless its last block is unreadable, which the kernel must rewrite.
+
+        The link of the next segment supersedes that end in either case.
+        """
+        files, handle = self._files, self._files.open(segment.path)
+        try:
+            files.truncate(handle, segment.end)
+        except OSError:
+            try:
+                files.read(handle, 1, segment.end - 1)
+            except UnreadableBlock:
+                return
+            raise
+        else:
+            files.sync(handle)
+        finally:
+            files.close(handle)
+        segment.size_bytes = segment.end
 
     def _rewrite_tail(self, log_scan: LogScan) -> None:
         nonce, sequence = self._new_nonce(), self._next_sequence

@@ -10,7 +10,6 @@ import asyncio
 import base64
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
-from functools import partial
 from pathlib import Path
 
 from fastapi.responses import Response, StreamingResponse
@@ -44,7 +43,14 @@ async def snapshot_response(
     async with AsyncExitStack() as stack:
         opening = opened_backup(node, caller, fresh=fresh, inspect=add_revision if revision else None)
         meta, file = await stack.enter_async_context(opening)
-        read = partial(asyncio.to_thread, file.read, CHUNK_BYTES)
+
+        async def read() -> bytes:
+            try:
+                return await asyncio.to_thread(file.read, CHUNK_BYTES)
+            except OSError:  # If a block is unreadable, the next backup needs a new snapshot.
+                node.active_driver().data.snapshots.reverify(meta)
+                raise
+
         seconds = limits.snapshot_seconds + meta.size_bytes / limits.snapshot_bytes_per_second
         return _FileResponse(_read_chunks(read), headers | snapshot_headers(meta), stack.pop_all(), seconds)
 

@@ -16,6 +16,7 @@ from contextlib import suppress
 from typing import Any
 
 from oarlock.base.event_logging import log
+from oarlock.base.unreadable_blocks import UnreadableBlock
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.snapshots.paced_sync import BYTES_PER_SECOND
 from oarlock.storage.compressed import STEP_BYTES
@@ -84,7 +85,7 @@ class Compressor:
             if self._is_fallback(meta):
                 await self._in_thread(compression.finish)
                 log.info("snapshot_compressed", index=meta.index)
-        except Corrupt:
+        except (Corrupt, UnreadableBlock):
             # Verification is rate-limited. If it is skipped, the next compression requests it again.
             self._reverify(meta)
         except Exception as e:

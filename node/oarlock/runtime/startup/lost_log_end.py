@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from oarlock.base.unreadable_blocks import read_or_zeros
 from oarlock.machine.integrity.page_reader import PageReader
 from oarlock.machine.integrity.salvage import applied_index
 from oarlock.raft.configurations import placed_in
@@ -28,7 +29,7 @@ def check_log_end(directory: DataDirectory, opened: OpenedLog) -> None:
         return
     handle = files.open(directory.state / record.file)
     try:  # The newest transaction was never synced, so LMDB must not read it. A checksum confirms the index.
-        pages = PageReader(partial(files.read, handle), files.size(handle))
+        pages = PageReader(partial(read_or_zeros, partial(files.read, handle), set()), files.size(handle))
         applied = max((applied_index(pages, root) for root in pages.roots(only_named=True)), default=0)
     finally:
         files.close(handle)
