@@ -30,6 +30,7 @@ class Fence(msgspec.Struct, frozen=True):
     ranges: dict[str, list[KeyRange]] = {}  # by the name of the tree
     is_read_only: bool = False
     is_total: bool = False
+    has_unreadable_block: bool = False  # Crossing the fence could kill the process with SIGBUS.
 
 
 NO_FENCE = Fence()

@@ -111,6 +111,7 @@ class LocalData:
             recovered.integrity,
             recovered.hard_state.commit,
             lambda: snapshots.retention.awaits_verification,
+            is_page_check_due=recovered.is_page_check_due,
         )
 
     def start(self, recovered: StartupState) -> None:

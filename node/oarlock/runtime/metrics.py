@@ -222,6 +222,14 @@ class Counters:
         "Passes of the background scrub that found no damage. A member completes about one pass a day.",
         unit="passes",
     )
+    page_check_overdue_seconds: int = metric_field(
+        int,
+        Section.DISK,
+        "oarlock_page_check_overdue_seconds",
+        "gauge",
+        "Time for which a check of the state's pages has been due without finishing, or 0.",
+        unit="seconds",
+    )
     snapshot_seconds: Histogram = metric_field(
         lambda: Histogram(SLOW_SECONDS),
         Section.SNAPSHOTS,

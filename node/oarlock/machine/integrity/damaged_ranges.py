@@ -19,7 +19,9 @@ from pathlib import Path
 from typing import Any
 
 from lmdb.verify import VerifyError
+from msgspec.structs import replace
 
+from oarlock.base.unreadable_blocks import UnreadableBlock, read_at
 from oarlock.machine.fence import TOTAL_FENCE, WHOLE_TREE, Fence, KeyRange
 from oarlock.machine.file.meta_page import root_of
 from oarlock.machine.integrity.page_check import WorkingFileVerifier
@@ -57,13 +59,21 @@ class _Locator(WorkingFileVerifier):
     reads_extents = True
 
     def __init__(self, path: Path, file: Any, meta_pages: bytes) -> None:
-        super().__init__(file, path.stat().st_size)  # type: ignore[no-untyped-call]
+        super().__init__(path, file)
         self.meta_pages = meta_pages
         self.ranges: dict[str, list[KeyRange]] = {}
-        self.is_free_list_damaged = self.has_shared_page = False
+        self.is_free_list_damaged = self.has_shared_page = self.has_unreadable_block = False
         self._tree: _TreeRanges | None = None  # None in the free list and the main tree
         self._keys: list[bytes] = []  # of the page that was read last
         self._children: list[int] = []
+
+    def _read_at(self, off: int, n: int) -> bytes:
+        try:
+            return super()._read_at(off, n)
+        except UnreadableBlock as error:
+            self.has_unreadable_block = True
+            self.err(error.strerror)  # type: ignore[no-untyped-call]
+            return bytes(n)
 
     def _take_errors(self, known: int) -> bool:
         has_errors = len(self.errors) > known
@@ -128,14 +138,22 @@ def find_fence(path: Path, meta_pages: bytes) -> Fence:
     """Returns the fence that an open state file needs. For `meta_pages`, see `page_problems`. Raises OSError."""
     with path.open("rb") as file:
         page_bytes = len(meta_pages) // 2
+        try:
+            stored = [read_at(file.fileno(), path, page_bytes, slot * page_bytes) for slot in (0, 1)]
+        except UnreadableBlock:
+            return replace(TOTAL_FENCE, has_unreadable_block=True)
         # A commit rewrites only a part of a meta page, so it would make a damaged one the current one.
-        if page_bytes and not all(root_of(file.read(page_bytes)) for _ in range(2)):
+        if page_bytes and not all(map(root_of, stored)):
             return TOTAL_FENCE
         locator = _Locator(path, file, meta_pages)
-        try:
-            has_other_problems = bool(locator.verify())  # type: ignore[no-untyped-call]
-        except (VerifyError, struct.error, IndexError, ValueError):  # ValueError: a tree has a page of the main tree.
-            return TOTAL_FENCE
+        return replace(_locate(locator), has_unreadable_block=locator.has_unreadable_block)
+
+
+def _locate(locator: _Locator) -> Fence:
+    try:
+        has_other_problems = bool(locator.verify())  # type: ignore[no-untyped-call]
+    except (VerifyError, struct.error, IndexError, ValueError):  # ValueError: a tree has a page of the main tree.
+        return TOTAL_FENCE
     if has_other_problems or locator.has_shared_page or STATE in locator.ranges:
         return TOTAL_FENCE
     return Fence(locator.ranges, is_read_only=locator.is_free_list_damaged)

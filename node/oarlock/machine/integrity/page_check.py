@@ -12,15 +12,18 @@ The verifier needs two bytes of memory for each page, and eight more for each fr
 
 from __future__ import annotations
 
-import os
 import struct
 import sys
+from collections.abc import Callable
 from operator import lt
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 from lmdb.verify import F_BIGDATA, P_OVERFLOW, _Verifier
 
+from oarlock.base.unreadable_blocks import read_at
+
+_READ_BYTES = 1 << 20
 _NODE = struct.Struct("=IHH")  # the size of the data, the flags and the size of the key
 _NODE_BYTES = _NODE.size
 _HEADER = struct.Struct("=20xHH")  # the size of the node pointers, and the start of the nodes after the header
@@ -52,7 +55,23 @@ def _packed_nodes(page: bytes, *, is_leaf: bool) -> tuple[list[bytes], list[int]
     return (keys, flagged) if is_packed and not pointer_bytes % 2 else None
 
 
+class _Stopped(Exception):
+    """The check has used up its time."""
+
+
 class _PageVerifier(_Verifier):
+    def __init__(self, path: Path, file: BinaryIO, should_stop: Callable[[], bool] | None = None) -> None:
+        super().__init__(file, path.stat().st_size)  # type: ignore[no-untyped-call]
+        self._path, self._handle, self._should_stop = path, file.fileno(), should_stop
+        self.meta_pages = b""  # If these are set, they replace the start of the file.
+
+    def _read_at(self, off: int, n: int) -> bytes:
+        if self._should_stop is not None and self._should_stop():
+            raise _Stopped
+        if off < len(self.meta_pages):
+            return self.meta_pages[off : off + n]
+        return read_at(self._handle, self._path, n, off)
+
     def _verify_tree(self, name: str, db: Any, key_cmp: Any, dup_cmp: Any, is_free: bool) -> Any:
         if db.flags and not is_free:
             self.err(f"{name} DB has the flags {db.flags:#x}")  # type: ignore[no-untyped-call]
@@ -97,7 +116,7 @@ class _PageVerifier(_Verifier):
         is_inside = 2 <= page < self.next_pgno and start + page_bytes <= self.filesize
         if count != 1 or size > page_bytes - _HEADER.size or not is_inside or self.live[page]:
             return False
-        header = os.pread(self.f.fileno(), _HEADER.size, start).ljust(_HEADER.size, b"\0")
+        header = self._read_at(start, _HEADER.size).ljust(_HEADER.size, b"\0")
         number, transaction, flags, count = _OVERFLOW_HEADER.unpack(header)
         if number != page or flags != P_OVERFLOW or count != 1 or transaction > self.meta.txnid:
             return False
@@ -119,23 +138,29 @@ class _PageVerifier(_Verifier):
 class WorkingFileVerifier(_PageVerifier):
     """Checks a member's state file, which, unlike a compact copy, has a free list and may have restored meta pages."""
 
-    meta_pages = b""
     free_list_only = False
-    reads_extents = False  # whether the headers of overflow pages are read even in an open file
+    reads_extents = False  # whether overflow pages are read even in an open file
 
     def _accept_extent(self, ctx: Any, buf: bytes, offset: int, size: int) -> bool:
         is_read = self.reads_extents or not self.meta_pages  # See `_bigdata`.
         return is_read and super()._accept_extent(ctx, buf, offset, size)
 
     def _bigdata(self, ctx: Any, pgno: int, i: int, buf: bytes, doff: int, dsize: int, want_bytes: bool) -> Any:
-        """In an open file, counts the pages of a value without reading them, so that the transaction stays short."""
-        if self.meta_pages and not (want_bytes or self.reads_extents) and doff + _EXTENT.size <= self.psize:
+        """In an open file, counts the pages of a value without reading them, so that the transaction stays short.
+
+        Otherwise, it reads all of them, because an unreadable page would kill a process that has mapped the file.
+        """
+        if not want_bytes and doff + _EXTENT.size <= self.psize:
             first, _, count = _EXTENT.unpack_from(buf, doff)
             if dsize <= count * self.psize - self.hdrsz and first + count <= self.next_pgno:
-                for page in range(first, first + count):
-                    self._mark_live(page, ctx["name"])  # type: ignore[no-untyped-call]
-                ctx["overflow"] += count
-                return None
+                if self.meta_pages and not self.reads_extents:
+                    for page in range(first, first + count):
+                        self._mark_live(page, ctx["name"])  # type: ignore[no-untyped-call]
+                    ctx["overflow"] += count
+                    return None
+                end = (first + count) * self.psize
+                for start in range((first + 1) * self.psize, end, _READ_BYTES):
+                    self._read_at(start, min(_READ_BYTES, end - start))
         return super()._bigdata(ctx, pgno, i, buf, doff, dsize, want_bytes)
 
     def _verify_tree(self, name: str, db: Any, key_cmp: Any, dup_cmp: Any, is_free: bool) -> Any:
@@ -147,9 +172,6 @@ class WorkingFileVerifier(_PageVerifier):
         if not self.free_list_only:
             super()._check_cover()  # type: ignore[no-untyped-call]
 
-    def _read_at(self, off: int, n: int) -> bytes:
-        return self.meta_pages[off : off + n] if off < len(self.meta_pages) else os.pread(self.f.fileno(), n, off)
-
     def load_metas(self) -> None:
         super().load_metas()  # type: ignore[no-untyped-call]
         self.errors.clear()  # These findings concern the numbering of the meta pages, which every start rewrites.
@@ -160,16 +182,28 @@ class WorkingFileVerifier(_PageVerifier):
         super()._decode_idl(txnid, data[:used])  # type: ignore[no-untyped-call]
 
 
-def page_problems(path: Path, meta_pages: bytes | None = None, *, free_list_only: bool = False) -> list[str]:
+def page_problems(
+    path: Path,
+    meta_pages: bytes | None = None,
+    *,
+    free_list_only: bool = False,
+    should_stop: Callable[[], bool] | None = None,
+) -> list[str]:
     """Returns the structural problems of the file. Raises OSError, or VerifyError if it is not an LMDB file.
 
     Pass `meta_pages` for a member's state file. If the file is closed, they may be empty. Otherwise, they are the first
     two pages as they were at the start of a read transaction, which must stay open during the check.
+
+    If `should_stop` returns True before any problem has been found, this function raises TimeoutError.
     """
     with path.open("rb") as file:
         kind = _PageVerifier if meta_pages is None else WorkingFileVerifier
-        verifier = kind(file, path.stat().st_size)  # type: ignore[no-untyped-call]
+        verifier = kind(path, file, should_stop)
         if isinstance(verifier, WorkingFileVerifier) and meta_pages:
             verifier.meta_pages, verifier.free_list_only = meta_pages, free_list_only
-        problems: list[str] = verifier.verify()  # type: ignore[no-untyped-call]
-    return problems
+        try:
+            verifier.verify()  # type: ignore[no-untyped-call]
+        except _Stopped:
+            if not verifier.errors:
+                raise TimeoutError("the page check has reached its time limit") from None
+    return list(verifier.errors)

@@ -22,6 +22,7 @@ import lmdb
 import msgspec
 from lmdb.verify import VerifyError
 
+from oarlock.base.unreadable_blocks import UnreadableBlock, read_at
 from oarlock.machine import applied_metadata, idempotency
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE
 from oarlock.machine.auth.tokens import AuthState, read_auth_state
@@ -91,7 +92,7 @@ class Verdict(msgspec.Struct, frozen=True):
     """The result of checking a file. `run_check` sets `index` and `state_hash` if the records are intact.
 
     A file is `foreign` if a newer version or a different state machine wrote it. It is `unchecked` if the host lacked
-    the resources for the check.
+    the resources or the time for the check, or if the whole volume has failed.
     """
 
     kind: Literal["intact", "damaged", "foreign", "unchecked"]
@@ -110,14 +111,14 @@ def verdict_of(error: Exception, describe_damage: Callable[[Exception], str] = d
     return Verdict("unchecked", str(error) or type(error).__name__)
 
 
-def run_check(check: Check, machine: Inspector) -> Verdict:
+def run_check(check: Check, machine: Inspector, should_stop: Callable[[], bool] | None = None) -> Verdict:
     """Verifies a file. Unlike `inspect`, this accepts an empty state and runs no code of a custom state machine."""
     path = Path(os.fsdecode(check.path))
     try:
         if check.locates:
             fence = find_fence(path, check.meta_pages or b"")
             return Verdict("intact") if fence == NO_FENCE else Verdict("damaged", "a page is damaged", fence=fence)
-        _check_pages(path, check.meta_pages, free_list_only=check.free_list_only)
+        _check_pages(path, check.meta_pages, free_list_only=check.free_list_only, should_stop=should_stop)
         if not check.records:
             return Verdict("intact")
         readahead = all(tree.reads_in_file_order for tree in machine.tree_checks)
@@ -252,13 +253,21 @@ def _open_read_only(path: Path, *, readahead: bool = True) -> Iterator[lmdb.Envi
         raise StateDamaged(f"{type(error).__name__}: {error}") from error
 
 
-def _check_pages(path: Path, meta_pages: bytes | None = None, *, free_list_only: bool = False) -> None:
-    with path.open("rb") as file:
-        unpack = _COMPRESSED.get(file.read(2))
-    if unpack is not None:
-        raise WrongState(f"the file is compressed; decompress it with `{unpack}` first")
+def _check_pages(
+    path: Path,
+    meta_pages: bytes | None = None,
+    *,
+    free_list_only: bool = False,
+    should_stop: Callable[[], bool] | None = None,
+) -> None:
     try:
-        problems = page_problems(path, meta_pages, free_list_only=free_list_only)
+        with path.open("rb") as file:
+            unpack = _COMPRESSED.get(read_at(file.fileno(), path, 2, 0))
+        if unpack is not None:
+            raise WrongState(f"the file is compressed; decompress it with `{unpack}` first")
+        problems = page_problems(path, meta_pages, free_list_only=free_list_only, should_stop=should_stop)
+    except UnreadableBlock as error:
+        raise StateDamaged(str(error.strerror)) from error
     except VerifyError:
         raise WrongState(FOREIGN) from None
     if problems:

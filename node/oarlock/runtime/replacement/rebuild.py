@@ -63,6 +63,8 @@ class Rebuild(StateSource):
         await self._replacer.catch_up(new, lambda: target)
 
     async def check(self, new: Environment) -> None:
+        # An open watch may have missed events of the damaged state, or may be ahead of the repaired one.
+        await asyncio.sleep(STREAM_END_SECONDS)
         replica, damaged = self._replica, self._damaged
         if self._state.environment is not damaged or replica.core.installed_index > replica.applied_index:
             raise Superseded
@@ -90,7 +92,8 @@ class Rebuild(StateSource):
         await self._wait_for_applier(index)
         is_fenced = state.environment.fence != NO_FENCE and not state.integrity.is_locating
         is_stalled = state.applier.is_stalled and self._replica.applied_index < index
-        if is_fenced and is_stalled and not state.integrity.is_unusable:
+        may_cross = not state.integrity.is_unusable and not state.environment.fence.has_unreadable_block
+        if is_fenced and is_stalled and may_cross:
             with state.applying_across_fence():
                 await self._wait_for_applier(index)
 
@@ -134,7 +137,6 @@ class Rebuild(StateSource):
         await asyncio.to_thread(
             result_check.raise_alarm, directory, difference, jump_from=jump_from, damaged_file=damaged.path.name
         )
-        await asyncio.sleep(STREAM_END_SECONDS)  # An open watch could be ahead of the repaired state, and skip events.
 
 
 def _has_replayed_calls(state: Environment, start: int) -> bool:

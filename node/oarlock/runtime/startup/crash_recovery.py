@@ -75,6 +75,7 @@ class StartupState:
     reused_state: bool
     free_bytes: int
     integrity: IntegrityRecord
+    is_page_check_due: bool
     is_repaired: bool  # The recorded state was damaged, and has been rebuilt from a snapshot.
     damage: str = ""  # If this is set, the state at `base` is lost, and `environment` is an empty placeholder.
 
@@ -163,8 +164,7 @@ def recover(
                 reserve_space(directory.ballast, environment.path, ballast_bytes)
         free_bytes = directory.free_bytes()
         integrity, _ = integrity_record.read_record(environment.path)
-        if reused:  # Any other file is new, or is a copy of a snapshot whose digest was compared.
-            integrity = check_at_startup(environment, integrity)
+        integrity, is_page_check_due = check_at_startup(environment, integrity, is_reused=reused)
         cleanup.pop_all()
     return StartupState(
         wal=wal,
@@ -180,6 +180,7 @@ def recover(
         free_bytes=free_bytes,
         damage=damage,
         integrity=integrity,
+        is_page_check_due=is_page_check_due,
         is_repaired=is_repaired,
     )
 

@@ -2,6 +2,9 @@
 
 LMDB trusts its pages, so a damaged page can cause a segmentation fault. A process counts as crashed if it ended during
 its replay, or from a signal such as SIGSEGV, SIGBUS or SIGABRT. Killing a member that was serving does not count.
+
+An unreadable block causes SIGBUS, so that signal starts a check at once. The file is then still opened, so that the
+member can fence the block, and keeps the file until a repair has succeeded.
 """
 
 from __future__ import annotations
@@ -34,11 +37,19 @@ def check_before_opening(path: Path, checkpoint: Checkpoint, machine: Inspector)
         log.error("previous_process_crashed", traceback=traceback)
     has_crashed = bool(traceback) or (record.replays_from == checkpoint.index and not checkpoint.is_final)
     record = replace(record, replays_from=checkpoint.index, crashes=record.crashes + 1 if has_crashed else 0)
-    if record.crashes >= MAX_CRASHES:
-        log.warning("state_check_started", why=f"the member has crashed {record.crashes} times", file=path.name)
+    is_repeated = record.crashes >= MAX_CRASHES
+    if is_repeated or "Bus error" in traceback:
+        why = f"the member has crashed {record.crashes} times" if is_repeated else "the member has crashed with SIGBUS"
+        log.warning("state_check_started", why=why, file=path.name)
         verdict = run_check(Check(os.fsencode(path), meta_pages=b"", records=False), machine)
         if verdict.kind == "damaged":
-            raise StateDamaged(verdict.why)
-        record = replace(record, crashes=0, scrub_due_ms=0)
+            if is_repeated:
+                raise StateDamaged(verdict.why)
+            record = replace(record, damage=verdict.why)
+        elif verdict.kind == "unchecked":
+            log.warning("scrub_failed", why=verdict.why)
+        elif is_repeated:
+            Path(f"{path}-lock").unlink(missing_ok=True)  # LMDB maps this file too, and creates it again.
+            record = replace(record, crashes=0, scrub_due_ms=0)
     with suppress(OSError):  # A full disk must not prevent the start.
         write_record(path.parent, record)

@@ -4,7 +4,8 @@ A pass first checks the pages and the free list in a child process, because a da
 then reads the records in short steps on the event loop. The position is stored, so a restart continues the pass.
 
 Reads cannot detect all damage to a page (safety rule 50, record checks). The page check therefore also runs on its own,
-at each start and then often, even during a pass. Only one page check runs at a time.
+at each start and then often, even during a pass. Only one page check runs at a time. A watch that finds a gap in the
+history waits for an additional one.
 
 However damage is found, a page check then locates the damaged pages, and the state is not used until it has finished.
 Its result is not stored, because a start finds it again.
@@ -14,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 
@@ -40,13 +42,19 @@ STEP_BYTES = 32 << 10  # In a cold state, each page of a step is a read from dis
 MIN_BYTES_PER_SECOND = 1 << 20
 MAX_LOOP_SHARE = 0.1
 SOON_SHARE = 1 / 144  # A state that is not verified waits for this share of the period, which is ten minutes of a day.
-STARTUP_CHECK_BYTES = 16 << 20  # The pages of a larger file are checked in the background, to keep a restart short.
+STARTUP_CHECK_BYTES = 16 << 20  # A start checks all pages of a file up to this size, however slow the host is.
+# The check of a larger file has these limits, to keep a restart short. It is then repeated in the background.
+STARTUP_CPU_SECONDS = 1.0
+STARTUP_SECONDS = 5.0
+MAX_STARTUP_CHECK_BYTES = 512 << 20  # Within those limits, the check would cover too little of a larger state.
+MAX_BACKOFF = 4  # Incomplete page checks lengthen the pause by at most this factor.
 MAX_PAGE_CHECK_SHARE = 0.01  # of the elapsed time, which limits both the CPU time and the load on the disk
 # A page check may enlarge the file until this many checkpoint intervals and this share of the state are free.
 PIN_INTERVALS = 4
 PIN_SHARE = 1 / 16
 POLL_SECONDS = 0.1
 LOCATE_RETRY_SECONDS = 5.0
+GAP_RETRY_SECONDS = 5.0
 SAVE_SECONDS = 5.0  # the interval at which the position is stored
 
 
@@ -64,7 +72,8 @@ def due_ms(stored_ms: int | None, now_ms: int, period_seconds: float, *, is_veri
 
 def page_check_pause(min_seconds: float, previous_seconds: float, check_seconds: float, *, is_complete: bool) -> float:
     """Returns the pause after a page check. It doubles after an incomplete check, which may have enlarged the file."""
-    return max(min_seconds if is_complete else 2 * previous_seconds, check_seconds * (1 / MAX_PAGE_CHECK_SHARE - 1))
+    backoff = min_seconds if is_complete else min(2 * previous_seconds, MAX_BACKOFF * min_seconds)
+    return max(backoff, check_seconds * (1 / MAX_PAGE_CHECK_SHARE - 1))
 
 
 def max_file_bytes(file_bytes: int, state_bytes: int, checkpoint_bytes: int) -> int:
@@ -72,18 +81,28 @@ def max_file_bytes(file_bytes: int, state_bytes: int, checkpoint_bytes: int) -> 
     return max(file_bytes, int(state_bytes * (1 + PIN_SHARE)) + PIN_INTERVALS * checkpoint_bytes)
 
 
-def _is_checked_at_startup(environment: Environment) -> bool:
-    return environment.write_position[1] <= STARTUP_CHECK_BYTES
+def check_at_startup(
+    environment: Environment, record: IntegrityRecord, *, is_reused: bool
+) -> tuple[IntegrityRecord, bool]:
+    """Checks the pages of a state before it is used. Blocks.
 
+    Returns the record with any damage added, and whether a page check must follow right after the replay. A file that
+    is not reused is new, or is a copy of a snapshot whose digest was compared.
+    """
+    is_large = environment.write_position[1] > STARTUP_CHECK_BYTES
+    if record.damage or not is_reused or (is_large and environment.page_usage().copy > MAX_STARTUP_CHECK_BYTES):
+        return record, is_large
+    started_at, cpu_deadline = time.monotonic(), time.thread_time() + STARTUP_CPU_SECONDS
 
-def check_at_startup(environment: Environment, record: IntegrityRecord) -> IntegrityRecord:
-    """Checks the pages of a small state before it is used, and adds any damage to its record. Blocks."""
-    if record.damage or not _is_checked_at_startup(environment):
-        return record
-    verdict = run_check(Check(os.fsencode(environment.path), meta_pages=b"", records=False), environment.machine)
-    if verdict.kind == "unchecked":
+    def is_late() -> bool:
+        seconds = time.monotonic() - started_at  # This clock is much cheaper, and is never behind the other.
+        return seconds >= STARTUP_CPU_SECONDS and (seconds >= STARTUP_SECONDS or time.thread_time() >= cpu_deadline)
+
+    check = Check(os.fsencode(environment.path), meta_pages=b"", records=False)
+    verdict = run_check(check, environment.machine, is_late if is_large else None)
+    if verdict.kind == "unchecked" and not (is_large and is_late()):
         log.warning("scrub_failed", why=verdict.why)
-    return replace(record, damage=verdict.why) if verdict.kind == "damaged" else record
+    return replace(record, damage=verdict.why) if verdict.kind == "damaged" else record, verdict.kind == "unchecked"
 
 
 class Scrubber:
@@ -95,6 +114,8 @@ class Scrubber:
         record: IntegrityRecord,
         replay_target: int,
         is_awaited: Callable[[], bool],
+        *,
+        is_page_check_due: bool,
     ) -> None:
         """`is_awaited` returns whether safety rule 47 (snapshot policy) is waiting for a verification."""
         self._context, self._replica, self._state = context, replica, state
@@ -103,11 +124,16 @@ class Scrubber:
         self._pass: asyncio.Task[None] | None = None
         self._saving: asyncio.Task[None] | None = None
         self._saved_at = self._not_before = context.now()
-        self._page_check: asyncio.Task[None] | None = None
+        self._page_check: asyncio.Task[bool] | None = None
         self._locating: asyncio.Task[None] | None = None
         self._page_lock = asyncio.Lock()
         self._page_pause = context.settings.tuning.page_check_seconds
-        self._pages_due_at = context.now() + (self._page_pause if _is_checked_at_startup(state.environment) else 0)
+        self._pages_due_at = context.now() + (0 if is_page_check_due else self._page_pause)
+        self._result_due_at = self._pages_due_at  # An incomplete check does not postpone this time.
+        self._was_incomplete = False
+        self._gap_check: asyncio.Task[None] | None = None
+        self._gap_check_not_before = context.now()
+        self._accepted_gaps: tuple[object, int] = None, 0  # a lineage, and the revision up to which it may have gaps
         self._cleanup = ExitStack()
         self.is_replaying = bool(record.replays_from)
 
@@ -134,6 +160,8 @@ class Scrubber:
         """Starts a pass or a page check if one is due. Called once a second."""
         context, integrity = self._context, self._state.integrity
         self.save()
+        overdue_seconds = 0 if integrity.is_out_of_service else int(context.now() - self._result_due_at)
+        context.metrics.page_check_overdue_seconds = max(0, overdue_seconds)
         if self.is_replaying or integrity.is_out_of_service:
             return
         if self._is_pass_due:
@@ -146,13 +174,29 @@ class Scrubber:
         if self._state.integrity.is_locating and (self._locating is None or self._locating.done()):
             self._locating = self._context.loop.create_task(self._run_locating())
 
+    def check_gap(self, revision: int) -> asyncio.Task[None] | None:
+        """Returns None if a page check has shown that the changes that `revision` lacks are not hidden by damage.
+
+        Otherwise, returns a task after which the caller must read again. Raises DamagedState if the last such check
+        has found damage, or has had no result. See safety rule 42 (watch progress).
+        """
+        environment, (lineage, accepted) = self._state.environment, self._accepted_gaps
+        if lineage is environment.lineage and min(revision, environment.revision) <= accepted:
+            return None
+        if self._context.now() < self._gap_check_not_before:
+            raise DamagedState(f"this member lacks changes of revision {revision}, and its state may be damaged")
+        if self._gap_check is None or self._gap_check.done():
+            self._gap_check = self._context.loop.create_task(self._run_gap_check(environment))
+        return self._gap_check
+
     async def close(self) -> None:
-        checks = [task for task in (self._pass, self._page_check, self._locating) if task is not None]
+        checks = [task for task in (self._pass, self._page_check, self._gap_check, self._locating) if task is not None]
         for task in checks:
             task.cancel()
         await asyncio.gather(*filter(None, (*checks, self._saving)), return_exceptions=True)
         await self._store()
         self._cleanup.close()
+        self._context.metrics.page_check_overdue_seconds = 0
 
     @property
     def _is_pass_due(self) -> bool:
@@ -244,22 +288,31 @@ class Scrubber:
         next_ms = started_ms + int(1000 * self._context.settings.tuning.scrub_seconds)
         self._record = replace(self._record, scrub_due_ms=next_ms, scrub_position=b"")
 
-    async def _run_page_check(self, environment: Environment) -> None:
+    async def _run_gap_check(self, environment: Environment) -> None:
+        revision = environment.revision
+        if await self._run_page_check(environment, is_awaited=True):
+            self._accepted_gaps = environment.lineage, revision
+        elif environment is self._state.environment:
+            self._gap_check_not_before = self._context.now() + GAP_RETRY_SECONDS
+
+    async def _run_page_check(self, environment: Environment, *, is_awaited: bool = False) -> bool:
+        """Returns True if all pages are intact."""
         try:
-            await self._check_all_pages(environment)
+            return await self._check_all_pages(environment, is_awaited=is_awaited)
         except DAMAGE_ERRORS as error:
             if await self._is_current_file(environment):
                 self._state.integrity.report(error)
         except Exception as error:
             log.warning("scrub_failed", why=repr(error))
+        return False
 
-    async def _check_all_pages(self, environment: Environment) -> bool:
+    async def _check_all_pages(self, environment: Environment, *, is_awaited: bool = False) -> bool:
         """Works like `_check_pages`, and schedules the next page check."""
         context = self._context
         async with self._page_lock:
             started_at, is_complete = context.now(), False
             try:
-                is_complete = await self._check_pages(environment, free_list_only=False)
+                is_complete = await self._check_pages(environment, free_list_only=False, is_awaited=is_awaited)
             except DAMAGE_ERRORS:
                 is_complete = True
                 raise
@@ -269,12 +322,18 @@ class Scrubber:
                     shortest, self._page_pause, now - started_at, is_complete=is_complete
                 )
                 self._pages_due_at = now + self._page_pause
+                self._was_incomplete = not is_complete
+                if is_complete:
+                    self._result_due_at = self._pages_due_at
         if not is_complete and self._may_continue(environment):
             log.info("page_check_abandoned", effect=f"the next check starts within {self._page_pause:.0f} seconds")
         return is_complete
 
-    async def _check_pages(self, environment: Environment, *, free_list_only: bool) -> bool:
-        """Checks the pages of the last transaction. Returns False if there is no result, and raises StateDamaged."""
+    async def _check_pages(self, environment: Environment, *, free_list_only: bool, is_awaited: bool = False) -> bool:
+        """Checks the pages of the last transaction. Returns False if there is no result, and raises StateDamaged.
+
+        A check that `is_awaited` may enlarge the file for as long as the disk has space.
+        """
         context = self._context
         if not self._may_continue(environment):
             return False
@@ -282,17 +341,23 @@ class Scrubber:
             locates = bool(self._state.integrity.damaged) and not free_list_only
             check = Check(os.fsencode(environment.path), environment.first_pages(), False, free_list_only, locates)
             interval = context.settings.tuning.checkpoint_bytes
-            limit = max_file_bytes(environment.write_position[1], environment.page_usage().copy, interval)
-            task = asyncio.ensure_future(context.host.verify(check, context.machine, False))
+            file_bytes = environment.write_position[1]
+            limit = max_file_bytes(file_bytes, environment.page_usage().copy, interval)
+            is_urgent = is_awaited or self._was_incomplete  # At a low priority, a busy host could starve every check.
+            task = asyncio.ensure_future(context.host.verify(check, context.machine, is_urgent))
             try:
                 while not (await asyncio.wait([task], timeout=POLL_SECONDS))[0]:
-                    is_wanted = self._may_continue(environment) and not self._replica.reports.low_on_space
-                    if not is_wanted or environment.write_position[1] > limit:
+                    if not self._may_continue(environment):
+                        return False
+                    size, is_low = environment.write_position[1], self._replica.reports.low_on_space
+                    if (is_low and size > file_bytes) if is_awaited else (is_low or size > limit):
                         return False
             finally:
                 task.cancel()
             verdict = task.result()
-            is_news = locates and verdict.kind != "unchecked" and verdict.fence != environment.fence
+            if verdict.kind == "unchecked" and not pin.closed:
+                raise OSError(verdict.why)
+            is_news = locates and verdict.fence != environment.fence
             if is_news and self._may_continue(environment) and self._state.integrity.damaged:
                 self._state.integrity.start_locating()
             if verdict.kind == "damaged" and not pin.closed:

@@ -8,13 +8,16 @@ from pathlib import Path
 
 import lmdb
 import pytest
+from tests.support.disk.bad_sectors import BadSectors
 from tests.support.disk.page_damage import FLAGS, NODE_HEADER, POINTERS, nodes_of, pages_of
 from tests.support.record_damage import flipped
 from tests.support.state_machine_driver import Driver
 
 from oarlock.kv import KvMachine, encode_put
 from oarlock.machine import StateDamaged
+from oarlock.machine.environment import Environment
 from oarlock.machine.integrity.page_check import page_problems
+from oarlock.machine.integrity.verify import Check, run_check
 
 
 @pytest.mark.parametrize("kind", ["branch", "leaf"])
@@ -53,3 +56,24 @@ def test_meta_page_of_an_earlier_transaction_is_not_offered_for_a_check(tmp_path
             file.write(trees)
         with pytest.raises(StateDamaged, match="its applied index is 1 instead of 2"):
             driver.environment.first_pages()
+
+
+def test_every_unreadable_page_is_damage_and_is_fenced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A value without checksums has one extent, whose later pages have no header."""
+    sectors, machine, path = BadSectors(monkeypatch), KvMachine(), tmp_path / "copy.mdb"
+    with closing(Environment.open(tmp_path / "state.mdb", machine)) as state:
+        with state.write_offline() as (_, trees):
+            trees.txn.put(b"key", bytes(3 * PAGESIZE), db=trees.named["revisions"])
+        state.copy_to(path)
+    data = path.read_bytes()
+    checks = Check(bytes(path), b"", records=False), Check(bytes(path), data[: 2 * PAGESIZE], locates=True)
+    assert [run_check(check, machine).kind for check in checks] == ["intact"] * 2
+    for offset in range(0, len(data), PAGESIZE):
+        sectors.clear()
+        sectors.add(path, offset)
+        found, located = (run_check(check, machine) for check in checks)
+        assert (found.kind, found.why) == ("damaged", f"the disk cannot read the block at byte {offset} of copy.mdb")
+        assert located.fence.has_unreadable_block
+        assert located.fence.is_total or "revisions" in located.fence.ranges
+    sectors.is_volume_down = lambda: True
+    assert [run_check(check, machine).kind for check in checks] == ["unchecked"] * 2

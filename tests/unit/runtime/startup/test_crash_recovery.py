@@ -18,6 +18,8 @@ import msgspec
 import pytest
 from tests.support.clean_stops import mark_clean_stop
 from tests.support.counter_machine import CounterMachine
+from tests.support.disk.bad_sectors import BadSectors
+from tests.support.disk.page_damage import pages_of
 from tests.support.state_machine_driver import publish, replay
 from tests.unit.runtime.support import apply, entries
 from tests.unit.storage.support import compress
@@ -618,3 +620,38 @@ def test_member_that_needs_its_snapshot_copies_it_or_waits_for_space(
     with contextlib.closing(home.restart()) as recovered:
         assert (recovered.snapshot, recovered.wal.format_version) == (meta, 1)
         assert recovered.store.verify(meta)
+
+
+@pytest.mark.slow
+def test_volume_that_fails_at_any_read_of_a_start_loses_nothing(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Rule 5: a failed volume is not damage."""
+    path, sectors = crash_after_checkpoint(home), BadSectors(monkeypatch)
+    saved = shutil.copytree(home.path / "wal", home.path.with_name("saved"))
+    for working in range(100):
+        shutil.rmtree(home.path / "wal")  # Each start adds a segment, and thus more reads.
+        shutil.copytree(saved, home.path / "wal")
+        reads = sectors.is_volume_down = Mock(side_effect=itertools.chain([False] * working, itertools.repeat(True)))
+        with contextlib.suppress(OSError, WalFailed), contextlib.closing(home.restart()) as recovered:
+            assert (recovered.damage, recovered.integrity.damage, recovered.environment.path) == ("", "", path)
+            assert recovered.is_page_check_due == (reads.call_count > working)
+        sectors.is_volume_down = lambda: False
+        recovered = home.restart()
+        assert (recovered.snapshot.index, *figures(recovered)) == (3, True, 6, 7, 9)
+        path.with_name("integrity").unlink()  # These starts must not count as crashes.
+        if reads.call_count <= working:
+            break
+    assert 10 < working < 99
+
+
+@pytest.mark.parametrize("name", [*COPIES, "integrity"])
+def test_unreadable_record_does_not_prevent_the_start(home: Home, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    path = crash_after_checkpoint(home, has_snapshot=False)
+    BadSectors(monkeypatch).add(path.with_name(name), 0)
+    assert figures(home.restart()) == (True, 6, 7, 9)
+
+
+def test_unreadable_page_after_the_checkpoint_does_no_harm(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
+    path = crash_after_checkpoint(home, has_snapshot=False)
+    main = next(page for page in pages_of(path.read_bytes()) if page.tree == "main")
+    BadSectors(monkeypatch).add(path, main.number * mmap.PAGESIZE)
+    assert figures(home.restart()) == (True, 6, 7, 9)
