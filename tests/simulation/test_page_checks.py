@@ -6,6 +6,7 @@ import asyncio
 from dataclasses import replace
 from mmap import PAGESIZE
 from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
 from tests.simulation.damage_support import (
@@ -22,11 +23,13 @@ from tests.simulation.damage_support import (
     started,
 )
 from tests.simulation.infrastructure.process import Process
-from tests.simulation.scripted import ScriptedCluster
-from tests.support.disk.page_damage import Damage, hide_key, pages_of
+from tests.simulation.scripted import Call, ScriptedCluster
+from tests.support.disk.bad_sectors import BadSectors
+from tests.support.disk.page_damage import Damage, hide_key, nodes_of, pages_of
 
 from oarlock.machine.integrity.verify import Check, Verdict
 from oarlock.runtime.state import scrubber
+from oarlock.runtime.state.state_file import StateFile
 
 LAST_KEY = "zebra"
 
@@ -137,7 +140,17 @@ def test_only_copy_with_a_damaged_root_keeps_running_and_gives_no_wrong_result(t
         assert not driver(member).halted
 
 
-def test_large_file_is_checked_right_after_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_file_is_checked_before_the_first_read_if_time_allows(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scrubber, "STARTUP_CHECK_BYTES", 0)
+    monkeypatch.setattr(scrubber, "STARTUP_CPU_SECONDS", 1000)
+    with started(1) as cluster:
+        restart_with_hidden_key(cluster, member := cluster.leader)
+        assert condition(member) != "intact"
+
+
+@pytest.mark.parametrize("limit", ["STARTUP_CPU_SECONDS", "MAX_STARTUP_CHECK_BYTES"])
+def test_large_file_is_checked_right_after_the_start(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+    monkeypatch.setattr(scrubber, limit, 0)
     monkeypatch.setattr(scrubber, "STARTUP_CHECK_BYTES", 0)
     with started() as cluster:
         member = cluster.followers[0]
@@ -206,3 +219,96 @@ def test_repair_notices_a_wrong_result_whose_replay_needs_the_damaged_page() -> 
         cluster.until(lambda: logged(cluster, "revision_jumped"))
         assert_repaired(cluster, member, damaged)
         assert member.node.status().storage.repair_alarm
+
+
+def test_check_is_overdue_until_one_finishes_and_is_retried_at_normal_priority(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The volumes of all members fail, which must not count as damage."""
+    sectors, priorities = BadSectors(monkeypatch), []
+    with started(page_check_seconds=2.0) as cluster:
+        contexts = [driver(member).context for member in cluster.members]
+        host = contexts[0].host
+
+        async def verify(check: Check, machine: Any, urgent: bool) -> Verdict:
+            priorities.append(urgent)
+            return await host.verify(check, machine, urgent)
+
+        contexts[0].host = replace(host, verify=verify)
+        sectors.is_volume_down = lambda: True
+        cluster.sleep(35)
+        assert all(context.metrics.page_check_overdue_seconds > 30 for context in contexts)
+        sectors.is_volume_down = lambda: False
+        cluster.sleep(13)
+        assert all(context.metrics.page_check_overdue_seconds <= 1 for context in contexts)
+        assert priorities[:2] == [True, False]
+        assert not logged(cluster, "state_damaged")
+
+
+def test_only_copy_fences_an_unreadable_value_after_one_bus_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Neither the start nor the background check would read the value of such a large state."""
+    monkeypatch.setattr(scrubber, "STARTUP_CHECK_BYTES", 0)
+    monkeypatch.setattr(scrubber, "MAX_STARTUP_CHECK_BYTES", 0)
+    with started(1) as cluster:
+        fill_several_leaves(cluster)
+        put(cluster, "victim", value := b"unreadable".ljust(3000))
+        write_last_key(cluster, member := cluster.leader)
+        path = driver(member).environment.path
+        member.kill()
+        BadSectors(monkeypatch).add_all_with(path, value)
+        with path.with_name("integrity").open("ab") as file:
+            file.write(b"Fatal Python error: Bus error")
+        restart(cluster, member)
+        cluster.until(lambda: condition(member) == "damaged" and member.node.ready)
+        assert is_rejected(get(cluster, member, "victim"))
+        assert get(cluster, member).status == 200
+
+
+def test_repair_applies_no_entry_to_an_unreadable_page(monkeypatch: pytest.MonkeyPatch) -> None:
+    with started(1, snapshots=True) as cluster:
+        write_last_key(cluster, member := cluster.leader)
+        damaged = driver(member).environment.path
+        put(cluster, LAST_KEY, b"replayed")
+        member.kill()
+        BadSectors(monkeypatch).add_all_with(damaged, LAST_KEY.encode())
+        monkeypatch.setattr(StateFile, "applying_across_fence", crossing := MagicMock())
+        restart(cluster, member)
+        assert_repaired(cluster, member, damaged)
+        assert get(cluster, member, LAST_KEY).response.body == b"replayed"
+        assert not crossing.called
+        assert not member.node.status().storage.repair_alarm
+
+
+def watch_all(cluster: ScriptedCluster, member: Process, start: int) -> Call:
+    return cluster.send(member, "GET", f"/v1/watch?prefix=&from={start}", accept="application/x-ndjson")
+
+
+def revisions_of(watch: Call) -> list[int]:
+    return [line["revision"] for line in watch.lines if "events" in line]
+
+
+@pytest.mark.parametrize(("leaf", "size"), [(1, 1), (-1, 1), (1, 3)], ids=["middle", "end", "all members"])
+def test_watch_fails_instead_of_skipping_a_hidden_revision(leaf: int, size: int) -> None:
+    with started(size, snapshots=True, keep_revisions=1000) as cluster:
+        start = cluster.leader.node.revision + 1
+        fill_several_leaves(cluster)
+        cluster.sleep(10)
+        for member in cluster.members:
+            data = (path := driver(member).environment.path).read_bytes()
+            page = [page for page in pages_of(data) if page[:2] == ("revisions", "leaf")][leaf]
+            hide_key(path, nodes_of(data, page.number)[-1].key)
+        expected = list(range(start, cluster.leader.node.revision + 1))
+        for watch in [watch_all(cluster, member, start) for member in cluster.members]:
+            seen = revisions_of(cluster.finish(watch))
+            assert (watch.lines[-1]["code"], seen) == ("state_damaged", expected[: len(seen)])
+        cluster.until(lambda: logged(cluster, "state_repaired") == size and member.node.ready)
+        resumed = watch_all(cluster, member, start)
+        cluster.until(lambda: revisions_of(resumed) == expected)
+
+
+def test_even_a_quick_repair_ends_the_open_watches() -> None:
+    with started(1, snapshots=True) as cluster:
+        watch = watch_all(cluster, member := cluster.leader, member.node.revision + 1)
+        cluster.until(lambda: watch.lines)
+        damaged = flip(member)
+        assert is_rejected(get(cluster, member))
+        assert_repaired(cluster, member, damaged)
+        assert watch.lines[-1].get("code") == "state_damaged"

@@ -89,6 +89,36 @@ def changes(trees: Trees, revision: int, sub: int, end: int, limit: int) -> tupl
     return page, False
 
 
+def last_gap(page: list[KeyChange], revision: int, sub: int, end: int) -> int:
+    """Returns the last revision that visibly lacks changes in a result of `changes`, or 0 if there is none.
+
+    `page` follows the position (`revision`, `sub`), and should reach the revision `end`. The number of a revision's
+    changes is not stored, so the loss of only its last changes is not visible.
+
+    A damaged page causes gaps, but so do these events, and the state does not record the last two:
+
+    * `Begin` and an import from etcd leave revision 1 empty.
+    * A revision jump ends at the compaction revision. Restores, quorum recoveries and repairs can jump.
+    * A salvage, and a compaction by etcd, leave gaps up to the compaction revision.
+    * A restore or an import of a prefix leaves gaps anywhere in the history, if the revision is kept.
+    * An import drops the changes of the empty key, with which etcd marks its own jumps.
+    """
+    gap = 0
+    for change in page:
+        if not change.sub:
+            if change.revision != revision + 1:
+                gap = change.revision - 1
+        elif change.sub != sub + 1 or change.revision != revision:
+            gap = change.revision
+        revision, sub = change.revision, change.sub
+    return end if revision < end else gap
+
+
+def is_expected_gap(trees: Trees, revision: int) -> bool:
+    """Returns whether a gap ends at one of the two revisions that are commonly empty. See `last_gap`."""
+    return revision in (1, read_metadata(trees).floor)
+
+
 def item_of(trees: Trees, change: KeyChange) -> KeyValue:
     """Returns the key, the value and the metadata that `change` wrote. The change must be a put."""
     position = pack_revision(change.revision, change.sub)

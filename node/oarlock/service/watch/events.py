@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from typing import Final, Protocol, TypeVar, TypeVarTuple
@@ -21,6 +22,17 @@ SLICE_CHANGES: Final = 256
 EVENT_BYTES: Final = 768  # the approximate memory of an event or a batch, without its data
 
 
+class UncheckedGap(ColdRead):
+    """Interrupts a read of the history until a page check has ended."""
+
+    def __init__(self, check: asyncio.Task[None]) -> None:
+        self._check = check
+
+    def load_then(self, callback: Callable[[], None], is_obsolete: Callable[[], bool] = lambda: False) -> None:
+        self._drop_frames()
+        self._check.add_done_callback(lambda _: callback())
+
+
 class HistoryReader:
     """Holds the LMDB read transaction of the current step, and a cache of the events that were sent recently.
 
@@ -30,8 +42,12 @@ class HistoryReader:
 
     trees: Trees
 
-    def __init__(self, cold_reads: ColdReads, cache_bytes: int) -> None:
-        self._cold_reads, self._max_cached_bytes = cold_reads, cache_bytes
+    def __init__(
+        self, cold_reads: ColdReads, cache_bytes: int, check_gap: Callable[[int], asyncio.Task[None] | None]
+    ) -> None:
+        """For `check_gap`, see `Scrubber.check_gap`."""
+        self._cold_reads, self._max_cached_bytes, self._check_gap = cold_reads, cache_bytes, check_gap
+        self._lineage: object = None  # The cached events of a damaged state must not outlive it.
         self.interrupted: ColdRead | None = None  # The delivery continues when this read's pages have been loaded.
         self._intact_revision = 0
         self._events: dict[tuple[int, int], Event] = {}
@@ -39,9 +55,10 @@ class HistoryReader:
         self.batches: dict[Hashable, EventBatch] = {}
         self.cached_bytes = 0
 
-    def begin_step(self, trees: Trees) -> None:
+    def begin_step(self, trees: Trees, lineage: object) -> None:
         self.trees, self._intact_revision = trees, 0
-        if self.cached_bytes > self._max_cached_bytes:
+        if self.cached_bytes > self._max_cached_bytes or lineage is not self._lineage:
+            self._lineage = lineage
             self.clear_cache()
 
     def clear_cache(self) -> None:
@@ -68,6 +85,15 @@ class HistoryReader:
             current = self._slices[key] = RevisionSlice(self, cursor.revision, cursor.after, cursor.last)
             self.cached_bytes += EVENT_BYTES + 8 * len(current.events)
         return self._slices[key]
+
+    def changes(self, revision: int, sub: int, end: int, limit: int) -> tuple[list[KeyChange], bool]:
+        """Works like `history.changes`, but raises ColdRead or DamagedState instead of passing an unexplained gap."""
+        page, more = self.read(history.changes, revision, sub, end, limit)
+        gap = history.last_gap(page, revision, sub, 0 if more else end)
+        if gap and not history.is_expected_gap(self.trees, gap) and (check := self._check_gap(gap)) is not None:
+            self.interrupted = UncheckedGap(check)
+            raise self.interrupted
+        return page, more
 
     def read(self, function: Callable[[Trees, *Arguments], T], *arguments: *Arguments) -> T:
         """Returns `function(trees, *arguments)`, or raises ColdRead."""
@@ -229,7 +255,7 @@ class RevisionSlice:
 
     def __init__(self, reader: HistoryReader, revision: int, after: int, last: int) -> None:
         start = (revision, after) if after >= 0 else (revision - 1, LAST_SUB)
-        changes, more = reader.read(history.changes, *start, revision, min(SLICE_CHANGES, last - after))
+        changes, more = reader.changes(*start, revision, min(SLICE_CHANGES, last - after))
         self.more = more and changes[-1].sub < last
         self.events = [reader.event(change) for change in changes]
 

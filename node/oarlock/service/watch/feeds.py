@@ -43,6 +43,8 @@ class LiveFeed(Worker):
             try:
                 if not (yield from matcher.advance(end, segment)):
                     yield from self._skip_to(history.oldest_complete_revision(self.runner.reader.trees) - 1, segment)
+            except DamagedState:
+                yield from self._skip_to(end, segment)
             except DAMAGE_ERRORS as error:
                 self._node.environment.on_damage(error)
                 yield from self._skip_to(end, segment)
@@ -84,13 +86,19 @@ class CatchUpFeed(Worker):
             watchers, self.queued = self.queued, deque()
             try:
                 yield from self._scan(watchers)
-            except DAMAGE_ERRORS as error:  # These watchers would miss events, so their clients must resume elsewhere.
+            except DamagedState as error:
+                yield from self._fail(watchers, error.with_traceback(None))
+            except DAMAGE_ERRORS as error:
                 self._node.environment.on_damage(error)
-                while watchers:
-                    if (watcher := watchers.pop()).state is WatcherState.QUEUED:
-                        watcher.stream.fail(DamagedState())
-                    yield None
+                yield from self._fail(watchers, DamagedState())
         self._on_end()
+
+    def _fail(self, watchers: deque[Watcher], error: DamagedState) -> Job:
+        """Ends watchers that would miss events, so that their clients resume elsewhere."""
+        while watchers:
+            if (watcher := watchers.pop()).state is WatcherState.QUEUED:
+                watcher.stream.fail(error)
+            yield None
 
     def _scan(self, watchers: deque[Watcher]) -> Job:
         end = self._node.revision

@@ -61,6 +61,8 @@ class Sender:
                 return self._fail_if_compacted(watcher)
         except ColdRead:
             pass  # The reader has recorded the interruption, and the watcher has not advanced.
+        except DamagedState as error:
+            self.fail(watcher, error)
         except DAMAGE_ERRORS as error:  # The watcher would miss events, so its client must resume elsewhere.
             self._node.environment.on_damage(error)
             self.fail(watcher, DamagedState())

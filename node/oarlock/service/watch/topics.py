@@ -16,7 +16,6 @@ from msgspec import Struct
 
 from oarlock.kv.encoding import LAST_SUB
 from oarlock.kv.key_ranges import covering_prefix
-from oarlock.kv.reads import history
 from oarlock.kv.reads.history import KeyChange
 from oarlock.runtime.clients.cold_reads import ColdRead
 from oarlock.service.watch.events import HistoryReader
@@ -170,7 +169,7 @@ class Matcher:
         limit = min(PART_CHANGES, PART_LOOKUPS // (len(self._lengths) + 1))
         while not self._reader.is_compacted(self.position + 1):
             try:
-                return self._reader.read(history.changes, revision, sub, end, limit)
+                return self._reader.changes(revision, sub, end, limit)
             except ColdRead:
                 pass
             yield

@@ -55,7 +55,9 @@ class Runner:
         self._scheduler, self._check = node.scheduler, check
         # Watches have their own budget for page faults, so that the cold reads of other clients cannot starve them.
         self.reader = HistoryReader(
-            ColdReads(node.host, node.cold_reads.loader), node.settings.tuning.watch_cache_bytes
+            ColdReads(node.host, node.cold_reads.loader),
+            node.settings.tuning.watch_cache_bytes,
+            lambda revision: node.active_driver().data.scrubber.check_gap(revision),
         )
         self.jobs = 0
         self._waiting: list[Worker] = []
@@ -88,7 +90,7 @@ class Runner:
         has_ended = True
         try:
             with environment.reader() as trees:
-                reader.begin_step(trees)
+                reader.begin_step(trees, environment.lineage)
                 worker.before_step()
                 for suspends in worker.job:
                     if reader.interrupted is not None:
