@@ -310,6 +310,14 @@ ALERTS = (
         "A repair has changed the results of writes, and the alarm has not been cleared.",
     ),
     Alert(
+        problems.PAGE_CHECK_OVERDUE,
+        "warning",
+        5,
+        f"{bridged(by_member, 'oarlock_page_check_overdue_seconds')} > 3600",
+        f"Member {MEMBER} has not finished a due check of its state's pages for an hour.",
+        "A check of a member's pages has been due for an hour without finishing.",
+    ),
+    Alert(
         problems.TIMERS_FAILED,
         "warning",
         5,

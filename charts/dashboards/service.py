@@ -135,6 +135,7 @@ def snapshots() -> list[Panel]:
             Query(rise(m("oarlock_state_repairs_total")), "{{pod}} repaired"),
             Query(gauge("oarlock_state_damaged"), "{{pod}} damaged"),
             Query(gauge("oarlock_state_repair_alarm"), "{{pod}} changed results"),
+            Query(f"{gauge('oarlock_page_check_overdue_seconds')} > bool 3600", "{{pod}} page check overdue"),
         ),
         graph(
             "Snapshot size",

@@ -36,8 +36,10 @@ CONDITIONS = "tests/charts/test_condition_alerts.py::test_exported_conditions_fi
 RELEASE = "tests/alerts/single_member.py::test_release_alerts_fire_for_a_real_member_until_the_release_succeeds"
 ARCHIVE = "tests/alerts/single_member.py::test_archive_alerts_fire_for_a_real_archiver"
 REPAIR = "tests/alerts/single_member.py::test_repair_alert_fires_for_a_real_member_until_the_alarm_is_cleared"
+PAGES = "tests/alerts/single_member.py::test_page_check_alert_fires_for_a_real_member_until_a_check_finishes"
 ELSEWHERE = {  # `make test-long PART=alerts` runs these, too
     "OarlockRepairChangedResults critical": REPAIR,
+    "OarlockPageCheckOverdue warning": PAGES,
     "OarlockArchiveLag warning": ARCHIVE,
     "OarlockArchiveGap warning": ARCHIVE,
     "OarlockArchiverFailing warning": ARCHIVE,

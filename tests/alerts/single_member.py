@@ -1,10 +1,13 @@
-"""Fires the alerts about releases, repairs and archives with a real member and a real Prometheus."""
+"""Fires the alerts about releases, repairs, page checks and archives with a real member and a real Prometheus."""
 
 from __future__ import annotations
 
+import contextlib
 import pathlib
+import sys
 
 import pytest
+from tests.chaos.syscalls import injected
 from tests.charts.rendering import ROOT
 from tests.e2e.prometheus import scraping
 from tests.support.archives import archiving
@@ -60,6 +63,27 @@ async def test_repair_alert_fires_for_a_real_member_until_the_alarm_is_cleared(t
             prometheus.until(firing, bool, seconds=90)
             (await http.post(f"{member.peer_url}/admin/clear-alarm")).raise_for_status()
             prometheus.until(firing, lambda found: not found, seconds=90)
+
+
+@pytest.mark.timeout(300)
+async def test_page_check_alert_fires_for_a_real_member_until_a_check_finishes(tmp_path: pathlib.Path) -> None:
+    """The member cannot start the process of the check. Its pause and the alert's threshold are shortened."""
+    firing = 'ALERTS{alertname="OarlockPageCheckOverdue",alertstate="firing"}'
+    rules = tmp_path / "alerts.yaml"
+    rules.write_text(alerts.rules(faster=60).replace("> 3600", "> 10"))
+    async with cluster(tmp_path, "db-0") as running:
+        member, launcher = running.members["db-0"], ROOT / "tests/chaos/stopping_member.py"
+        (await running.http.put(f"{member.client_url}/v1/kv/key", content=bytes(1 << 20))).raise_for_status()
+        member.stop()
+        member.start(sys.executable, "-P", str(launcher), str(tmp_path / "trigger"), '{"page_check_seconds": 5}')
+        await running.participating("db-0")
+        targets = {"db-0": member.ops_url.removeprefix("http://")}
+        async with contextlib.AsyncExitStack() as fault:
+            await fault.enter_async_context(injected(member.process.pid, tmp_path, "error=EMFILE", calls="socketpair"))
+            with scraping(tmp_path, {"members": targets}, rules=[rules]) as prometheus:
+                prometheus.until(firing, bool, seconds=120)
+                await fault.aclose()
+                prometheus.until(firing, lambda found: not found, seconds=120)
 
 
 @pytest.mark.timeout(600)

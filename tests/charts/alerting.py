@@ -47,6 +47,7 @@ MEMBER = {
     "oarlock_machine_held_class_version": "0",
     "oarlock_machine_restricted_tables": "0",
     "oarlock_machine_failing_periodic_commands": "0",
+    "oarlock_page_check_overdue_seconds": "0",
     "oarlock_state_damaged": "0",
     "oarlock_state_repair_alarm": "0",
     "oarlock_state_repairing": "0",

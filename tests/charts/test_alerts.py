@@ -214,6 +214,12 @@ CASES = {
         {2: {"oarlock_state_damaged": "1"}},
         of(2),
     ),
+    "a page check is overdue": Case(
+        *("PageCheckOverdue", "warning", 5),
+        "Member shop/db-2 has not finished a due check of its state's pages for an hour.",
+        {2: {"oarlock_page_check_overdue_seconds": "3601"}},
+        of(2),
+    ),
     "a repair has changed results": Case(
         *("RepairChangedResults", "critical", 1),
         "A repair of member shop/db-2 may have undone acknowledged writes.",
@@ -420,6 +426,7 @@ THREE_CHANGES = " ".join("_" if t % 3 else "3" if t < 30 else "6" for t in range
 BOOTSTRAPPING = {name: GONE for name in OPERATOR if name.endswith("available")}
 INTENDED = {
     "nothing happens": {},
+    "page checks need a retry": {n: {"oarlock_page_check_overdue_seconds": "1900"} for n in NUMBERS},
     "a release is held for an hour": {n: {"oarlock_machine_held_class_version": "2"} for n in NUMBERS},
     "a long operation beside an old stalled backup": {
         None: {

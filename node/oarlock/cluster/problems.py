@@ -217,6 +217,14 @@ REPAIR_CHANGED_RESULTS: Final = Problem(
     reasons=("RepairChangedResults",),
     findings=("RepairChangedResults",),
 )
+PAGE_CHECK_OVERDUE: Final = Problem(
+    "page_check_overdue",
+    "warning",
+    "OarlockPageCheckOverdue",
+    "A member cannot finish the check of its state's pages, so a damaged page could give wrong results unnoticed.",
+    "Read the member's log, and give its Pod more CPU, memory or disk space.",
+    "Read the member's log, and give it more CPU, memory or disk space.",
+)
 DUPLICATE_MEMBER: Final = Problem(
     "duplicate_member",
     "critical",
