@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import fcntl
+import mmap
 import os
 import pathlib
 import shutil
@@ -19,11 +20,14 @@ from typing import Self
 
 from tests.chaos.commands import CommandFailed, run
 
+from oarlock.base import system
+
 EXT4_IOC_SHUTDOWN = 0x8004587D
+LOOP_SET_STATUS64, LOOP_GET_STATUS64 = 0x4C04, 0x4C05
 NOLOGFLUSH = 2  # Discards the unwritten part of the journal, as a power loss does.
 BLKIO = pathlib.Path("/sys/fs/cgroup/blkio")
 MIB = 1 << 20
-MAKE = {"ext4": ("mkfs.ext4", "-q", "-F", "-m", "0"), "xfs": ("mkfs.xfs", "-q", "-f")}
+MAKE = {"ext4": ("mkfs.ext4", "-q", "-F", "-m", "0"), "xfs": ("mkfs.xfs", "-q", "-f"), "btrfs": ("mkfs.btrfs", "-q")}
 
 
 class Disk:
@@ -96,6 +100,45 @@ class Disk:
         except OSError as error:
             return error.errno == errno.EIO
         return False
+
+    # .. read errors ..
+
+    def make_unreadable(self, path: pathlib.Path, offset: int) -> None:
+        """Makes one block of a file on btrfs fail its checksum."""
+        start = offset - offset % mmap.PAGESIZE
+        run("fallocate", "-p", "-o", str(start), "-l", str(mmap.PAGESIZE), path)  # This unmaps it in all processes.
+        with path.open("r+b", buffering=0) as file, self._image.open("r+b") as device:
+            os.pwrite(file.fileno(), mark := os.urandom(mmap.PAGESIZE), start)  # Other files may have the same content.
+            run("sync", "-f", path)
+            with mmap.mmap(device.fileno(), 0) as image:
+                image[image.find(mark)] ^= 1
+            system.evict(file.fileno(), 0)
+            try:
+                os.pread(file.fileno(), 1, offset)
+            except OSError as error:
+                if error.errno == errno.EIO:
+                    return
+        raise AssertionError(f"byte {offset} of {path} does not give EIO")
+
+    def detach(self, uncached: list[pathlib.Path]) -> None:
+        """Makes all I/O of the device fail until `attach` is called, and evicts files from the page cache."""
+        run("sync", "-f", self.mount_point)
+        for path in uncached:
+            with path.open("rb") as file:
+                system.evict(file.fileno(), 0)
+        self._limit_device(512)
+
+    def attach(self) -> None:
+        self._limit_device(0)
+        self.unmount()
+        self.mount()
+
+    def _limit_device(self, size_bytes: int) -> None:
+        (name,) = run("losetup", "-n", "-O", "NAME", "-j", self._image).split()
+        with open(name, "rb") as device:
+            status = bytearray(fcntl.ioctl(device, LOOP_GET_STATUS64, bytes(232)))
+            struct.pack_into("=Q", status, 32, size_bytes)  # the field `lo_sizelimit`, in which 0 means no limit
+            fcntl.ioctl(device, LOOP_SET_STATUS64, bytes(status))
 
     # .. hanging ..
 

@@ -37,7 +37,7 @@ E2E = (*KUBERNETES, *IMAGES, "prometheus", "etcd-client")
 BROWSER = ("chromium", "fonts-dejavu-core")
 PROXIES = ("nginx", "haproxy", "curl")
 NETWORKS = ("iproute2", "nftables", "util-linux")
-CHAOS = ("iproute2", "nftables", "e2fsprogs", "xfsprogs", "util-linux", "strace", "gcc", "libc6-dev")
+CHAOS = ("iproute2", "nftables", "e2fsprogs", "xfsprogs", "btrfs-progs", "util-linux", "strace", "gcc", "libc6-dev")
 
 
 class NotPrepared(Exception):
