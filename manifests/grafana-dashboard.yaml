@@ -3166,6 +3166,17 @@ data:
            "legendFormat": "{{pod}} changed results",
            "range": true,
            "refId": "E"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_page_check_overdue_seconds{namespace=\"$namespace\",pod=~\"$pod\"}) > bool 3600",
+           "instant": false,
+           "legendFormat": "{{pod}} page check overdue",
+           "range": true,
+           "refId": "F"
           }
          ],
          "title": "State integrity",

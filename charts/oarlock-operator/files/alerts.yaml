@@ -208,6 +208,16 @@ groups:
           summary: "A repair of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} may have undone acknowledged writes."
           runbook_url: docs/runbook.md#oarlockrepairchangedresults
           description: "A repaired state differs from the state that clients saw, so acknowledged writes may have been undone. On Kubernetes: Check the data of your applications, and then run `oarlock member clear-alarm` in the member's Pod. On hosts: Check the data of your applications, and then run `oarlock member clear-alarm`."
+      - alert: OarlockPageCheckOverdue
+        expr: |-
+          (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_page_check_overdue_seconds, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(label_replace(last_over_time(oarlock_page_check_overdue_seconds[3m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))) > 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} has not finished a due check of its state's pages for an hour."
+          runbook_url: docs/runbook.md#oarlockpagecheckoverdue
+          description: "A member cannot finish the check of its state's pages, so a damaged page could give wrong results unnoticed. On Kubernetes: Read the member's log, and give its Pod more CPU, memory or disk space. On hosts: Read the member's log, and give it more CPU, memory or disk space."
       - alert: OarlockTimersFailed
         expr: |-
           (max by (namespace, cluster) (label_replace(label_replace(oarlock_machine_failed_timers, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))

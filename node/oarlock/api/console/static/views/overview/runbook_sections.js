@@ -95,6 +95,11 @@ export const SECTIONS = {
     {"code": "kubectl logs NAME-1 | grep -E 'state_damaged|repair_changed_results|revision_jumped'\njournalctl -u oarlock | grep -E 'state_damaged|repair_changed_results|revision_jumped'"},
     {"paragraph": ["Check the data of your applications, and the host's disk and memory. Then ", {"link": "clear the alarm", "target": "run/recover.md#if-a-repair-changes-results"}, " with ", {"code": "oarlock member clear-alarm"}, "."]},
   ]},
+  oarlockpagecheckoverdue: {title: "OarlockPageCheckOverdue", blocks: [
+    {"paragraph": ["A member cannot finish the check of its state's pages, so a ", {"link": "damaged page", "target": "concepts/guarantees.md#damaged-pages"}, " could give wrong results unnoticed. The alert does not mean that the state is damaged."]},
+    {"code": "kubectl logs NAME-1 --since=2h | grep -E 'page_check_abandoned|scrub_failed'\njournalctl -u oarlock --since=-2h | grep -E 'page_check_abandoned|scrub_failed'"},
+    {"list": [["After ", {"code": "page_check_abandoned"}, ", free disk space if the member is low on it. Otherwise, the check is too slow for the rate of writes, so give the member more CPU or memory, or write less until a check has finished."], ["After ", {"code": "scrub_failed"}, ", correct the cause that the event names."]]},
+  ]},
   oarlocktimersfailed: {title: "OarlockTimersFailed", blocks: [
     {"paragraph": ["The commands of some ", {"link": "timers", "target": "machines/write.md#handle-failed-timers"}, " raised an exception or timed out, so their work is not done. The tracebacks are in the leader's log. With authentication, ", {"code": "oarlock machine"}, " needs an administrator token."]},
     {"code": "kubectl logs -l oarlock.dev/cluster=NAME --tail=-1 | grep timer_failed\noarlock machine timers failed"},
