@@ -71,4 +71,5 @@ def test_a_manual_backup_has_the_identity_of_its_schedule(monkeypatch: pytest.Mo
     spec = {"cluster": {"name": "three"}, "destination": {"s3": {}}, "serviceAccountName": "a", "job": {"labels": {}}}
     schedule = {"metadata": {"name": "nightly"}, "spec": {**spec, "schedule": "@daily"}}
     monkeypatch.setattr(Kubectl, "get", lambda *_: FoundObjects((schedule,)))
-    assert create_backup._build_backup_like_schedule(Kubectl(), "three", "")["spec"] == spec
+    cluster = {"metadata": {"name": "three"}, "spec": {}}
+    assert create_backup._build_backup_like_schedule(Kubectl(), cluster, "")["spec"] == spec

@@ -102,7 +102,7 @@ async def test_lost_response_to_a_renewal_is_not_a_new_acquisition_but_a_deleted
 
 async def test_timers_start_again_after_another_operator_has_acted() -> None:
     sim, first = await running(1)
-    sim.down.add("demo-2")
+    sim.down |= {"demo-1", "demo-2"}
     sim.scale(3)
     await sim.run(8, first)
     second = await sim.run(20, sim.reconciler("operator-2"))
