@@ -23,6 +23,7 @@ import httpx
 
 from oarlock.client import diagnostics
 from oarlock.client.diagnostics import CONNECT_SECONDS, GATEWAY
+from oarlock.client.retries import MAX_KEYS, PROMPT_SECONDS, KeyClock, is_undecided
 from oarlock.client.sync import Client
 from oarlock.errors import CallError, WrongEndpoint
 
@@ -92,6 +93,18 @@ class CommandClient(Client):
         repeat = idempotent or "idempotency-key" in headers
         return self._request(method, path, content, headers, write=True, repeat=repeat)
 
+    def write_once(self, method: str, path: str) -> httpx.Response:
+        """Sends a write with a new UUIDv7 key, which it corrects as `retries.py` describes."""
+        self.ordered_urls()  # The probe must not make the response look late.
+        clock = KeyClock()
+        for _ in range(MAX_KEYS):
+            key, started_at = clock.new_key(), time.monotonic()
+            response = self.write(method, path, headers={"idempotency-key": key})
+            may_be_applied = is_undecided(response) or time.monotonic() - started_at >= PROMPT_SECONDS
+            if not clock.learn(key, response) or may_be_applied:
+                break
+        return response
+
     @contextmanager
     def connection(self, silence_seconds: float = SILENCE_SECONDS) -> Iterator[httpx.Client]:
         """Yields an httpx client from the pool, and puts it back after the block.
@@ -133,6 +146,7 @@ class CommandClient(Client):
                     try_next = temporary or diagnostics.another_member_may_apply(response)
                     is_decisive = response.is_success or response.status_code in RECORDED
                     if not try_next and (is_decisive or last is None or not last.unknown):
+                        response.extensions["undecided"] = last is not None and last.unknown
                         return response
                     error, final = diagnostics.call_error(response, write=write, url=url), not try_next
                 except CallError as e:

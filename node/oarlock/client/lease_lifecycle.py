@@ -25,6 +25,7 @@ from oarlock.client.responses import check_response, error_of, is_members_error,
 from oarlock.client.retries import (
     ATTEMPT_SECONDS,
     HEARTBEAT_SECONDS,
+    KEY_LIFETIME_SECONDS,
     LAST_PAUSE_SECONDS,
     PauseStep,
     Steps,
@@ -51,7 +52,6 @@ OLD_MEMBER_WAIT_SECONDS = 4.0
 # interval as the number of waiters grows.
 POLLS_PER_SECOND = 25
 LONGEST_HEARTBEAT_SECONDS = 60
-KEY_LIFETIME_SECONDS = 240.0  # an idempotency key below this age is rejected as expired only if a clock is wrong
 
 
 class LeaseLifecycle:
@@ -210,6 +210,7 @@ class LockLifecycle(LeaseLifecycle):
         `kind` is "locks" or "elections". `fields` are additional JSON fields of the request body, such as `owner`.
         """
         super().__init__(calls, ttl)
+        self._acquiring = WriteIdentity(outlives_key=True)
         self._kind, self._name, self._fields = kind, name, {**fields, "ttl_seconds": ttl}
         if "owner" in fields:
             self._fields["owner"] = fields["owner"] or f"{socket.gethostname()}:{os.getpid()}"
@@ -251,7 +252,7 @@ class LockLifecycle(LeaseLifecycle):
                 yield from self._calls.revoke(self.lease)
             start_again = error.code == "place_lost" or (error.code == "idempotency_expired" and old_key)
             if start_again or error.outcome == "not_applied":
-                self.lease, self.token, self._acquiring = "", 0, WriteIdentity()
+                self.lease, self.token, self._acquiring = "", 0, WriteIdentity(outlives_key=True)
             if isinstance(error, Held):
                 error.message = f"{self._name!r} is held by {error.owner!r}; allow a longer wait, or try again later"
                 error.args = (error.message,)

@@ -4,8 +4,17 @@ This module does no I/O. It yields steps for `sync.py` and `aio.py` to perform. 
 
 * The timeout covers all attempts. If a member stays silent, the next attempt starts while the first one stays open. An
   unresponsive member therefore cannot use up the timeout, and a slow member can still respond.
-* All attempts of a write carry the same idempotency key, so the write is applied at most once.
+* All attempts of a write that can take effect carry the same idempotency key, so the write is applied at most once.
 * An error has the outcome `not_applied` only if it is certain that no attempt was applied.
+
+The cluster rejects an unknown UUIDv7 that is five minutes old by the leader's clock, and reports that age. The client
+derives the leader's time from the age, and dates its next keys accordingly (safety rule 30, idempotency records).
+
+* A rejection holds only for its own attempt. A delayed attempt may reach a leader with a different clock, which accepts
+  the same key. A write therefore gets a new key only if all its attempts have ended without effect.
+* A proxy can give up on a silent member and repeat the request, which hides an attempt. A late response therefore also
+  rules out a new key.
+* The cluster cannot reject a late retry whose key is dated in the future, so the client limits its retries itself.
 """
 
 from __future__ import annotations
@@ -42,6 +51,11 @@ LATE_SECONDS = 0.05  # extra time after the deadline, in which open attempts can
 LAST_ATTEMPT_SECONDS = 0.5  # if a write was certainly not applied, a retry starts only if this much time is left
 FIRST_PAUSE_SECONDS = 0.05
 LAST_PAUSE_SECONDS = 1.0
+
+KEY_LIFETIME_SECONDS = 240.0  # The cluster remembers a key for a minute longer, which leaves a retry time to arrive.
+PROMPT_SECONDS = 1.0  # No proxy is expected to give up on a member sooner.
+CORRECTION_SECONDS = 300.0  # The leader's time is then forgotten, because nothing tells when its clock is set back.
+MAX_KEYS = 3  # for one write
 
 HEARTBEAT_SECONDS = 1
 """The interval at which a member is asked to send heartbeats while a watch is idle or a lock request is waiting."""
@@ -118,12 +132,45 @@ attempt that has finished, or with None if no attempt has.
 
 
 class WriteIdentity:
-    """Holds the idempotency key of one write, and records whether any attempt of the write may have been applied."""
+    """Holds the idempotency key of one write, and records whether any attempt of the write may have been applied.
+
+    Set `outlives_key` for a lock request, which is repeated for as long as the client waits.
+    """
+
+    def __init__(self, *, outlives_key: bool = False) -> None:
+        self.key = ""  # It is set before the first attempt.
+        self.created_at = self.unapplied_at = time.monotonic()  # No attempt was applied before `unapplied_at`.
+        self.may_be_applied = False  # also true while an attempt is in flight, because the call may be canceled then
+        self.may_have_hidden_attempt = False
+        self._outlives_key = outlives_key
+
+    def is_too_late(self, now: float) -> bool:
+        """Returns True if the cluster may forget an applied attempt before a retry arrives."""
+        return self.may_be_applied and not self._outlives_key and now - self.unapplied_at > KEY_LIFETIME_SECONDS
+
+
+class KeyClock:
+    """Dates the keys of one client. Threads share this object, whose only attribute is replaced atomically."""
 
     def __init__(self) -> None:
-        self.key = uuid7()
-        self.created_at = time.monotonic()
-        self.may_be_applied = False  # also true while an attempt is in flight, because the call may be canceled then
+        self._reading = (0, float("-inf"))  # the leader's Unix milliseconds, and the monotonic time of that reading
+
+    def new_key(self) -> str:
+        leader_ms, read_at = self._reading
+        seconds = time.monotonic() - read_at
+        return _uuid7_at(leader_ms + int(seconds * 1000)) if seconds < CORRECTION_SECONDS else uuid7()
+
+    def learn(self, key: str, response: httpx.Response) -> bool:
+        """If the response rejects `key` as too old, takes the leader's time from it, and returns True."""
+        try:
+            problem = response.json() if response.status_code == 409 else None
+        except ValueError:
+            return False
+        match problem:
+            case {"code": "idempotency_expired", "key_age_seconds": int(age_seconds)}:
+                self._reading = int(key[:8] + key[9:13], 16) + 1000 * age_seconds, time.monotonic()
+                return True
+        return False
 
 
 class Retrier:
@@ -131,6 +178,7 @@ class Retrier:
         if not isinstance(timeout, (int, float)) or not timeout > 0:
             raise ValueError(f"timeout must be a positive number of seconds, not {timeout!r}")
         self.endpoints, self.timeout = endpoints, timeout
+        self.key_clock = KeyClock()
 
     def send(
         self,
@@ -158,14 +206,16 @@ class Retrier:
         """
         timeout = self.timeout if timeout is None else timeout
         deadline = time.monotonic() + timeout + wait
-        headers = {**(headers or {}), **({"idempotency-key": write.key} if write else {})}
+        if write and not write.key:
+            write.key = self.key_clock.new_key()
         attempt_seconds = min(ATTEMPT_SECONDS, timeout / 4, longest / 2)
         # Retry sooner if there is only one URL. It may be a load balancer that keeps picking an unresponsive member.
         if len(self.endpoints.urls) == 1:
             attempt_seconds = min(attempt_seconds, ATTEMPT_SECONDS / 2)
         if not callable(content):
             attempt_seconds = max(attempt_seconds, min(len(content) / UPLOAD_BYTES_PER_SECOND, timeout / 2))
-        call, pause = _Call(self.endpoints, write, attempt_seconds), FIRST_PAUSE_SECONDS
+        prompt_seconds = PROMPT_SECONDS + (wait if is_waiting_command else 0.0)
+        call, pause = _Call(self, write, attempt_seconds, prompt_seconds), FIRST_PAUSE_SECONDS
         reply: AttemptResult | None = None
         while True:
             for url in self.endpoints.in_order():
@@ -178,8 +228,9 @@ class Retrier:
                 body = content() if callable(content) else content
                 seconds = max(0.001, min(wait + attempt_seconds, remaining))
                 target = url + (path() if callable(path) else path)
+                keyed = {**(headers or {}), **({"idempotency-key": write.key} if write else {})}
                 request = AttemptStep(
-                    method, target, headers, body, seconds, deadline, call, is_waiting_command, may_be_slow
+                    method, target, keyed, body, seconds, deadline, call, is_waiting_command, may_be_slow
                 )
                 call.started(url, request)
                 if (reply := (yield request)) is None:
@@ -205,15 +256,28 @@ class Retrier:
 class _Call:
     """Tracks the attempts of one request: which are still in flight, and the latest error of each endpoint."""
 
-    def __init__(self, endpoints: Endpoints, write: WriteIdentity | None, attempt_seconds: float) -> None:
-        self._endpoints, self._write, self.attempt_seconds = endpoints, write, attempt_seconds
+    def __init__(
+        self, retrier: Retrier, write: WriteIdentity | None, attempt_seconds: float, prompt_seconds: float
+    ) -> None:
+        self._endpoints, self._write, self.attempt_seconds = retrier.endpoints, write, attempt_seconds
+        self._key_clock, self._prompt_seconds, self._keys = retrier.key_clock, prompt_seconds, 1
         # Maps the id() of a request to the request, its endpoint and its start time.
         self.open: dict[int, tuple[AttemptStep, str, float]] = {}
         self.errors: dict[str, Error] = {}  # the latest error of each endpoint, oldest first
         self._unknown = write is not None and write.may_be_applied
 
     def started(self, url: str, request: AttemptStep) -> None:
-        self.open[id(request)] = request, url, time.monotonic()
+        """Raises Error if the attempt must not be sent."""
+        now, write = time.monotonic(), self._write
+        if write and write.is_too_late(now):
+            reason = (
+                "the write has been unconfirmed for so long that a retry could apply it twice; read the current state"
+                " before you write again"
+            )
+            raise Error(reason, code="idempotency_expired", outcome="unknown", status=409)
+        if write and not write.may_be_applied:
+            write.unapplied_at = now
+        self.open[id(request)] = request, url, now
         self._update_write()
 
     def record_timeout(self, url: str) -> None:
@@ -229,6 +293,9 @@ class _Call:
         result = reply.result
         if isinstance(result, httpx.HTTPError):
             error = unreachable(url, result)
+        elif self._corrects_key(result, time.monotonic() - started_at):
+            reason = "the leader's clock is ahead of this host's, so the write needed a new idempotency key; try again"
+            error = Error(reason, code="clock_skew", retryable=True, status=503)
         elif self._is_final(url, result):
             self._endpoints.responded(url, result.headers)
             result.extensions["definitive"] = True
@@ -244,6 +311,19 @@ class _Call:
         self._update_write()
         self._record_failure(url, error, timed_out=isinstance(result, httpx.TimeoutException))
         return None
+
+    def _corrects_key(self, response: httpx.Response, seconds: float) -> bool:
+        """Replaces a key that was rejected as too old, and returns True, unless any attempt with it may take effect."""
+        write = self._write
+        if write is None:
+            return False
+        write.may_have_hidden_attempt |= seconds >= self._prompt_seconds
+        if not self._key_clock.learn(write.key, response) or self._keys == MAX_KEYS:
+            return False
+        if self._unknown or self.open or write.may_have_hidden_attempt:
+            return False
+        write.key, self._keys = self._key_clock.new_key(), self._keys + 1
+        return True
 
     def _is_final(self, url: str, response: httpx.Response) -> bool:
         if response.is_success:
@@ -345,7 +425,11 @@ def uuid7() -> str:
     member can tell when a key is old enough to have been forgotten. The member then rejects the request, because it
     might otherwise apply the write twice. The clients generate such a key for each write automatically.
     """
-    number = (time.time_ns() // 1_000_000) << 80 | secrets.randbits(80)
+    return _uuid7_at(time.time_ns() // 1_000_000)
+
+
+def _uuid7_at(unix_ms: int) -> str:
+    number = unix_ms << 80 | secrets.randbits(80)
     number = number & ~(0xF << 76) | 7 << 76
     number = number & ~(0x3 << 62) | 2 << 62
     text = f"{number:032x}"

@@ -93,4 +93,6 @@ def test_command_succeeds_on_a_host_whose_clock_is_behind(tmp_path: Path, monkey
         old_key = uuid7()
     monkeypatch.setattr("oarlock.embedded.calls.uuid7", lambda: old_key)
     with cluster(tmp_path, 1) as (member,):
+        with pytest.raises(Error, match="too old"):  # The caller's own key is never replaced.
+            member.once(old_key).do(Tally.add, 1)
         assert member.do(Tally.add, 1) == 1

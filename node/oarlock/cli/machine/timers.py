@@ -17,7 +17,6 @@ from oarlock.cli.safe_text import escaped, json_text, plural, table
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import query_of
-from oarlock.client.retries import uuid7
 from oarlock.errors import CallError, WrongEndpoint
 
 PAGE_TIMERS = 100  # A member returns at most this many timers in one response.
@@ -142,7 +141,7 @@ def _run_batches(client: CommandClient, action: str, parameters: dict[str, str])
 
 def _request(client: CommandClient, path: str, *, write: bool) -> _Page:
     try:
-        response = client.write("POST", path, headers={"idempotency-key": uuid7()}) if write else client.read(path)
+        response = client.write_once("POST", path) if write else client.read(path)
     except WrongEndpoint as error:
         if error.unknown or "oarlock-member" not in (status := client.read("/v1/status")).headers:
             raise

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
@@ -13,7 +14,7 @@ import httpx
 from oarlock.cli.output import CommandError
 from oarlock.cli.progress import progress_notes
 from oarlock.cli.undo.differences import Difference, Version
-from oarlock.client.calls import JSON, uuid7
+from oarlock.client.calls import JSON
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import to_base64, to_json
@@ -95,8 +96,10 @@ class LiveStore:
         """Undoes all differences atomically, or writes nothing and returns those that have a conflict."""
         changes = [{"key_b64": one.key, "value_b64": one.earlier, "mod_revision": one.mod_revision} for one in batch]
         body = to_json({"since": since, "changes": changes})  # Bytes are encoded as base64.
+        # The key needs no date, because a late repetition conflicts with the first revert.
+        headers = {**JSON, "idempotency-key": str(uuid.uuid4())}
         with self._explaining_missing_routes():
-            response = self._client.write("POST", "/v1/revert", body, headers={**JSON, "idempotency-key": uuid7()})
+            response = self._client.write("POST", "/v1/revert", body, headers=headers)
         return [batch[position] for position in _json(response, write=True)["conflicts"]]
 
     def _get(self, path: str, **query: bytes | str | int) -> Any:
