@@ -6,10 +6,12 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import NamedTuple
 
 from oarlock.archive.names import TIME, BaseName, ChunkName, Name, Receipt, parse_annotation, parse_name
 from oarlock.base.times import format_time
+from oarlock.cluster.revision_jump import MARGIN
 from oarlock.object_store.interface import PARTIAL
 
 WRONG_TIME_MS = 60_000
@@ -100,6 +102,12 @@ class Timeline:
         ranges, newest = self.ranges, self.segments[-1]
         ends = [segment.start for segment in ranges[1:]] + ([] if newest.bases else [newest.end])
         return [(segment.end, end) for segment, end in zip(ranges, ends, strict=False)]
+
+    @property
+    def ranges_before_repairs(self) -> list[Segment]:
+        """The ranges after which the revision jumps, because a repair has found that damage changed results."""
+        pairs = pairwise(self.segments)
+        return [one for one, later in pairs if one.bases and later.start.revision - one.end.revision > MARGIN // 2]
 
     @property
     def chunks(self) -> list[ChunkName]:

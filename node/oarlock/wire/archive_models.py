@@ -38,12 +38,15 @@ class SpanModel(_Model):
 
 class TimelineModel(_Model):
     timeline: str
-    ranges: tuple[SpanModel, ...]  # Every point from the start to the end of a range can be restored.
+    ranges: tuple[SpanModel, ...]  # Every point of a range can be restored, with the two exceptions below.
     gaps: tuple[SpanModel, ...]
     bases: int
     size_bytes: int
     encrypted: bool
     note: str = ""
+    doubtful: tuple[SpanModel, ...] = ()  # the ranges before a repair, in which any point may be refused
+    uncertain_times: tuple[SpanModel, ...] = ()  # the periods in which a time, but no revision, may be refused
+    unread_chunks: int = 0  # the log objects that were not checked for wrong clocks
 
 
 class ArchiveListing(_Model):

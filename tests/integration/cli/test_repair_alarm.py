@@ -59,6 +59,7 @@ def test_archive_and_the_previous_release_follow_the_jump_and_a_command_clears_t
             archiver.catch_up()
         latest = json.loads(shell("archive", "extract", str(archive), f"{archive}.snapshot", "--latest", "--json"))
         assert (latest["revision"], latest["keys"]) == (status(member)["revision"], 3)
+        assert "doubtful" in shell("archive", "list", str(archive))
 
         for program in (old, member.python):
             member.python = program

@@ -27,6 +27,7 @@ from oarlock.archive.reading.extract import extract
 from oarlock.archive.reading.reader import Reporter, open_archive
 from oarlock.archive.reading.targets import Target
 from oarlock.archive.reading.time_search import find_time
+from oarlock.archive.reading.uncertain_times import find_uncertain_times
 from oarlock.object_store.folder import Folder
 
 SEEDS = (178, 191, 98, *range(10))  # The first three have failed.
@@ -81,6 +82,13 @@ def check_times(history, root):
     return [second for second, one in found.items() if one is None and 0 < second < history.seconds]
 
 
+def listed(root, seconds, *, reads_all=True):
+    """Returns those of the seconds that `archive list` shows with a wrong clock."""
+    with reading(root) as reader:
+        periods = find_uncertain_times(reader, reader.catalog.ranges[0], reads_all=reads_all).periods
+    return [s for s in seconds if any(start.time_ms <= WALL_MS + s * 1000 <= end.time_ms for start, end in periods)]
+
+
 def check_retention(history, root):
     with reading(root) as reader:
         oldest = history.revision_at(history.seconds + 60 - history.keep_seconds)
@@ -93,6 +101,7 @@ def check_brief_step(history, root):
     (step,) = history.steps
     refused = check_times(history, root)
     assert [second for second in refused if not any(abs(second - 420 - s) < 400 for s in (0, step.seconds))] == []
+    assert listed(root, refused) == refused
     found = []
     with reading(root) as reader:
         period = WALL_MS + 500_000, WALL_MS + 1_500_000
@@ -129,6 +138,26 @@ def test_a_brief_step_is_reported_and_affects_only_the_times_near_it(tmp_path, n
     assert [statuses[second].problem for second in (380, 420, 520)] == ["", "ClockSkew", ""]
 
 
+@pytest.mark.parametrize("elections", [[], [390, 450]], ids=["step", "restart"])
+@pytest.mark.parametrize("seconds", [YEAR, -YEAR])
+def test_times_after_a_corrected_leader_clock_are_restored_and_the_others_are_listed(
+    tmp_path, monkeypatch, seconds, elections
+):
+    history = History([Step(("leader",), 390, 450, seconds)], [*range(5, 1100, 25)], 1100, elections)
+    asyncio.run(archive(history, tmp_path))
+    refused = check_times(history, tmp_path)
+    assert 400 <= max(refused) <= 450
+    monkeypatch.setattr("oarlock.archive.reading.uncertain_times.SAMPLES", 6)
+    assert listed(tmp_path, [*refused, 1090], reads_all=not elections) == refused
+
+
+def test_a_slow_archiver_is_not_taken_for_a_corrected_leader(tmp_path):
+    """The writes seem to have arrived before the time, and the leader's clock later shows that time again."""
+    steps = [Step(("archiver",), 100, 700, -HOUR), Step(("leader",), 700, 9999, -500)]
+    asyncio.run(archive(history := History(steps, [*range(5, 1100, 25)], 1100, [700]), tmp_path))
+    assert 380 in check_times(history, tmp_path)
+
+
 def test_a_small_step_of_all_clocks_is_noticed(tmp_path):
     """The clocks show some times only once, and wrongly. Only the cluster time reveals that."""
     history = History([Step(EVERY_CLOCK, 200, 480, 60)], list(range(5, 900, 25)), 900, restarts=[200, 480])
@@ -147,7 +176,7 @@ def test_a_leader_whose_clock_is_always_wrong_is_noticed(tmp_path, seconds):
 def test_right_clocks_cause_no_refusal_and_no_problem(tmp_path):
     history = History([], [5, 6, 300, 1200, 1201, 1500], 1800, elections=[200, 1100], restarts=[700])
     statuses = asyncio.run(archive(history, tmp_path))
-    assert check_times(history, tmp_path) == []
+    assert check_times(history, tmp_path) == listed(tmp_path, range(1800)) == []
     assert {status.problem for status in statuses.values()} == {""}
     with reading(tmp_path) as reader:
         assert not reader.catalog.timelines[0].has_wrong_times(WALL_MS + 1_900_000)

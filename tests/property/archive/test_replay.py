@@ -10,6 +10,7 @@ import msgspec
 import pyrage
 import pytest
 from tests.property.archive.support import Recording, record_random_history
+from typer.testing import CliRunner
 
 from oarlock import Machine, Table, command
 from oarlock.archive.errors import ArchiveError
@@ -19,7 +20,8 @@ from oarlock.archive.reading.targets import LATEST, Target
 from oarlock.archive.reading.verify import verify
 from oarlock.archive.writing.retention import prune
 from oarlock.archive.writing.settings import ArchiverSettings
-from oarlock.cluster.revision_jump import RevisionJump
+from oarlock.cli.app import build_app
+from oarlock.cluster.revision_jump import MARGIN, RevisionJump
 from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.kv import KvMachine, encode_put
 from oarlock.machine import Command
@@ -114,6 +116,65 @@ def test_a_wrong_state_hash_fails_the_restore(recording):
         recording.extract(LATEST)
 
 
+@pytest.mark.parametrize("is_in_later_chunk", [False, True])
+def test_a_point_is_refused_if_the_next_hash_differs(recording, is_in_later_chunk):
+    recording.write(PUT, PUT)
+    recording.chunk()
+    confirmed = {Target(revision=1): 1, Target(revision=2): 2, Target(recording.now_ms): 2}
+    recording.write(PUT, PUT)
+    refused = Target(revision=3), Target(revision=4), Target(recording.now_ms), LATEST
+    if is_in_later_chunk:
+        recording.chunk(state_hash="")
+    recording.write(PUT)
+    recording.chunk(state_hash="0" * 32)
+    for target in refused:
+        with pytest.raises(ArchiveError, match=r"differs from the cluster's state.*last good point is revision 2"):
+            recording.extract(target)
+    assert {target: recording.extract(target).revision for target in confirmed} == confirmed
+
+
+def archive_command(recording, name, *arguments):
+    result = CliRunner().invoke(build_app(), ["archive", name, str(recording.root / "archive"), *map(str, arguments)])
+    assert result.exit_code == 0, result.output
+    return result.output
+
+
+@pytest.mark.parametrize("following", ["nothing", "damage", "unknown entry", "hash"])
+def test_a_point_without_a_usable_hash_is_restored_with_a_warning(recording, following):
+    recording.write(PUT, PUT)
+    recording.chunk(state_hash="")
+    recording.write(PUT)
+    if following == "unknown entry":
+        recording.entries.append(recording.entry(99, b""))
+    if following == "damage":
+        recording.chunk().write_bytes(bytes(100))
+    elif following != "nothing":
+        recording.chunk()
+    target = "--latest" if following == "nothing" else "--revision=2"
+    output = archive_command(recording, "extract", recording.root / "backup", target)
+    assert ("wrote revision 2" in output, "no usable state hash" in output) == (True, following != "hash")
+
+
+@pytest.mark.parametrize(("jump", "state"), [(0, "restorable"), (MARGIN, "doubtful")])
+def test_the_range_before_a_repair_is_listed_as_doubtful(recording, jump, state):
+    recording.write(PUT)
+    base = recording.base()
+    base.rename(base.with_name(base.name.replace("-1-", f"-{1 + jump}-")))
+    assert re.findall(r"^main +(\w+)", archive_command(recording, "list"), re.M) == [state, "gap", "restorable"]
+
+
+def test_the_list_shows_a_wrong_clock_or_that_it_could_not_check(tmp_path):
+    identity = pyrage.x25519.Identity.generate()
+    (tmp_path / "key").write_text(str(identity))
+    with closing(Recording(tmp_path, identity=identity)) as recording:
+        recording.version(LATEST_VERSION)
+        recording.base()
+        recording.commands(PUT, wall_ms=recording.now_ms + 3_600_000)
+        recording.chunk()
+    outputs = archive_command(recording, "list"), archive_command(recording, "list", "--identity", tmp_path / "key")
+    assert [("wrong clock" in one, "not checked" in one) for one in outputs] == [(False, True), (True, False)]
+
+
 def test_changes_after_a_gap_are_listed_although_earlier_results_were_wrong(recording):
     recording.write(PUT)
     recording.chunk(state_hash="0" * 32)
@@ -150,8 +211,8 @@ def test_a_fast_leader_clock_does_not_end_a_restore_early(recording):
     recording.write(PUT)
     recording.chunk()
     with pytest.raises(ArchiveError, match="a clock was wrong"):
-        recording.extract(Target(recording.now_ms))
-    assert recording.extract(LATEST).revision == 2
+        recording.extract(Target(recording.now_ms - 30_000))
+    assert recording.extract(Target(recording.now_ms)).revision == 2
 
 
 @pytest.mark.parametrize("has_earlier_log", [False, True])

@@ -6,6 +6,6 @@ to a log index. All functions block, and the reader runs its own event loop for 
 
 Invariants:
 * A replay produces the state after a prefix of one timeline's log, or fails. See safety rule 54 (archives).
-* A replay compares every recorded state hash on its way.
+* A replay compares every recorded state hash on its way. An extraction also compares the next one.
 * An extraction for a time fails if wrong clocks make that time's position in the log uncertain.
 """

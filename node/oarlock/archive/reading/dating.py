@@ -6,12 +6,13 @@ archiver, which notes when the write was still missing and when it had arrived.
 Invariants (safety rule 54, archives):
 * Only the leader's dates place a time in the log. The other witnesses can only cast doubt on that place.
 * A place is certain only if no step or skew near it is large enough to move a write across the time.
+* An error of the leader's clock no longer counts if the archiver saw both the error and its correction before the time.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -77,8 +78,37 @@ def _step_ms(one: Write, following: Write) -> int:
     return size_ms if size_ms > MAX_STEP_MS else 0
 
 
-def find_crossings(testimonies: Iterable[Testimony], time_ms: int) -> Iterator[Crossing]:
-    writes = sorted({write for testimony in testimonies for write in testimony.writes})
+def shows_wrong_clock(testimonies: Sequence[Testimony]) -> bool:
+    """Returns True if consecutive chunks show a step or a skew, which can make the times near them uncertain."""
+    writes = sorted({write for one in testimonies for write in one.writes})
+    return any(_skew_ms(writes, testimonies)) or any(_step_ms(*pair) for pair in pairwise(writes))
+
+
+def _relevant_writes(testimonies: Sequence[Testimony], time_ms: int) -> list[Write]:
+    """Returns the writes in log order, without those of a clock error that had ended before the time.
+
+    A difference from the archiver's clock does not show which clock was wrong. It was the leader's if that clock then
+    jumped, or the leader changed, and the next write has a date that the archiver confirms.
+    """
+    is_misdated: dict[Write, bool] = {}
+    received_ms: dict[Write, int] = {}
+    for number, one in enumerate(testimonies):
+        for write in one.writes:
+            is_misdated[write] = any(_skew_ms([write], testimonies[max(0, number - 1) : number + 1]))
+            received_ms[write] = one.received_ms
+    kept: list[Write] = []
+    for write in sorted(is_misdated, reverse=True):
+        if kept and is_misdated[write] and received_ms[write] <= time_ms:
+            later = kept[-1]
+            is_corrected = not is_misdated[later] and (write.term != later.term or _step_ms(write, later))
+            if is_corrected and later.wall_ms <= time_ms:
+                continue
+        kept.append(write)
+    return kept[::-1]
+
+
+def find_crossings(testimonies: Sequence[Testimony], time_ms: int) -> Iterator[Crossing]:
+    writes = _relevant_writes(testimonies, time_ms)
     times = [write.cluster_ms for write in writes]
     for before, after in pairwise([None, *writes, None]):
         if (before is None or before.wall_ms <= time_ms) and (after is None or after.wall_ms > time_ms):

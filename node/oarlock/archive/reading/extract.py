@@ -26,7 +26,7 @@ def extract(reader: Reader, target: Target, timeline: str | None, path: Path) ->
         segment, last = find_time(reader, catalog, target.time_ms)
         end = Target(last=last)
     with replay_from_nearest_base(reader, segment, end) as replay:
-        point = replay.run(end)
+        point = replay.run(end, confirms=True)
         for error in replay.unusable:
             reader.reporter.note(f"warning: {error}; this point does not need it")
         highest_revision = max(point.revision, reader.catalog.highest_revision)

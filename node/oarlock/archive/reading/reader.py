@@ -42,7 +42,7 @@ class Reader:
         self, store: BackupStore, identities: Sequence[Any], reporter: Reporter, loop: asyncio.AbstractEventLoop
     ) -> None:
         self._store, self._identities, self._loop = store, identities, loop
-        self.location, self.reporter = store.location, reporter
+        self.location, self.reporter, self.has_identity = store.location, reporter, bool(identities)
         self.catalog: Catalog = loop.run_until_complete(load_catalog(store))
         self._has_plain_base = any(not base.encrypted for one in self.catalog.ranges for base in one.bases)
         if not self.catalog.timelines:

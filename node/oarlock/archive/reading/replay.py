@@ -3,19 +3,21 @@
 Invariants (safety rule 54, archives):
 * The result is the state after a prefix of the log. A replay that cannot reach its target raises an error.
 * Every recorded state hash on the way is compared, and so are the entries of overlapping chunks.
+* A restored point is confirmed by the next hash, because damage in a member can have changed the results that clients
+  saw. If no hash can be reached, the point is restored with a warning, so that the newest writes are not lost.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 
 from oarlock.archive.catalog import Point, Segment
 from oarlock.archive.errors import ArchiveError, Unusable
 from oarlock.archive.formats import Chunk
 from oarlock.archive.names import BaseName
 from oarlock.archive.reading.reader import Reader
-from oarlock.archive.reading.replayed_state import Observer, apply_entries, opened_base
+from oarlock.archive.reading.replayed_state import Observer, apply_entries, opened_base, opened_copy
 from oarlock.archive.reading.targets import LATEST, Target
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import UnknownEntry
@@ -35,7 +37,7 @@ def replay_from_nearest_base(reader: Reader, segment: Segment, target: Target) -
                     raise ArchiveError(f"{error}. {_alternative(reader, segment, candidates)}") from None
                 reader.reporter.note(f"warning: {error}; using an older base")
             else:
-                yield Replay(reader, segment, base, state)
+                yield Replay(reader, segment, segment.point_of(base), state)
                 return
 
 
@@ -49,17 +51,21 @@ def _alternative(reader: Reader, segment: Segment, unusable: Sequence[BaseName])
 class Replay:
     """One pass over the log, which changes `state`."""
 
-    def __init__(self, reader: Reader, segment: Segment, base: BaseName, state: Environment) -> None:
+    def __init__(self, reader: Reader, segment: Segment, start: Point, state: Environment) -> None:
         self._reader, self._segment, self.state = reader, segment, state
-        self._good = segment.point_of(base)  # the last point that is known to be correct
+        self._good = start  # the last point that was reached without an error
+        self._confirmed = start  # the last point that a base or a hash has confirmed
+        self._needs_confirmation = False
         self._recent: dict[int, Entry] = {}  # the entries that later chunks may repeat
         self.compared_hashes = 0
         self.unusable: list[Unusable] = []  # A second archiver's chunks can make up for these.
 
-    def run(self, target: Target, observer: Observer | None = None) -> Point:
-        """Returns the point that was reached. Raises ArchiveError."""
+    def run(self, target: Target, observer: Observer | None = None, *, confirms: bool = False) -> Point:
+        """Returns the point that was reached. `confirms` also checks the next hash after it. Raises ArchiveError."""
+        self._needs_confirmation = confirms
         try:
             self._run(Target(last=self._segment.last) if target == LATEST else target, observer)
+            self._confirm(self.state.applied.index)
         except UnknownEntry as error:
             raise ArchiveError(f"{error}. Upgrade oarlock. The last good point is {self._good}") from None
         except Unusable as error:
@@ -96,19 +102,52 @@ class Replay:
         state, entries = self.state, self._new_entries(chunk)
         if target.last is not None:
             entries = entries[: target.last - state.applied.index]
-        apply_entries(state, entries, target.revision, observer)
+        apply_entries(state, entries, target.revision, observer, self._confirm)
         if target.revision is not None and state.revision >= target.revision:
             if state.revision > target.revision:
                 raise Unusable(f"revision {target.revision} is part of a change that ends at revision {state.revision}")
             return True  # The last entry may have been cut, so no hash applies to it.
-        if chunk.state_hash and chunk.last.index == state.applied.index:
+        if has_hash := bool(chunk.state_hash) and chunk.last.index == state.applied.index:
             if chunk.state_hash != state.state_hash:
+                self._good = self._confirmed
                 raise Unusable(f"the replayed state at log index {chunk.last.index} differs from the cluster's state")
             self.compared_hashes += 1
         if chunk.last.index <= state.applied.index:
             time_ms = max(self._segment.start.time_ms, min(chunk.time_ms, chunk.received_ms))
             self._good = Point(chunk.timeline, state.applied.index, state.revision, time_ms)
+        if has_hash:
+            self._confirmed = self._good
         return False
+
+    def _confirm(self, index: int) -> None:
+        """Replays a copy of the state up to the first hash that covers the entry `index`. Raises Unusable."""
+        if not self._needs_confirmation or index <= self._confirmed.last:
+            return
+        self._needs_confirmation = False
+        if (hashed := self._next_hashed_index(index)) is not None:
+            with opened_copy(self.state) as copy, suppress(UnknownEntry):
+                try:
+                    Replay(self._reader, self._segment, self._confirmed, copy)._run(Target(last=hashed), None)
+                except Unusable as error:
+                    self._good = self._confirmed
+                    raise Unusable(f"the point cannot be confirmed, because {error}") from None
+                return
+        self._reader.reporter.note(
+            f"warning: no usable state hash follows, so the changes after revision {self._confirmed.revision}"
+            " could not be compared with the cluster's state"
+        )
+
+    def _next_hashed_index(self, index: int) -> int | None:
+        names, readable = [name for name in self._segment.chunks if name.last >= index], index
+        with closing(self._reader.chunks(self._segment.timeline, names)) as chunks:
+            for name, chunk in zip(names, chunks, strict=True):
+                if name.after > readable:
+                    break
+                if not isinstance(chunk, Unusable):
+                    if chunk.state_hash:
+                        return name.last
+                    readable = max(readable, name.last)
+        return None
 
     def _new_entries(self, chunk: Chunk) -> list[Entry]:
         after = chunk.last.index - len(chunk.entries)

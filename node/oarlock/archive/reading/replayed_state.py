@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import TypeAlias
 
 import msgspec
@@ -43,10 +43,25 @@ def opened_base(reader: Reader, timeline: str, base: BaseName) -> Iterator[Envir
             state.close()
 
 
+@contextmanager
+def opened_copy(state: Environment) -> Iterator[Environment]:
+    with scratch_directory() as directory:
+        state.copy_to(path := directory / "state.mdb")
+        with closing(Environment.open(path, machine_named(machine_name(path)))) as copy:
+            yield copy
+
+
 def apply_entries(
-    state: Environment, entries: Sequence[Entry], revision: int | None, observer: Observer | None
+    state: Environment,
+    entries: Sequence[Entry],
+    revision: int | None,
+    observer: Observer | None,
+    before_cut: Callable[[int], None],
 ) -> None:
-    """Applies the entries, but no command after the one that reaches `revision`. Raises UnknownEntry."""
+    """Applies the entries, but no command after the one that reaches `revision`. Raises UnknownEntry.
+
+    The log cannot be continued after a part of an entry, so `before_cut` first gets the index of that command's entry.
+    """
     done = 0
     while done < len(entries) and (revision is None or state.revision < revision):
         group = _next_group(entries, done, splits_at_tokens=observer is not None)
@@ -54,6 +69,7 @@ def apply_entries(
         job.run(math.inf, float)
         if revision is not None and (shorter := _up_to(revision, group, job.results)):
             job.abort()
+            before_cut(shorter[-1].index)
             job = state.begin(shorter)
             job.run(math.inf, float)
         results = job.commit()

@@ -51,7 +51,7 @@ def _verify_segment(reader: Reader, segment: Segment, bases: list[BaseName], res
             with opened_base(reader, segment.timeline, base) as state:
                 if expected_hash not in ("", state.state_hash):
                     result.problems.append(f"{segment.timeline}/{base.path} differs from the replay of the earlier log")
-                replay = Replay(reader, segment, base, state)
+                replay = Replay(reader, segment, segment.point_of(base), state)
                 replay.run(Target(last=end))
                 replayed_hash, path = state.state_hash, state.path
                 state.close()

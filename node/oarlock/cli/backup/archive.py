@@ -39,6 +39,7 @@ from oarlock.wire.archive_models import ArchiveListing, PointModel, SpanModel, T
 
 if TYPE_CHECKING:
     from oarlock.archive.reading.changes import Change
+    from oarlock.archive.reading.reader import Reader
 
 app = typer.Typer(
     help="Back up continuously, and restore to any time or revision.\n\nTo restore into a new cluster, run `oarlock"
@@ -51,17 +52,26 @@ app.command("take-over", cls=OutputCommand)(take_over)
 
 
 @app.command("list", cls=OutputCommand)
-def list_ranges(url: ArchiveArgument, output: OutputOption = Output.TEXT) -> None:
+def list_ranges(
+    url: ArchiveArgument,
+    read_all: Annotated[bool, typer.Option("--read-all", help="Check the whole log for wrong clocks.")] = False,
+    identity: IdentityOption = None,
+    output: OutputOption = Output.TEXT,
+) -> None:
     """Show the times and revisions that can be restored.
 
-    The command looks only at the names of the objects. To check their content, use `oarlock archive verify`.
+    Nothing in a `gap` can be restored. A `doubtful` range precedes a repair that changed results, so its points may be
+    refused. In a period with a `wrong clock`, a time may be refused, but a revision is not affected.
+
+    The command reads only the names of the objects, and a sample of the log. To check their content, use
+    `oarlock archive verify`.
 
     Examples:
 
       oarlock archive list s3://backups/prod
     """
-    with reading(url, None) as reader:
-        timelines = [_describe(one, one.note_path and reader.text(one.note_path)) for one in reader.catalog.timelines]
+    with reading(url, identity) as reader:
+        timelines = [_describe(reader, one, reads_all=read_all) for one in reader.catalog.timelines]
         listing = ArchiveListing(location=reader.location, owner=reader.text(OWNER), timelines=tuple(timelines))
         for one in reader.catalog.timelines:
             if one.has_wrong_times(unix_ms(datetime.now(UTC))):
@@ -74,7 +84,9 @@ def list_ranges(url: ArchiveArgument, output: OutputOption = Output.TEXT) -> Non
         return
     rows = [("TIMELINE", "STATE", "FROM", "TO", "REVISIONS")]
     for timeline in timelines:
-        spans = [*(("restorable", span) for span in timeline.ranges), *(("gap", span) for span in timeline.gaps)]
+        spans = [("doubtful" if span in timeline.doubtful else "restorable", span) for span in timeline.ranges]
+        spans += [("gap", span) for span in timeline.gaps]
+        spans += [("wrong clock", span) for span in timeline.uncertain_times]
         rows += [
             (timeline.timeline, state, span.start.time, span.end.time, f"{span.start.revision}-{span.end.revision}")
             for state, span in sorted(spans, key=lambda item: item[1].start.time)
@@ -83,6 +95,10 @@ def list_ranges(url: ArchiveArgument, output: OutputOption = Output.TEXT) -> Non
     bases, size = sum(one.bases for one in timelines), format_size(sum(one.size_bytes for one in timelines))
     encrypted = ", and has encrypted objects" if any(one.encrypted for one in timelines) else ""
     print_note(f"the archive takes {size}, including {bases} {'base' if bases == 1 else 'bases'}{encrypted}")
+    if unread := sum(one.unread_chunks for one in timelines):
+        options = "--read-all and --identity" if encrypted else "--read-all"
+        remedy = "run `oarlock archive verify`" if read_all and (identity or not encrypted) else f"give {options}"
+        print_note(f"the times in {unread} of the log objects were not checked; to check them, {remedy}")
 
 
 @app.command("log", cls=OutputCommand)
@@ -215,15 +231,25 @@ def _point(point: Point) -> PointModel:
     return PointModel(revision=point.revision, time=format_time(point.time_ms))
 
 
-def _describe(timeline: Timeline, note: str) -> TimelineModel:
+def _span(start: Point, end: Point) -> SpanModel:
+    return SpanModel(start=_point(start), end=_point(end))
+
+
+def _describe(reader: Reader, timeline: Timeline, *, reads_all: bool) -> TimelineModel:
+    from oarlock.archive.reading.uncertain_times import find_uncertain_times
+
+    uncertain = [find_uncertain_times(reader, one, reads_all=reads_all) for one in timeline.ranges]
     return TimelineModel(
         timeline=timeline.name,
-        ranges=tuple(SpanModel(start=_point(one.start), end=_point(one.end)) for one in timeline.ranges),
-        gaps=tuple(SpanModel(start=_point(start), end=_point(end)) for start, end in timeline.gaps),
+        ranges=tuple(_span(one.start, one.end) for one in timeline.ranges),
+        gaps=tuple(_span(*gap) for gap in timeline.gaps),
         bases=sum(len(segment.bases) for segment in timeline.segments),
         size_bytes=sum(name.size for name in timeline.objects),
         encrypted=any(name.encrypted for name in timeline.objects),
-        note=note,
+        note=timeline.note_path and reader.text(timeline.note_path),
+        doubtful=tuple(_span(one.start, one.end) for one in timeline.ranges_before_repairs),
+        uncertain_times=tuple(_span(*period) for one in uncertain for period in one.periods),
+        unread_chunks=sum(one.unread for one in uncertain),
     )
 
 
