@@ -86,7 +86,8 @@ def true_condition(matchers: str, *labels: str) -> str:
 
 
 # These reasons of the condition Degraded have their own alerts, or are a normal part of a long operation.
-UNCOVERED = (problems.VOTERS_MISSING, problems.STORAGE_FAILED)  # Their alerts do not detect every occurrence.
+# The exceptions have no alert of their own that detects every occurrence.
+UNCOVERED = (problems.VOTERS_MISSING, problems.STORAGE_FAILED, problems.CLOCK_SKEW)
 COVERED_REASONS = "|".join(
     [
         *(reason for problem in problems.CATALOG if problem not in UNCOVERED for reason in problem.reasons),

@@ -157,6 +157,7 @@ CLIENT_ERRORS: Final = (
         503, "version_not_in_force", "At least one member still runs a version that is too old for this request."
     ),
     ErrorCode(503, "lease_exists", "The lease ID that the member generated is already in use. Retry the request."),
+    ErrorCode(503, "clock_skew", "The leader's clock is far ahead. Synchronize the clocks, and retry the request."),
     ErrorCode(503, "no_snapshot", "The member has no snapshot yet."),
     ErrorCode(503, "disk_slow", "A snapshot failed because the member took too long to sync its log to disk."),
     ErrorCode(504, "timeout", "The cluster did not respond in time. For a write, the outcome is `unknown`."),

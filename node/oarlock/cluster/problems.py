@@ -437,6 +437,17 @@ CLUSTER_DEGRADED: Final = Problem(
     "A RaftCluster has less fault tolerance than requested, or a part of its spec is not fulfilled.",
     "Follow the message of the condition Degraded.",
 )
+CLOCK_SKEW: Final = Problem(
+    "clock_skew",
+    "warning",
+    "OarlockClusterDegraded",
+    "The members' clocks differ by more than 30 seconds, so tokens can expire at the wrong time, and a restore to a "
+    "time may be refused.",
+    "Synchronize the clocks of the Nodes.",
+    "Synchronize the clocks of the hosts, for example with chrony.",
+    reasons=("ClocksDiffer",),
+    findings=("ClocksDiffer",),
+)
 MEMORY_LIMIT_SMALL: Final = Problem(
     "memory_limit_small",
     "warning",

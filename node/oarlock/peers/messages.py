@@ -100,6 +100,8 @@ class Report(Struct, frozen=True, array_like=True, tag=16):
       of history until that member is upgraded.
     * `is_damaged` asks for a StateCondition. A member with a damaged state sends such a report to every peer.
     * `defragmentation` is 1 if the follower is waiting for its turn to defragment, and 2 if it is defragmenting.
+    * `wall_ms` is the follower's Unix time, and `leader_ahead_ms` is how far the date of the leader's last Compared
+      message was ahead of that clock. Releases up to 0.5.0 send neither.
 
     Older members ignore the fields that they do not know.
     """
@@ -115,6 +117,8 @@ class Report(Struct, frozen=True, array_like=True, tag=16):
     state_budget: int | None = 0
     defragmentation: int = 0
     is_damaged: bool = False
+    wall_ms: int | None = None
+    leader_ahead_ms: int = 0
 
 
 class Diverged(Struct, frozen=True, array_like=True, tag=17):
@@ -144,6 +148,7 @@ class Compared(Struct, frozen=True, array_like=True, tag=18):
     term: int
     alike: bool
     may_defragment: bool = False
+    wall_ms: int | None = None  # the leader's Unix time, or None up to release 0.5.0
 
 
 class TakeState(Struct, frozen=True, array_like=True, tag=19):

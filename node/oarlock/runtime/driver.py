@@ -110,7 +110,7 @@ class Driver:
         self.context = context = Context(
             settings, machine, directory, host, metrics, history, scheduler, loop, self.wake, self._halt_on_error
         )
-        self._iteration_scheduled = False
+        self._iteration_scheduled = self._has_clock_skew = False
         self._timer = Timer(loop, host.monotonic, self._deadline, self._tick)
         self._leadership = LeadershipReporter(metrics, history)
         self._changes = ChangeNotifier(transport, metrics, callbacks, host.monotonic, history, self._leadership)
@@ -126,7 +126,9 @@ class Driver:
         tuning = settings.tuning
         limits = ReplicaLimits(in_flight_bytes=tuning.in_flight_bytes, forwarded_bytes=tuning.forwarded_bytes)
         limits = limits.for_execution() if machine.executes_since else limits
-        self.replica: Replica = Replica(core, self.now(), limits, self._first_request_number())
+        self.replica: Replica = Replica(
+            core, self.now(), limits, self._first_request_number(), host.wall_ms, self._may_have_expired_tokens
+        )
         replica = self.replica
         self._running_at, self._pause_seconds = self.now(), shortest_pause_seconds(core.options)
         self.data: LocalData = LocalData(
@@ -433,6 +435,7 @@ class Driver:
             self.note_running(now)
             if self.replica.tick(now):
                 self._leadership.report(self.core, now)
+                self._log_clock_skew(now)
                 self.data.note_can_serve()
                 self._leader_requests.tick(now)
                 if self.execution is not None:
@@ -445,6 +448,17 @@ class Driver:
         else:
             self._changes.check_for_changes(self.core)
             self._timer.arm(self.replica.deadline)
+
+    def _log_clock_skew(self, now: float) -> None:
+        skew_seconds = self.replica.reports.clocks.skew_seconds(now)
+        if skew_seconds and not self._has_clock_skew:
+            log.warning("clock_skew", seconds=skew_seconds)
+        self._has_clock_skew = bool(skew_seconds)
+
+    def _may_have_expired_tokens(self) -> bool:
+        """A new leader knows all tokens only after it has applied the entries of earlier terms."""
+        state = self.environment
+        return state.applied.term != self.core.term or state.access.has_expired_token(self.context.host.wall_ms())
 
     def _observe_commits(self, committed: Sequence[Entry], now: float) -> None:
         for entry in committed:

@@ -134,6 +134,14 @@ def no_leader(why: str = "no leader is known, and an election may be in progress
     return RequestError("no_leader", why, retry_after_seconds=1.0)
 
 
+def clock_ahead(leader: NodeId) -> RequestError:
+    why = (
+        f"the clock of the leader {leader} is far ahead of the majority's, so this change could delete valid tokens as"
+        " expired; synchronize the clocks, or transfer the leadership"
+    )
+    return RequestError("clock_skew", why, retry_after_seconds=1.0)
+
+
 def leader_changed() -> RequestError:
     return no_leader("the leader changed while the write was being forwarded; try again")
 

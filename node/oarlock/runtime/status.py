@@ -103,6 +103,7 @@ class NodeStatus:
     sync_seconds: float = 0.0
     cpu_throttled_ratio: float = 0.0
     commit_stall_seconds: float = 0.0
+    clock_skew_seconds: dict[NodeId, int] = field(default_factory=dict)
     peer_errors: dict[NodeId, PeerError] | None = None
 
 
@@ -183,6 +184,7 @@ def status_of(lifecycle: Lifecycle) -> NodeStatus:
         sync_seconds=running.slowness.sync_seconds if running is not None else 0.0,
         cpu_throttled_ratio=running.slowness.cpu_throttled_ratio if running is not None else 0.0,
         commit_stall_seconds=running.slowness.commit_stall_seconds(running.core) if running is not None else 0.0,
+        clock_skew_seconds=running.replica.reports.clocks.skew_seconds(now) if running is not None else {},
         peer_errors=lifecycle.transport.lasting_errors()
         if running is not None and running.slowness.running_seconds >= lifecycle.transport.options.lasting_seconds
         else None,

@@ -519,6 +519,8 @@ class StatusResponse(_Response):
     cpu_throttled_ratio: float = 0.0  # The typical share of that time for which a CPU limit stopped the member.
     # The time for which this leader has committed nothing although entries wait. It is 0 below 15 election timeouts.
     commit_stall_seconds: float = 0.0
+    # The peers whose clocks are provably more than 30 s ahead of this leader's (positive) or behind it (negative).
+    clock_skew_seconds: dict[str, int] = {}
     # The peers to which connections have failed for ten election timeouts. None if the member itself has not been
     # running for that long, or runs a release up to 0.5.0.
     peer_errors: dict[str, PeerErrorModel] | None = None

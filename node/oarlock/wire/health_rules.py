@@ -113,7 +113,7 @@ def examine_commits(leader: StatusResponse | None, statuses: Iterable[StatusResp
 
 
 def examine_partial_failures(statuses: Iterable[StatusResponse]) -> list[Symptom]:
-    """Names the running members that have trouble with their disk, CPU or network, with the most urgent cause first.
+    """Names the running members that have trouble with their disk, CPU, network or clock, most urgent first.
 
     The symptoms contain no measurements, so a condition's message stays the same for as long as the cause does.
     """
@@ -123,6 +123,7 @@ def examine_partial_failures(statuses: Iterable[StatusResponse]) -> list[Symptom
         if status.state in _STATES_WITH_STORAGE
     }
     symptoms = [symptom for status in running.values() for symptom in _examine_speed(status)]
+    symptoms += [symptom for status in running.values() for symptom in _examine_clocks(status)]
     return sorted([*symptoms, *_examine_links(running)], key=lambda found: problems.CATALOG.index(found.problem))
 
 
@@ -136,6 +137,19 @@ def _examine_speed(status: StatusResponse) -> Iterator[Symptom]:
         yield Symptom(problems.SLOW_SYNCS, member, f"{name} has a slow disk", "")
     if status.cpu_throttled_ratio > THROTTLED_RATIO and status.state is not State.REPLAYING:
         yield Symptom(problems.CPU_THROTTLED, member, f"{name} is throttled by its CPU limit", "")
+
+
+def _examine_clocks(leader: StatusResponse) -> Iterator[Symptom]:
+    """Names the leader if a majority of the voters differs from it in the same direction, and otherwise the peers."""
+    voters = leader.configuration.voter_ids if leader.configuration is not None else ()
+    for sign, relation, opposite in ((1, "ahead of", "behind"), (-1, "behind", "ahead of")):
+        peers = sorted(peer for peer, seconds in leader.clock_skew_seconds.items() if sign * seconds > 0)
+        if sum(peer in voters for peer in peers) >= quorum(len(voters)):
+            summary = f"The clock of {leader.name} is {opposite} the majority's"
+            yield Symptom(problems.CLOCK_SKEW, leader.node_id, summary, "")
+        else:
+            for peer in peers:
+                yield Symptom(problems.CLOCK_SKEW, peer, f"The clock of {name_of(peer)} is {relation} the leader's", "")
 
 
 def _examine_links(running: Mapping[str, StatusResponse]) -> Iterator[Symptom]:

@@ -26,6 +26,10 @@ CASES = {
     "CommitStalled": (lambda _, now: {"commit_stall_seconds": now}, "cannot commit writes"),
     "SlowDisk": (lambda _, now: {"sync_seconds": 1 + 1 / now}, f"{NAME}-1 has a slow disk"),
     "CpuThrottled": (lambda _, now: {"cpu_throttled_ratio": 1 - 1 / now}, f"{NAME}-1 is throttled"),
+    "ClocksDiffer": (
+        lambda status, now: {"clock_skew_seconds": dict.fromkeys(status.peers, -400 - int(now))},
+        "is ahead of the majority's",
+    ),
     "NameLookupFailed": (failing_links("lookup_failed"), f"{NAME}-1 cannot look up the address of {NAME}-0, {NAME}-2"),
     "PeerUnreachable": (failing_links("unreachable"), f"{NAME}-1 cannot reach {NAME}-0, {NAME}-2"),
     "MembersUnhealthy": (hung_follower, f"{NAME}-2 has a hung disk"),

@@ -187,6 +187,9 @@ class AuthState:
         token = self.numbers.get(by)
         return token is None or _is_expired(token, wall_ms)
 
+    def has_expired_token(self, wall_ms: int) -> bool:
+        return any(_is_expired(token, wall_ms) for token in self.tokens.values())
+
     def rejection(self, by: int) -> Status:
         """Returns the status for a command whose sender `by` is not authorized. Call it only if `rejects` is True.
 

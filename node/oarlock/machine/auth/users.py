@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from typing import assert_never
 
+from msgspec import DecodeError
 from msgspec.structs import replace
 
 from oarlock.machine.auth import user_commands as commands
@@ -21,7 +22,10 @@ from oarlock.machine.auth.tokens import (
     NO_SECRET,
     AuthSession,
     AuthState,
+    IssueToken,
+    SwitchAuth,
     Token,
+    decode_change,
     with_resolved_roles,
 )
 from oarlock.machine.auth.user_commands import Reason, UserCommand, UserError
@@ -40,6 +44,17 @@ def apply_user_command(
     except UserError as error:
         return Result(Status.PRECONDITION, 0, bytes([error.reason]))
     return Result(Status.OK, 0)
+
+
+def deletes_expired_tokens(payload: bytes) -> bool:
+    """Returns True if applying this `UserCommand` or `AuthChange` can call `AuthSession.delete_expired`."""
+    if (command := commands.decode_user_command(payload)) is not None:
+        return isinstance(command.change if isinstance(command, commands.Setup) else command, commands.AddUser)
+    try:
+        change = decode_change(payload)
+    except (DecodeError, UnicodeDecodeError, RecursionError):
+        return False
+    return isinstance(change.issue if isinstance(change, SwitchAuth) else change, IssueToken)
 
 
 def new_user(name: str, password_hash: bytes | None, roles: tuple[str, ...] = ()) -> Token:

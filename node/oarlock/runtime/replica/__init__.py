@@ -2,10 +2,10 @@
 
 The driver passes requests and peer messages to `Replica`, and carries out the `IterationWork` that `Replica.iterate`
 returns. `Proposals` batches writes into log entries, or forwards them to the leader. `Reads` tracks linearizable reads,
-and `PeerReports` exchanges the members' disk space and state hashes.
+and `PeerReports` exchanges the members' disk space, state hashes and wall times.
 
 Invariants:
-* The package never waits, reads a clock or accesses a file, so tests can run it without a driver.
+* The package never waits, accesses a file or reads a clock that it was not given, so tests need no driver.
 * Each request has a waiter, which is an opaque object that identifies it. Each local waiter is returned exactly once.
 * A write is reported as `not_applied` only if it can never take effect, and a write with an unknown outcome is never
   sent again. See safety rule 8 (write outcomes).

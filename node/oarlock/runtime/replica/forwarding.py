@@ -38,6 +38,7 @@ class PendingWrite(Struct):
     is_leader_request: bool = False  # whether this is a leader-only request, which is not written to the log
     body: bytes | None = None  # the result of the leader's execution, if it is too large for the log
     seconds: float = 0.0  # its part of this member's window; see `sharing/write_admission.py`
+    delayed_at: float | None = None  # when the leader began to wait for a comparison of the clocks
 
 
 class ProposedBatch(Struct):

@@ -1,4 +1,4 @@
-"""Sends and evaluates the reports that tell the leader about each follower's disk space and state hashes.
+"""Sends and evaluates the reports that tell the leader about each follower's disk space, state hashes and clock.
 
 Each follower reports once a second. Only the leader compares states, and it notifies the affected members of the
 result. The leader keeps reports from at most `PEERS_REMEMBERED` peers, and drops the oldest first. See safety rules 26
@@ -7,6 +7,7 @@ result. The leader keeps reports from at most `PEERS_REMEMBERED` peers, and drop
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TypeVar
 
 from oarlock.peers.messages import Compared, Diverged, Report
@@ -15,6 +16,7 @@ from oarlock.raft.quorum import majority
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.errors import StateDiverged
+from oarlock.runtime.replica.clock_comparison import ClockComparison
 from oarlock.runtime.replica.defragmentation_turns import Turns
 from oarlock.runtime.replica.outputs import Outputs
 from oarlock.runtime.replica.state_hash_comparison import (
@@ -33,7 +35,9 @@ T = TypeVar("T")
 
 
 class PeerReports:
-    def __init__(self, core: Core, outputs: Outputs, report_seconds: float, now: float) -> None:
+    def __init__(
+        self, core: Core, outputs: Outputs, report_seconds: float, now: float, wall_ms: Callable[[], int]
+    ) -> None:
         self.low_on_space = False  # whether this member's disk is low on space
         self.low_on_address_space = False  # whether this member's host lacks the address space for a larger state
         self.state_budget: int | None = None  # see `disk_space.state_budget`; None until the disk has been measured
@@ -42,6 +46,7 @@ class PeerReports:
         # Whether the states of all members match. It stays False after a mismatch, and is None if no leader reports it.
         self.states_alike: bool | None = None
         self.turns = Turns()
+        self.clocks = ClockComparison(core, wall_ms)
         self._core, self._outputs, self._report_seconds = core, outputs, report_seconds
         self._peers_low_on_space: dict[NodeId, bool] = {}
         self._peers_low_on_address_space: dict[NodeId, bool] = {}
@@ -59,8 +64,13 @@ class PeerReports:
         self.turns.note_leadership(core.term if core.role is Role.LEADER else 0, now)
         if core.role is Role.LEADER or not core.leader or now - self._reported_at < self._report_seconds:
             return
+        self._send_report(now)
+        if self.states_alike and now - self._compared_at > REPORT_VALID_SECONDS:
+            self.states_alike = None  # An older leader sends no results, so a mismatch would go unnoticed here.
+
+    def _send_report(self, now: float) -> None:
         self._reported_at = now
-        states = self.states
+        core, states = self._core, self.states
         fields = (self.low_on_space, states.latest(), states.since, self.low_on_address_space)
         self._outputs.send(
             Report(
@@ -71,10 +81,10 @@ class PeerReports:
                 origin=self.origin,
                 state_budget=self.state_budget,
                 defragmentation=int(self.turns.stage),
+                wall_ms=self.clocks.wall_ms(),
+                leader_ahead_ms=self.clocks.leader_ahead_ms,
             )
         )
-        if self.states_alike and now - self._compared_at > REPORT_VALID_SECONDS:
-            self.states_alike = None  # An older leader sends no results, so a mismatch would go unnoticed here.
 
     def damage_report(self, peer: NodeId) -> Report:
         """Returns a report that asks `peer` for its condition. An earlier release takes it for an ordinary report."""
@@ -97,6 +107,7 @@ class PeerReports:
         remember(self._origins, sender, report.origin)
         remember(self._received_at, sender, now)
         self.turns.on_report(sender, report.defragmentation, now)
+        self.clocks.on_report(report, now)
         self._compare_states(now)
         self._send_comparison(report, now)
 
@@ -238,12 +249,16 @@ class PeerReports:
         if report.asks:
             known = self.states_alike is True  # This stays False even after a mismatch has been resolved.
             may_defragment = self.turns.grants(report.sender, now)
-            self._outputs.send(Compared(core.node_id, report.sender, core.term, known, may_defragment))
+            self._outputs.send(
+                Compared(core.node_id, report.sender, core.term, known, may_defragment, self.clocks.wall_ms())
+            )
 
     def on_compared(self, message: Compared, now: float) -> None:
         if self._is_from_leader(message):
             self._record_comparison(message.alike, now)
             self.turns.on_reply(now, is_granted=message.may_defragment)
+            if self.clocks.on_compared(message):
+                self._send_report(now)
 
     def _record_comparison(self, alike: bool, now: float) -> None:
         self._compared_at = now

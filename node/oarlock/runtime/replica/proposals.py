@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import chain
 
+from oarlock.machine.auth.users import deletes_expired_tokens
 from oarlock.machine.command import Batch, Command, Result, Status, encode_batch
 from oarlock.peers.messages import RESULT, Forward, ForwardReply
 from oarlock.raft.core import Core
@@ -26,6 +27,7 @@ from oarlock.raft.types import NOBODY, Entry, NodeId
 from oarlock.runtime.errors import (
     DamagedState,
     RequestError,
+    clock_ahead,
     leader_changed,
     no_leader,
     out_of_space,
@@ -33,6 +35,7 @@ from oarlock.runtime.errors import (
     stopping,
     unknown_outcome,
 )
+from oarlock.runtime.replica.clock_comparison import COMPARISON_SECONDS
 from oarlock.runtime.replica.forwarding import (
     COMMAND_OVERHEAD_BYTES,
     Forwards,
@@ -60,6 +63,7 @@ class Proposals:
         pause: PauseRecovery,
         first_number: int,
         queue_leader_request: Callable[[PendingWrite | Forward, float], None],
+        may_have_expired_tokens: Callable[[], bool],
     ) -> None:
         """On the leader, `queue_leader_request` is called for each leader-only request, such as a keepalive."""
         self.draining = False  # New commands are rejected while this is set.
@@ -69,6 +73,8 @@ class Proposals:
         self.finished_batches = 0  # This number grows while the cluster completes this member's writes.
         self._core, self._limits, self._outputs, self._reports = core, limits, outputs, reports
         self._pause, self._queue_leader_request = pause, queue_leader_request
+        self._may_have_expired_tokens = may_have_expired_tokens
+        self._awaiting_clocks: list[PendingWrite] = []  # Each tick returns these writes to the queue.
         self._lowest_limit_bytes = min(limits.in_flight_bytes, limits.forwarded_bytes)
         self.queue: deque[PendingWrite] = deque()
         self.leader_requests: deque[PendingWrite] = deque()
@@ -284,7 +290,7 @@ class Proposals:
         return batch
 
     def _propose(self, now: float, wall_ms: int) -> None:
-        batch = self._admit(self._next_batch(self.queue))
+        batch = self._admit(self._next_batch(self.queue), now)
         if not batch:
             return
         try:
@@ -293,12 +299,13 @@ class Proposals:
             self.requeue(batch)
             self._log_is_full = True
 
-    def _admit(self, batch: list[PendingWrite]) -> list[PendingWrite]:
+    def _admit(self, batch: list[PendingWrite], now: float) -> list[PendingWrite]:
         """Rejects the commands that the leader must not propose, and returns the rest.
 
         All commands are rejected until the cluster has reached `min_voters`. While the cluster is low on space, a
         command is rejected if it needs more space. See safety rule 5 (disk failures and full disks).
         """
+        batch = [pending for pending in batch if not pending.command.of_access or self._check_clock(pending, now)]
         min_voters = self._core.committed_placed.configuration.min_voters
         low_on_address_space = self._reports.first_low_on_address_space()
         if not min_voters and not low_on_address_space and not self._reports.cluster_low_on_space():
@@ -313,6 +320,29 @@ class Proposals:
             else:
                 admitted.append(pending)
         return admitted
+
+    def _check_clock(self, pending: PendingWrite, now: float) -> bool:
+        """Rejects or delays a command that could delete valid tokens. Returns True if it can be proposed now.
+
+        See safety rule 36 (replicated permissions).
+        """
+        if not deletes_expired_tokens(pending.command.payload):
+            return True
+        is_ahead = self._reports.clocks.is_far_ahead(now)
+        if is_ahead:
+            self._reject(pending, clock_ahead(self._core.node_id))
+            return False
+        if is_ahead is None and self._may_have_expired_tokens():
+            if pending.delayed_at is None:
+                pending.delayed_at = now
+            if now - pending.delayed_at < COMPARISON_SECONDS:
+                self._awaiting_clocks.append(pending)
+                return False
+        return True
+
+    def _requeue_delayed(self) -> None:
+        self.requeue(self._awaiting_clocks)
+        self._awaiting_clocks.clear()
 
     # -- execution on the leader ------------------------------------------------------------------------------------
 
@@ -336,7 +366,7 @@ class Proposals:
         self.update_due_flags(now)
         if not self.queue or self._delays_batch:
             return []
-        return self._admit([self.queue.popleft()] if alone else self._next_batch(self.queue))
+        return self._admit([self.queue.popleft()] if alone else self._next_batch(self.queue), now)
 
     def append(self, batch: list[PendingWrite], data: bytes, now: float) -> None:
         """Proposes a batch of writes that the leader has executed. Raises Busy.
@@ -518,6 +548,7 @@ class Proposals:
 
     def tick(self, now: float) -> None:
         """Fails the requests that have timed out."""
+        self._requeue_delayed()
         self.update_due_flags(now)
         if not self.has_leader:
             for queue in (self.queue, self.leader_requests):
@@ -561,6 +592,7 @@ class Proposals:
         Queued commands get the outcome `not_applied`, and all other commands get `unknown`.
         """
         self.draining = True
+        self._requeue_delayed()
         for queue in (self.queue, self.leader_requests):
             while queue:
                 self._reject(queue.popleft(), stopping())

@@ -43,13 +43,22 @@ class MemberVersions(NamedTuple):
 
 
 class Replica:
-    def __init__(self, core: Core, now: float, limits: ReplicaLimits | None = None, first_number: int = 0) -> None:
+    def __init__(
+        self,
+        core: Core,
+        now: float,
+        limits: ReplicaLimits | None = None,
+        first_number: int = 0,
+        wall_ms: Callable[[], int] = lambda: 0,
+        may_have_expired_tokens: Callable[[], bool] = lambda: False,
+    ) -> None:
         """`first_number` is where the numbering of forwarded batches and read index requests starts.
 
         The numbers must differ from all numbers that this member used before it restarted. Otherwise a late response to
         a request from before the restart could be matched to a new request.
         """
         self.limits = limits or ReplicaLimits()
+        self._wall_ms, self._may_have_expired_tokens = wall_ms, may_have_expired_tokens
         self.last_index_at_start = core.last_index
         self.cluster_version = 0
         self.supported_version = 1
@@ -75,11 +84,18 @@ class Replica:
         """Continues with a different Raft core, as a bootstrap does. No request may be pending."""
         self.core = core
         self.applied_index = core.applied_index
-        self.reports = PeerReports(core, self.outputs, self.limits.report_seconds, now)
+        self.reports = PeerReports(core, self.outputs, self.limits.report_seconds, now, self._wall_ms)
         self._reads = Reads(core, self.limits.waiting_reads, first_number)
         self.pause = PauseRecovery(core, self._reads)
         self.writes = Proposals(
-            core, self.limits, self.outputs, self.reports, self.pause, first_number, self._queue_leader_request
+            core,
+            self.limits,
+            self.outputs,
+            self.reports,
+            self.pause,
+            first_number,
+            self._queue_leader_request,
+            self._may_have_expired_tokens,
         )
         self._ticked_at = now
         self._busy_tick_seconds = min(self.limits.report_seconds, core.options.election_timeout_seconds / 4)
