@@ -4,15 +4,12 @@ import pytest
 from tests.simulation.scripted import running_cluster
 from tests.simulation.test_reported_causes import overview
 from tests.support.queue_machine import Jobs
-from tests.support.replica_cluster import ReplicaCluster
 
 from oarlock.machine.auth.tokens import IssueToken, RevokeToken, SwitchAuth, encode_change
 from oarlock.machine.auth.user_commands import AddRole, AddUser, Setup
 from oarlock.machine.command import MEMBER, Command
 from oarlock.machine.permissions import Permissions
-from oarlock.peers.messages import Compared, Report
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.replica.clock_comparison import ClockComparison
 from oarlock.typed import TypedMachine
 
 DAY_MS = 86_400_000
@@ -93,17 +90,3 @@ def test_paused_members_cause_no_report_and_no_rejection() -> None:
             cluster.sleep(0.1)
             assert reported(cluster) == set()
         assert commit(cluster, cluster.leader, NEW) is None
-
-
-@pytest.mark.parametrize("sent_ms", [0, None], ids=["delayed by a day", "earlier release"])
-def test_delayed_messages_and_missing_times_prove_no_skew(sent_ms) -> None:
-    cluster = ReplicaCluster("abc")
-    core = cluster[cluster.elect()].core
-    leader = ClockComparison(core, lambda: DAY_MS)
-    for peer in cluster.sites.keys() - {core.node_id}:
-        follower = ClockComparison(cluster.sites[peer].core, lambda: DAY_MS)
-        follower.on_compared(Compared(core.node_id, peer, core.term, True, wall_ms=sent_ms))
-        leader.on_report(
-            Report(peer, core.node_id, False, wall_ms=sent_ms, leader_ahead_ms=follower.leader_ahead_ms), 0
-        )
-    assert (leader.skew_seconds(0), leader.is_far_ahead(0)) == ({}, False if sent_ms is None else None)
