@@ -271,7 +271,7 @@ class _Call:
         now, write = time.monotonic(), self._write
         if write and write.is_too_late(now):
             reason = (
-                "the write has been unconfirmed for so long that a retry could apply it twice; read the current state"
+                "the write has been unconfirmed for so long that a repeat could apply it twice; read the current state"
                 " before you write again"
             )
             raise Error(reason, code="idempotency_expired", outcome="unknown", status=409)
