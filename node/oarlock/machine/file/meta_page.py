@@ -22,7 +22,7 @@ from oarlock.machine.errors import StateDamaged
 from oarlock.machine.shared_transaction import begin_reading
 
 ENGINE = (1, 0)
-_PAGE_SIZES = tuple(1 << bits for bits in range(12, 17))
+PAGE_SIZES = tuple(1 << bits for bits in range(12, 17))
 _MAGIC, _DATA_VERSION = 0xBEEFC0DE, 3
 _LAYOUT = struct.Struct("=Q16sII16sI48sH26sQQQQ")
 
@@ -116,6 +116,6 @@ def restored_pages(captured: bytes) -> bytes:
 def root_of(page: bytes) -> Root | None:
     """Returns the transaction that a meta page or a captured one selects, or None if the page is unreadable."""
     fields = _Fields._make(_LAYOUT.unpack_from(page.ljust(_LAYOUT.size, b"\0")))
-    if (fields.magic, fields.data_version) != (_MAGIC, _DATA_VERSION) or fields.page_bytes not in _PAGE_SIZES:
+    if (fields.magic, fields.data_version) != (_MAGIC, _DATA_VERSION) or fields.page_bytes not in PAGE_SIZES:
         return None
     return Root(fields.transaction, fields.main_root, fields.page_bytes)

@@ -13,7 +13,6 @@ Invariants:
 
 from __future__ import annotations
 
-import mmap
 import struct
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -37,6 +36,7 @@ _OVERFLOW_NODE, _TREE_NODE = 1, 2
 _NO_ROOT = (1 << 64) - 1
 _MAX_DEPTH = 32
 _MAX_TREES = 32
+_CONVINCING_PAGES = 64  # A few matches could be a coincidence in the stored values.
 
 
 class Gap(NamedTuple):
@@ -71,14 +71,27 @@ class _Walk:
     records: int = 0
 
 
+def _find_page_bytes(read: Read, file_bytes: int) -> int:
+    """Returns the size at which the most pages carry their own numbers. The file may come from a different host."""
+    matches = dict.fromkeys(meta_page.PAGE_SIZES, 0)
+    step = meta_page.PAGE_SIZES[0]
+    for offset in range(step, file_bytes, step):
+        number = _PAGE.unpack(read(_PAGE.size, offset).ljust(_PAGE.size, b"\0"))[0]
+        if number and not offset % number and (size := offset // number) in matches:
+            matches[size] += 1
+            if matches[size] == _CONVINCING_PAGES:
+                break
+    return max(matches, key=matches.__getitem__)
+
+
 class PageReader:
     """Reads one file. `problems` describes the damaged pages that `read_trees` has found."""
 
     def __init__(self, read: Read, file_bytes: int, page_bytes: int = 0) -> None:
-        """Without `page_bytes`, the page size comes from the file's meta pages, or else from this host."""
+        """Without `page_bytes`, the page size comes from the file's first meta page, or else from its other pages."""
         self._read, self._file_bytes = read, file_bytes
-        first = meta_page.root_of(read(mmap.PAGESIZE, 0))
-        self._page_bytes = page_bytes or (first.page_bytes if first is not None else mmap.PAGESIZE)
+        first = meta_page.root_of(read(meta_page.PAGE_SIZES[0], 0))
+        self._page_bytes = page_bytes or (first.page_bytes if first is not None else _find_page_bytes(read, file_bytes))
         self._pages = range(2, file_bytes // self._page_bytes)
         self._intact = bytearray(self._pages.stop)
         self.problems: list[str] = []
