@@ -1,21 +1,59 @@
-"""Measures a member's disk space, and frees space by deleting expendable quarantines."""
+"""Measures a member's disk space, notices deleted files, and frees space by deleting expendable quarantines."""
 
 from __future__ import annotations
 
 import asyncio
+from typing import NamedTuple
 
 from oarlock.base.event_logging import log
+from oarlock.machine.environment import Environment
+from oarlock.machine.errors import out_of_space
 from oarlock.runtime.driver import Driver
-from oarlock.runtime.identity_writer import IdentityWriter
+from oarlock.storage import integrity_record
 from oarlock.storage.directory import DataDirectory
+from oarlock.storage.errors import DirectoryInUse
 from oarlock.storage.quarantine import Quarantine
+from oarlock.storage.wal import LogLoss
+
+
+class _Losses(NamedTuple):
+    """The files that are missing. See safety rule 51 (damage never spreads)."""
+
+    log: LogLoss
+    checkpoint_record: bool
+    integrity_record: bool
+    snapshots: bool
+    state: bool
+
+
+def _find_losses(driver: Driver) -> _Losses:
+    """Blocks. Raises OSError."""
+    directory, checkpoints = driver.context.directory, driver.state.checkpoints
+    return _Losses(
+        log=driver.data.log_tail.find_loss(),
+        checkpoint_record=checkpoints.is_record_lost(),
+        integrity_record=not directory.files.exists(directory.state / integrity_record.NAME),
+        snapshots=driver.data.snapshots.inventory.may_have_lost_files(),
+        state=checkpoints.is_file_lost(),
+    )
+
+
+def _handle_losses(driver: Driver, environment: Environment, losses: _Losses) -> None:
+    driver.state.note_lost(environment, is_lost=losses.state)
+    driver.data.log_tail.note_loss(losses.log)
+    if losses.checkpoint_record and not losses.state:  # A new state file gets a new record.
+        driver.state.checkpoints.rewrite_record()
+    if losses.integrity_record:
+        driver.data.scrubber.note_lost_record()
+    if losses.snapshots:
+        driver.data.snapshots.replace_lost()
 
 
 class DiskUsage:
     """The disk usage that was last measured."""
 
-    def __init__(self, directory: DataDirectory, identity_writer: IdentityWriter) -> None:
-        self._directory, self._identity_writer = directory, identity_writer
+    def __init__(self, directory: DataDirectory) -> None:
+        self._directory = directory
         self.free_bytes = directory.free_bytes()
         self.wal_bytes = 0
         self.quarantines: tuple[Quarantine, ...] = ()
@@ -29,22 +67,33 @@ class DiskUsage:
         negative if other files have used part of the reserved space. All checks share one call of a thread, which is
         most of their cost on an idle member.
         """
-        if driver is None:
-            self.free_bytes = await asyncio.to_thread(self._directory.free_bytes)
-            return
-        directory, state, environment = self._directory, driver.state, driver.environment
+        directory = self._directory
+        environment = driver.environment if driver is not None else None
+        losses: _Losses | None = None
 
-        def measure() -> tuple[int, bool, bool, bool]:
-            has_log = directory.files.exists(directory.wal)
-            return directory.free_bytes(), state.checkpoints.is_file_lost(), has_log, directory.has_lost_identity()
+        def measure() -> int:
+            nonlocal losses
+            if driver is not None:
+                losses = _find_losses(driver)
+            try:
+                directory.restore_files()
+                if losses is not None and (losses.state or directory.has_lost_identity()):
+                    directory.restore_identity()
+            except OSError as error:
+                if not out_of_space(error):  # A full disk must still be measured.
+                    raise
+            return directory.free_bytes()
 
-        free, is_lost, has_log, has_lost_identity = await asyncio.to_thread(measure)
-        self.free_bytes = free - driver.data.snapshots.compressor.saved_bytes
-        if not driver.halted:
-            state.note_lost(environment, is_lost=is_lost)
-            driver.data.log_tail.is_lost = not has_log
-            if has_lost_identity:
-                await self._identity_writer.rewrite_if_lost()
+        try:
+            free = await asyncio.to_thread(measure)
+            self.free_bytes = free - (driver.data.snapshots.compressor.saved_bytes if driver is not None else 0)
+        except DirectoryInUse as error:  # Another process has taken the deleted lock.
+            if driver is not None:
+                driver.context.fail(error)
+            raise
+        finally:  # The measurement fails if the whole data directory is gone.
+            if driver is not None and environment is not None and losses is not None and not driver.halted:
+                _handle_losses(driver, environment, losses)
 
     async def discard_quarantines(self, driver: Driver | None, wanted_bytes: int) -> None:
         """Deletes quarantines, oldest first, until `wanted_bytes` are free.

@@ -10,6 +10,7 @@ import msgspec
 from oarlock.base.event_logging import log
 from oarlock.runtime.errors import Disabled, RequestError, disk_error
 from oarlock.storage.directory import DataDirectory
+from oarlock.storage.errors import DirectoryInUse
 from oarlock.storage.identity import Identity, KnownCluster
 
 
@@ -50,21 +51,14 @@ class IdentityWriter:
                 await asyncio.to_thread(self._directory.save, changed)
             return True
 
-    async def rewrite_if_lost(self) -> None:
-        """Writes the identity file again if somebody has deleted it while the directory has data. Raises OSError.
-
-        A member saves its open state file even into a wiped directory. With its identity, it then starts as `Corrupt`
-        and can be replaced. Without it, the process would exit at every start.
-        """
-        async with self.lock:
-            await asyncio.to_thread(_rewrite_if_lost, self._directory)
-
     async def close_directory(self) -> None:
-        """Checks the identity file a last time, and releases the lock on the directory."""
+        """Restores deleted files a last time, and releases the lock on the directory."""
 
         def close() -> None:
-            with contextlib.suppress(OSError):  # The next start reports a missing identity file.
-                _rewrite_if_lost(self._directory)
+            with contextlib.suppress(OSError, DirectoryInUse):  # The next start reports a missing identity file.
+                self._directory.restore_files()
+                if self._directory.has_lost_identity():
+                    self._directory.restore_identity()
             self._directory.close()
 
         async with self.lock:
@@ -121,12 +115,6 @@ class IdentityWriter:
                 remedy="do not restart this member until it has recorded on disk that its state diverged. Otherwise it"
                 " will rejoin the cluster with that state",
             )
-
-
-def _rewrite_if_lost(directory: DataDirectory) -> None:
-    if directory.has_lost_identity():
-        log.error("identity_file_lost", effect="the member writes the file again")
-        directory.save(directory.identity)
 
 
 def _is_idle(task: asyncio.Task[None] | None) -> bool:

@@ -2,7 +2,7 @@
 
 Invariants (safety rules 6, segment deletion, and 48, log tail):
 * Only this module drops log entries. The log on disk always continues from the durable checkpoint, from every retained
-  snapshot, from the applied index and from every hold.
+  snapshot, from the applied index and from every hold. The exception is a snapshot whose log somebody has deleted.
 * Reads run in a thread other than the WAL thread, so they delay neither the event loop nor an append.
 """
 
@@ -23,7 +23,7 @@ from oarlock.runtime.host.wal_thread import Durable
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.state.state_file import StateFile
 from oarlock.storage.errors import Corrupt, LogDamaged, LogUnavailable
-from oarlock.storage.wal import Wal
+from oarlock.storage.wal import LogLoss, Wal
 
 RETRY_SECONDS = 0.5  # the delay after the kernel has denied a thread or memory
 RELEASE_STEP_BYTES = 16 << 20
@@ -69,7 +69,7 @@ class LogTail:
             lambda: replica.core.disk_progressed(context.now()),
         )
         self.disk_full = False  # whether the log cannot grow
-        self.is_lost = False  # whether somebody has deleted the log's directory
+        self.loss = LogLoss()  # the result of the last `find_loss`
         self._holds: list[int] = []
         self._reads: list[asyncio.Task[None]] = []
         self._spare_bytes = context.settings.log_tail_bytes
@@ -110,6 +110,8 @@ class LogTail:
 
     def is_checked_after(self, index: int) -> bool:
         """Returns whether this process has written or checked the whole log on disk after `index`."""
+        if self.loss.names:
+            return False
         return index + 1 >= max(self.stored_from, self._intact_from) and not self._wal.index.must_extend(index + 1)
 
     async def read(self, first: int, max_bytes: int) -> list[Entry]:
@@ -219,6 +221,7 @@ class LogTail:
         self._trim_memory()
         self.restrict_peers()
         index = min(self._needed_after(), self._wanted_after())
+        index = max(index, self._gap_end())
         if index <= 0 or not self._wal.releasable_bytes(index):
             return None
         max_bytes = None if needs_space or self._is_short_of_space else RELEASE_STEP_BYTES
@@ -284,6 +287,30 @@ class LogTail:
             oldest = max(wal.tail_start(limit, 0), self.first_index - 1)
             index = min([index, *(position for position in positions if position >= oldest)])
         return max(index, max(self.stored_from, self._useful_from) - 1)
+
+    # -- deleted segments -------------------------------------------------------------------------------------------
+
+    def find_loss(self) -> LogLoss:
+        """Blocks. See `Wal.find_loss`."""
+        return self._wal.find_loss()
+
+    def note_loss(self, loss: LogLoss) -> None:
+        """Restores the open segment. A closed one counts as damaged, so a checkpoint and a snapshot replace it."""
+        for name in sorted({*loss.names} - {*self.loss.names}):
+            log.error("data_file_lost", file=f"wal/{name}", effect="the storage is unhealthy until the log is complete")
+        self.loss = loss
+        if loss.release_index:
+            self._intact_from = max(self._intact_from, loss.release_index + 1)
+        if loss.includes_open_segment:
+            restored = self.writer.call(Wal.restore_open_segment)
+            restored.add_done_callback(asyncio.Future.exception)  # The writer reports a failure itself.
+
+    def _gap_end(self) -> int:
+        """Returns the index up to which the log must go, because recovery rejects a gap, or 0 if it cannot go yet."""
+        state, index = self._state, self.loss.release_index
+        if not index or (checkpoint := state.checkpoints.durable) is None or state.is_lost or state.integrity.damaged:
+            return 0
+        return index if index <= min(*self._holds, checkpoint.index, self._replica.core.applied_index) else 0
 
     # -- housekeeping -----------------------------------------------------------------------------------------------
 

@@ -84,7 +84,7 @@ class Node:
         self.bootstrap_guard = BootstrapGuard(directory, settings, host.monotonic)
 
         identity_writer = IdentityWriter(directory, settings.effective_scope)
-        disk = DiskUsage(directory, identity_writer)
+        disk = DiskUsage(directory)
         parts = Parts(
             settings,
             machine,

@@ -237,8 +237,10 @@ def _storage_failure(participation: Participation, driver: Driver | None) -> str
         return participation.disabled.why
     if driver is not None and driver.state.is_lost:
         return "the state file was deleted or replaced, and the member has not written a new one yet; do not kill it"
-    if driver is not None and driver.data.log_tail.is_lost:
+    if driver is not None and driver.data.log_tail.loss.includes_directory:
         return f"the log was deleted, so this member will restart as Corrupt; do not kill it, but {CORRUPT_MEMBER}"
+    if driver is not None and driver.data.log_tail.loss.names:
+        return f"a file of the log was deleted; do not kill the member, and if this persists, {CORRUPT_MEMBER}"
     return DISK_IS_FULL if driver is not None and driver.data.log_tail.disk_full else None
 
 

@@ -21,9 +21,10 @@ from pathlib import Path
 
 import msgspec
 
+from oarlock.base.event_logging import log
 from oarlock.cluster.remedies import CORRUPT_MEMBER
 from oarlock.raft.types import NodeId
-from oarlock.storage import quarantine
+from oarlock.storage import quarantine, repair_record
 from oarlock.storage.ballast import Ballast
 from oarlock.storage.errors import Corrupt, DirectoryInUse, IdentityMismatch, StorageError
 from oarlock.storage.filesystem import FileSystem, RealFiles, read_file, remove_tree, replace_file
@@ -68,6 +69,7 @@ class DataDirectory:
         self.last_state_number = 0  # The highest number that this process has chosen for a state file.
         self._lock = lock
         self.identity = identity  # This mirrors the identity file. Use `save` to change it.
+        self._identity_lock = threading.RLock()  # `restore_identity` runs in any thread.
         self._repair, self._repair_lock = repair, threading.Lock()
         self._stopped_cleanly = stopped_cleanly
         self._new_incarnation = new_incarnation
@@ -91,10 +93,7 @@ class DataDirectory:
         check_name(name)
         files = files or RealFiles()
         _make_directories(path, files)
-        try:
-            lock = files.lock(path / "LOCK")
-        except BlockingIOError:
-            raise DirectoryInUse(f"{path} is in use by another process") from None
+        lock = _lock_directory(path, files)
         try:
             files.sync_directory(path)  # A killed process may have left directory entries that are not durable yet.
             identity = _load_or_create(path, name, files, new_incarnation)
@@ -136,8 +135,35 @@ class DataDirectory:
         """Replaces the identity atomically and durably. Raises OSError, or ValueError if the node ID would change."""
         if (identity.name, identity.node_id) != (self.identity.name, self.identity.node_id):
             raise ValueError("the node ID can change only when the data is quarantined")
-        replace_file(self.files, self.path / "identity", encode_identity(identity))
-        self.identity = identity
+        with self._identity_lock:
+            replace_file(self.files, self.path / "identity", encode_identity(identity))
+            self.identity = identity
+
+    def restore_identity(self) -> None:
+        """Writes the identity file again if somebody has deleted it. Raises OSError.
+
+        Call this before creating data in a directory that may have been wiped. With its identity, the member then
+        starts as `Corrupt` and can be replaced. Without it, the process would exit at every start.
+        """
+        with self._identity_lock:
+            if not self.files.exists(self.path / "identity"):
+                log.error("identity_file_lost", effect="the member writes the file again")
+                self.save(self.identity)
+
+    def restore_files(self) -> None:
+        """Restores the lock and the repair record if somebody has deleted them. Raises DirectoryInUse or OSError."""
+        path, files = self.path, self.files
+        with self._quarantine_lock:  # This excludes `close` and a change of the node ID.
+            if self._lock < 0:
+                return
+            if not files.has_name(self._lock, path / "LOCK"):
+                deleted, self._lock = self._lock, _lock_directory(path, files)
+                files.close(deleted)
+                log.error("data_file_lost", file="LOCK", effect="the member has locked its directory again")
+            with self._repair_lock:
+                if self.repair != RepairRecord(self.identity.node_id) and not files.exists(path / repair_record.NAME):
+                    write_repair_record(path, files, self.repair)
+                    log.error("data_file_lost", file=repair_record.NAME, effect="the member has written the file again")
 
     def has_lost_identity(self) -> bool:
         """Returns whether somebody has deleted the identity file, so that the next start would reject the data."""
@@ -218,9 +244,10 @@ class DataDirectory:
 
         The change takes effect when the identity is written. After a crash, `open` finishes the move.
         """
-        replace_file(self.files, self.path / "identity", encode_identity(new_identity))
-        self.identity = new_identity
-        self.identity = _finish_quarantine(self.path, self.files, new_identity)
+        with self._identity_lock:
+            replace_file(self.files, self.path / "identity", encode_identity(new_identity))
+            self.identity = new_identity
+            self.identity = _finish_quarantine(self.path, self.files, new_identity)
 
     def switch_to_successor(
         self, request_id: str, node_id: NodeId, cluster_id: str, access_at: int, scope: str = ""
@@ -298,6 +325,13 @@ class DataDirectory:
         lock, self._lock = self._lock, -1
         if lock >= 0:
             self.files.close(lock)
+
+
+def _lock_directory(path: Path, files: FileSystem) -> int:
+    try:
+        return files.lock(path / "LOCK")
+    except BlockingIOError:
+        raise DirectoryInUse(f"{path} is in use by another process") from None
 
 
 def _make_directories(path: Path, files: FileSystem) -> None:

@@ -247,6 +247,10 @@ class Preparation:
                 return None
             self._files.rename(self._temporary, self._segment.path)
             self._files.sync_directory(self._segment.path.parent)
+        except FileNotFoundError:  # Somebody has deleted the unfinished file.
+            self.abandon()
+            self._written = self._synced = 0
+            return self.advance(max_bytes)
         except OSError as error:
             raise WalFailed(f"cannot make {self._segment.path} durable: {error}") from error
         self._segment.handle, self._handle = self._handle, None

@@ -10,7 +10,7 @@ Invariants:
   snapshot retention).
 
 The methods of SnapshotStore may block and must be called from the snapshot thread. The exceptions are `pin`, `unpin`
-and `path`, which never wait for the disk and may be called from any thread.
+and `path`, which never wait for the disk. They and `has_files` may be called from any thread.
 """
 
 from __future__ import annotations
@@ -141,6 +141,10 @@ class SnapshotStore:
         self._pins: Counter[tuple[int, int]] = Counter()
         # Protects the pins and the choice of what to delete. Never held during a sync.
         self._pins_lock = threading.Lock()
+        self.create_directory()
+
+    def create_directory(self) -> None:
+        directory, files = self._directory, self._files
         if not files.exists(directory):
             files.mkdir(directory)
             files.sync_directory(directory.parent)
@@ -170,6 +174,11 @@ class SnapshotStore:
         The file does not exist if the snapshot has been compressed.
         """
         return self._directory_of(meta) / STATE_FILE
+
+    def has_files(self, meta: SnapshotMeta) -> bool:
+        """Returns whether the snapshot's files exist. The order of the checks tolerates a concurrent compression."""
+        path, exists = self.path(meta), self._files.exists
+        return exists(path.with_name(META_FILE)) and (exists(path) or exists(compressed.compressed_path(path)))
 
     def compression(self, meta: SnapshotMeta) -> compressed.Compression:
         """Returns an object that can compress the snapshot in steps. The caller must start it with `begin`."""
@@ -261,7 +270,8 @@ class SnapshotStore:
 
     def mark_damaged(self, meta: SnapshotMeta) -> None:
         """Marks a snapshot that failed verification as damaged, so that it is not used or counted toward retention."""
-        self._mark_damaged(self._directory_of(meta).name)
+        if self._files.exists(self._directory_of(meta)):
+            self._mark_damaged(self._directory_of(meta).name)
 
     def damaged(self) -> list[str]:
         """Returns the names of the damaged snapshots. They are kept for inspection until `prune` deletes them."""

@@ -11,7 +11,7 @@ Invariants:
   before they are used (safety rule 4, rewrite after recovery).
 
 Except for the methods that only report sizes and status, all methods may block and must be called from a single thread.
-Any thread may read entries through `Wal.index`.
+Any thread may read entries through `Wal.index`, and call `find_loss`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ import itertools
 import secrets
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from oarlock.base.unreadable_blocks import UnreadableBlock
 from oarlock.raft.types import HardState
@@ -65,6 +65,15 @@ def random_nonce() -> bytes:
     return secrets.token_bytes(NONCE_BYTES)
 
 
+class LogLoss(NamedTuple):
+    """The live segments that somebody else has deleted."""
+
+    names: tuple[str, ...] = ()
+    includes_open_segment: bool = False  # See `Wal.restore_open_segment`.
+    release_index: int = 0  # The other segments leave no gap once the log is released up to this index.
+    includes_directory: bool = False  # whether the directory was deleted too
+
+
 class Wal:
     """The write-ahead log of one member. Use `open` to create an instance."""
 
@@ -77,6 +86,7 @@ class Wal:
         self._preparation: Preparation | None = None
         self._next: Segment | None = None  # A fully prepared segment that has no frames yet.
         self._next_sequence = 1
+        self._released_sequence = 0  # the last segment that `release` has started to delete
         self._end = ORIGIN  # The log is durable up to this position, which is the watermark of the next frame.
         self._crc = 0  # The header CRC of the last frame.
         self._hard_state = HardState()
@@ -216,10 +226,8 @@ class Wal:
         freed = 0
         for oldest in self._releasable(index):
             self.index.remove(oldest)
-            with self._fatal(f"cannot delete {oldest.path}"):
-                self._files.unlink(oldest.path)
-                # Sync each deletion. A crash could undo any unsynced deletion, and the gap would look like data loss.
-                self._files.sync_directory(self._directory)
+            self._released_sequence = oldest.sequence
+            self._delete(oldest)
             del self._segments[0]
             freed += oldest.size_bytes
             if max_bytes is not None and freed >= max_bytes:
@@ -228,6 +236,42 @@ class Wal:
         needed = [mark for mark in self._marks if mark[0] > index]
         self._marks = [*self._marks[: len(self._marks) - len(needed)][-1:], *needed]
         return freed
+
+    def find_loss(self) -> LogLoss:
+        """Looks for deleted segments. Blocks, and can run in any thread. Raises OSError."""
+        segments = tuple(self._segments)  # Each of these had its name before the directory is read.
+        try:
+            present = set(self._files.listdir(self._directory))
+        except FileNotFoundError:
+            return LogLoss(tuple(segment.path.name for segment in segments), includes_directory=True)
+        lost = [one for one in segments[:-1] if one.path.name not in present and one.sequence > self._released_sequence]
+        index = max(1, *(one.max_index for one in segments if one.sequence <= lost[-1].sequence)) if lost else 0
+        lost_open = [segment for segment in segments[-1:] if self._has_lost_name(segment)]
+        return LogLoss(tuple(segment.path.name for segment in lost + lost_open), bool(lost_open), index)
+
+    def restore_open_segment(self) -> None:
+        """Writes the last segment again if it was deleted and the disk has space. Raises WalFailed.
+
+        Without that segment, a restart could silently lack the vote and the latest entries. A deleted directory is not
+        restored, because a wiped member is meant to be replaced. If earlier segments are lost too, the segment must
+        have an entry, from which recovery can tell that they are missing (safety rule 6, segment deletion).
+        """
+        self._raise_if_failed()
+        files, directory = self._files, self._directory
+        with self._fatal(f"cannot restore the last segment in {directory}"), contextlib.suppress(OutOfSpace):
+            if not (loss := self.find_loss()).includes_open_segment:
+                return
+            last = self._segments[-1]
+            if (loss.release_index and not last.anchored) or files.free_bytes(directory) < last.size_bytes:
+                return
+            frames = files.read(self._open_handle(last), last.end - SEGMENT_HEADER_BYTES, SEGMENT_HEADER_BYTES)
+            self._drop_unused()  # Only one segment is prepared at a time.
+            copy = self._advance(
+                Preparation(directory, files, last.sequence, last.size_bytes, last.nonce, last.version, frames), None
+            )
+            assert copy is not None
+            self._close(last)
+            last.handle = copy.handle
 
     def close(self) -> None:
         """Closes the files without syncing them.
@@ -348,6 +392,9 @@ class Wal:
         if has_space and (self._next is None or self._next.version == self._segments[-1].version):
             return self._segments[-1]
         size = SEGMENT_HEADER_BYTES + needed_bytes
+        with self._fatal(f"cannot examine {self._directory}"):
+            if self._next is not None and self._has_lost_name(self._next):
+                self._drop_unused()
         if self._next is None and size <= self._segment_bytes:
             # If a full-size segment does not fit on the disk, a shorter segment is tried below, so that clients can
             # still delete keys (rule 5, disk failures and full disks).
@@ -365,10 +412,27 @@ class Wal:
             self._preparation = None
         if self._next is not None:
             unused, self._next = self._next, None
-            with self._fatal(f"cannot delete {unused.path}"):
-                self._close(unused)
-                self._files.unlink(unused.path)
-                self._files.sync_directory(self._directory)
+            self._close(unused)
+            self._delete(unused)
+
+    def _delete(self, segment: Segment) -> None:
+        """Somebody else may have deleted the file or its directory already."""
+        with self._fatal(f"cannot delete {segment.path}"), contextlib.suppress(FileNotFoundError):
+            with contextlib.suppress(FileNotFoundError):
+                self._files.unlink(segment.path)
+            # Sync each deletion. A crash could undo any unsynced deletion, and the gap would look like data loss.
+            self._files.sync_directory(self._directory)
+
+    def _has_lost_name(self, segment: Segment) -> bool:
+        """Returns whether an open segment was deleted or replaced. The log's thread may close it during the call."""
+        if (handle := segment.handle) is None:
+            return False
+        try:
+            return not self._files.has_name(handle, segment.path) and segment.handle == handle
+        except OSError:
+            if segment.handle == handle:
+                raise
+            return False
 
     def _new_segment(self, size_bytes: int, nonce: _Bytes | None = None, frames: _Bytes = b"") -> Preparation:
         preparation = Preparation(

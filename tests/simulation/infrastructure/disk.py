@@ -173,7 +173,8 @@ class Disk(SimulatedFiles):
     def exists(self, path: Path) -> bool:
         if self._is_real(path):
             return path.exists()
-        self._pull(path)
+        if not super().exists(path):
+            self._pull(path)
         return super().exists(path)
 
     def listdir(self, path: Path) -> list[str]:

@@ -204,6 +204,7 @@ class WalThread:
         for call in calls:
             self._timed(call)
         if self._ending:
+            self._wal.restore_open_segment()
             self._do_idle_work()
             self._wal.close()
             self.ended = True

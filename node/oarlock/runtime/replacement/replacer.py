@@ -63,7 +63,7 @@ class Replacer:
 
         Raises the errors of `source` and of `catch_up`.
         """
-        state, path, unused = self._state, next_state(self._context.directory), None
+        state, path, unused = self._state, next_state(self._context.directory, self._state.environment.path), None
         try:
             await source.fill(path)
             new = unused = Environment.open(path, self._context.machine)

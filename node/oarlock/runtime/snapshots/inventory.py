@@ -105,10 +105,41 @@ class Inventory:
                 return True
             log.error("snapshot_damaged", index=meta.index, term=meta.term, effect="the snapshot will not be used")
             await self.change(self.store.mark_damaged, meta)
-            self._replica.core.snapshot_deleted(meta)
-            if self.newest == meta:
-                self.newest = self.metas[-1] if self.metas else None
+            self._forget(meta)
             return False
+
+    def may_have_lost_files(self) -> bool:
+        """Blocks, and can run in any thread. The member's own deletion can also make the result True."""
+        directory = self._context.directory
+        return bool(self._find_lost()) or not directory.files.exists(directory.snapshots)
+
+    async def drop_lost(self) -> list[SnapshotMeta]:
+        """Forgets and returns the snapshots that somebody has deleted. Their remains count as damaged snapshots."""
+
+        def drop() -> list[SnapshotMeta]:
+            self._context.directory.restore_identity()
+            self.store.create_directory()
+            for meta in (lost := self._find_lost()):
+                self.store.mark_damaged(meta)
+                if meta in self.metas:
+                    name = f"snapshots/{self.store.path(meta).parent.name}"
+                    log.error("data_file_lost", file=name, effect="the snapshot will not be used")
+            return lost
+
+        async with self.lock:
+            for meta in (dropped := await self.change(drop)):
+                self._forget(meta)
+            return dropped
+
+    def _find_lost(self) -> list[SnapshotMeta]:
+        metas, newest = self.metas, self.newest
+        known = metas if newest is None or newest in metas else [*metas, newest]
+        return [meta for meta in known if not self.store.has_files(meta)]
+
+    def _forget(self, meta: SnapshotMeta) -> None:
+        self._replica.core.snapshot_deleted(meta)
+        if self.newest == meta:
+            self.newest = self.metas[-1] if self.metas else None
 
     async def _has_intact_records(self, meta: SnapshotMeta) -> bool:
         try:

@@ -72,7 +72,7 @@ class Snapshotter:
         self._not_before = self._check_not_before = self._failed_at = 0.0
         self._blocked_rounds = 0
         self._unverified, self._verify_at = newest, context.now() + VERIFY_DELAY_SECONDS
-        # True if a second snapshot is due, because the older snapshots were oversized or had legacy calls.
+        # True if a second snapshot is due, because the older snapshots were oversized, were lost or had legacy calls.
         self._wants_second = False
         # The last snapshot that this process took, and the lineage of the state that it copied.
         self._last_taken: tuple[SnapshotMeta, object] | None = None
@@ -300,6 +300,17 @@ class Snapshotter:
             self.pins.drop(lambda meta: meta in metas)
             await self.inventory.delete(metas)
         self._log_tail.release()
+
+    def replace_lost(self) -> None:
+        """Drops the snapshots that somebody has deleted, in the background. The schedule then takes new ones."""
+
+        async def drop() -> None:
+            if lost := await self.inventory.drop_lost():
+                self.pins.drop(lambda meta: meta in lost)
+                self._wants_second = True
+
+        if self._checking is None:
+            self._clean_up(drop)
 
     def reverify(self, meta: SnapshotMeta) -> None:
         """Verifies, in the background, a snapshot that appears to be damaged.

@@ -115,12 +115,12 @@ class ClientDownloads:
                 if meta.index < wanted.index:  # The older snapshot would silently lack the latest writes.
                     raise overloaded("this member is replacing a damaged snapshot; try again shortly")
                 path = inventory.store.path(meta)
-                if inspect is not None:
-                    await inventory.thread.run(inspect, path)
                 try:
+                    if inspect is not None:
+                        await inventory.thread.run(inspect, path)
                     file = await inventory.thread.run(path.open, "rb")
                 except OSError as e:
-                    if not out_of_space(e):
+                    if not out_of_space(e) and not isinstance(e, FileNotFoundError):  # Housekeeping replaces it.
                         raise
                     raise overloaded(f"this member cannot open the snapshot now ({e}); try again later") from e
             try:

@@ -87,6 +87,20 @@ class Checkpointer:
         """Blocks. See `DurableState.is_file_lost`."""
         return self._state.is_file_lost()
 
+    def is_record_lost(self) -> bool:
+        """Blocks. See `DurableState.is_record_lost`."""
+        return self._state.is_record_lost()
+
+    def rewrite_record(self) -> None:
+        """Stores the current record again, because an idle member takes no checkpoint that would do so."""
+
+        async def rewrite() -> None:
+            self._check_running()
+            await self._in_thread(self._state.store, self._state.record)
+
+        if not self._tasks:
+            self._spawn(rewrite)
+
     def is_behind(self) -> bool:
         """Returns whether writes to the state must wait for the checkpoint in progress, to limit the file's growth."""
         return bool(self._tasks) and schedule.is_behind(self.backlog_bytes, self._interval)

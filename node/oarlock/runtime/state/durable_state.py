@@ -21,6 +21,7 @@ from pathlib import Path
 import lmdb
 import msgspec
 
+from oarlock.base.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import CannotApply, NewerState, StateDamaged, WrongState
 from oarlock.machine.file import meta_page
@@ -28,7 +29,7 @@ from oarlock.machine.integrity.verify import inspect
 from oarlock.machine.interface import StateMachine
 from oarlock.runtime.state.crash_check import check_before_opening
 from oarlock.runtime.state.files import COPY_CHUNK_BYTES, open_copy
-from oarlock.storage.checkpoint_record import Checkpoint, RecordFiles, read_checkpoint
+from oarlock.storage.checkpoint_record import COPIES, Checkpoint, RecordFiles, read_checkpoint
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import WalFailed
 from oarlock.storage.filesystem import RealFiles
@@ -73,10 +74,16 @@ class DurableState:
         with self._handle_lock:
             return self._handle >= 0 and not self._files.has_name(self._handle, self._directory.state / self.name)
 
+    def is_record_lost(self) -> bool:
+        """Returns whether somebody has deleted a copy of a record that a restart needs."""
+        state = self._directory.state
+        return self.record is not None and not all(self._files.exists(state / name) for name in COPIES)
+
     def save_lost_file(self) -> None:
         """Copies the open file back to its name. Nothing may write to the environment afterward."""
         assert self.environment is not None
         path, size = self._directory.state / self.name, self._files.size(self._handle)
+        self._directory.restore_identity()
         self._files.mkdir(self._directory.state)
         with open_copy(path, path) as file:
             file.writelines(self._read(COPY_CHUNK_BYTES, offset) for offset in range(0, size, COPY_CHUNK_BYTES))
@@ -130,6 +137,8 @@ class DurableState:
         try:
             self._records.store(record)
         except FileNotFoundError:  # Somebody has deleted the record. Exiting could lose a deleted state file too.
+            log.error("data_file_lost", file="state/checkpoint-*", effect="the member writes the record again")
+            self._directory.restore_identity()
             self._records.preallocate()
             self._records.store(record)
 

@@ -25,15 +25,18 @@ def newest_state(directory: DataDirectory) -> Path | None:
     return max(_states(directory), key=_number, default=None)
 
 
-def next_state(directory: DataDirectory) -> Path:
+def next_state(directory: DataDirectory, *open_files: Path) -> Path:
     """Returns the path for the next state file.
 
     Each state file gets a new name, because readers may still have the previous file open. See safety rule 18 (snapshot
-    installation).
+    installation). The names of `open_files` stay taken even if somebody has deleted those files.
     """
-    directory.state.mkdir(mode=0o700, exist_ok=True)
+    if not directory.state.is_dir():
+        directory.restore_identity()
+        directory.state.mkdir(mode=0o700, exist_ok=True)
+    taken = [*_states(directory), *open_files]
     # A defragmentation may have chosen a name without having created the file yet.
-    directory.last_state_number = max([directory.last_state_number, *map(_number, _states(directory))]) + 1
+    directory.last_state_number = max([directory.last_state_number, *map(_number, taken)]) + 1
     return directory.state / f"state-{directory.last_state_number}.mdb"
 
 

@@ -237,6 +237,11 @@ class Scrubber:
         if self._record != known and (self._saving is None or self._saving.done()):
             self._saving = context.loop.create_task(self._store())
 
+    def note_lost_record(self) -> None:
+        """Makes the next `save` store the record even if it has not changed."""
+        if self._state.environment.applied.index:
+            self._stored = IntegrityRecord("")
+
     async def _store(self) -> None:
         if (record := self._record) != self._stored:
             with suppress(OSError), thread_failure_as_os_error():  # The next tick tries again.

@@ -206,7 +206,7 @@ async def test_readers_are_bounded(bench: Bench) -> None:
         assert (rejection.value.code, to_problem(rejection.value).status) == ("overloaded", 429)
     assert bench.snapshots.downloads.readers == 0
     bench.store.path(bench.snapshots.newest).unlink()
-    with pytest.raises(FileNotFoundError):
+    with pytest.raises(RequestError, match="cannot open the snapshot"):
         await AsyncExitStack().enter_async_context(bench.snapshots.opened_newest(fresh=False))
     assert bench.snapshots.downloads.readers == 0
 
