@@ -27,7 +27,7 @@ group.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from hashlib import blake2b
 from typing import Final
 
@@ -58,12 +58,8 @@ TOMBSTONE_META = META.pack(TOMBSTONE, 0, 0, bytes(DIGEST_BYTES))
 LAST_SUB: Final = (1 << 32) - 1
 
 _GROUP = 8
-_ZERO = b"\0"
 _LEASE = slice(META.size, META.size + 8)
 _MORE = b"\x08"
-_COUNTS = tuple(bytes((n,)) for n in range(_GROUP))
-_TWO_GROUPS = struct.Struct("8sB8sB")  # "8s" truncates longer input and pads shorter input with zeros.
-_GROUPS = tuple(struct.Struct("8s" * count) for count in range(32))  # Each splits a padded key into its groups.
 _MARKED_GROUPS = tuple(struct.Struct("8sx" * count) for count in range(32))  # Each drops the markers.
 _REVISION = struct.Struct(">QI")
 _ALL_ONES = (1 << 64) - 1
@@ -71,9 +67,11 @@ _SUB_ONES = (1 << 32) - 1
 _RECORD = struct.Struct(">BH")
 RECORD_HEADER_BYTES: Final = _RECORD.size
 _DIGESTED = struct.Struct(">QIQQH")
-_DIGESTED_POSITION = slice(REVISION_BYTES)
-_DIGESTED_RECORD = slice(_DIGESTED.size - 2, None)  # From the key's length on, the digest's input equals the record.
+DIGESTED_POSITION = slice(REVISION_BYTES)
+DIGESTED_RECORD = slice(_DIGESTED.size - 2, None)  # From the key's length on, the digest's input equals the record.
 _UNSALTED = blake2b(digest_size=DIGEST_BYTES)
+DIGESTED_NUMBERS = slice(REVISION_BYTES, _DIGESTED.size - 2)  # create_revision and version, as in META
+pack_digested, new_hasher = _DIGESTED.pack, _UNSALTED.copy
 
 INVERSE = bytes(range(255, -1, -1))
 """A table for `bytes.translate` that inverts every bit."""
@@ -82,15 +80,21 @@ AFTER_KEY = b"\xff" * (REVISION_BYTES + 1)
 """`escape(key) + AFTER_KEY` sorts after every version of the key and before the next key."""
 
 
+_LAYOUTS: dict[int, tuple[struct.Struct, bytes]] = {}  # the results of `_layout` for keys below 256 bytes
+
+
+def _layout(size: int) -> tuple[struct.Struct, bytes]:
+    """Returns the groups of a key of this size, and the padding and the marker that follow its last group."""
+    full, rest = divmod(size, _GROUP)
+    layout = struct.Struct("8s" * full + f"{rest}s"), bytes(_GROUP - rest) + bytes((rest,))
+    if size < 256:
+        _LAYOUTS[size] = layout
+    return layout
+
+
 def escape(key: bytes) -> bytes:
-    size = len(key)
-    if size < _GROUP:
-        return key.ljust(_GROUP, _ZERO) + _COUNTS[size]
-    if size < 2 * _GROUP:
-        return _TWO_GROUPS.pack(key, _GROUP, key[_GROUP:], size - _GROUP)
-    count = size // _GROUP + 1
-    groups = _GROUPS[count] if count < len(_GROUPS) else struct.Struct("8s" * count)
-    return _MORE.join(groups.unpack(key.ljust(count * _GROUP, _ZERO))) + _COUNTS[size % _GROUP]
+    groups, end = _LAYOUTS.get(len(key)) or _layout(len(key))
+    return _MORE.join(groups.unpack(key)) + end
 
 
 def unescape(escaped: bytes) -> bytes:
@@ -133,10 +137,8 @@ def pack_revisions(main: int, sub: int, count: int) -> tuple[list[bytes], list[b
     )
 
 
-def unpack_revision(packed: bytes) -> tuple[int, int]:
-    """Returns the revision and the sub-revision."""
-    main, sub = _REVISION.unpack(packed)
-    return main, sub
+unpack_revision: Final[Callable[[bytes], tuple[int, int]]] = _REVISION.unpack
+"""Returns the revision and the sub-revision."""
 
 
 def lease_of(meta: bytes) -> int:
@@ -179,7 +181,7 @@ def pack_tombstones(keys: Iterable[bytes]) -> list[bytes]:
 def record_key(record: bytes) -> tuple[int, bytes]:
     """Returns the flags and the key of a record, without copying its value."""
     flags, size = _RECORD.unpack_from(record)
-    return flags, record[_RECORD.size : _RECORD.size + size]
+    return flags, record[RECORD_HEADER_BYTES : RECORD_HEADER_BYTES + size]
 
 
 def record_value(record: bytes, key: bytes) -> bytes:
@@ -196,22 +198,6 @@ def version_digest(
     digest = _UNSALTED.copy()  # Copying is faster than calling the constructor, which parses keyword arguments.
     digest.update(data)
     return digest.digest()
-
-
-def pack_version(
-    revision: int, create_revision: int, version: int, key: bytes, value: bytes, sub: int = 0, lease: int = 0
-) -> tuple[bytes, bytes, bytes, bytes]:
-    """Returns the results of `pack_revision`, `pack_meta`, `pack_record` and `version_digest` for a put.
-
-    The position and the record are parts of the digest's input, so it is faster to pack them only once.
-    """
-    data = _DIGESTED.pack(revision, sub, create_revision, version, len(key)) + key + value
-    salt = lease.to_bytes(8, "big") if lease else b""
-    hasher = blake2b(digest_size=DIGEST_BYTES, salt=salt) if lease else _UNSALTED.copy()
-    hasher.update(data)
-    digest = hasher.digest()
-    meta = META.pack(LEASED if lease else 0, create_revision, version, digest) + salt
-    return data[_DIGESTED_POSITION], meta, _ZERO + data[_DIGESTED_RECORD], digest
 
 
 def matches_digest(position: bytes, key: bytes, meta: bytes, record: bytes) -> bool:

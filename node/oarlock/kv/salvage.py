@@ -39,13 +39,14 @@ from oarlock.kv.encoding import (
     inverted,
     lease_of,
     matches_digest,
+    pack_meta,
     pack_record,
     pack_revision,
-    pack_version,
     record_key,
     record_value,
     unescape,
     unpack_revision,
+    version_digest,
 )
 from oarlock.kv.leases import leases
 from oarlock.kv.leases.leases import ATTACHED_KEYS, LEASE_RECORDS, ORDERED_LEASES, QUEUE_ENTRIES, LeaseTable, unpack
@@ -316,9 +317,8 @@ class _KeyCopy:
             for change in changes:  # The guess is wrong if a compaction or a gap has removed changes.
                 created = created if version else unpack_revision(change.position)[0]
                 version = 0 if change.is_tombstone else version + 1
-            _, meta, _, digest = pack_version(
-                revision, created, version, key, record_value(record, key), sub, lease or 0
-            )
+            digest = version_digest(revision, created, version, key, record_value(record, key), sub, lease or 0)
+            meta = pack_meta(created, version, digest, lease or 0)
             self._found_digest += unpack(digest)
             self._doubts.append((Loss.REBUILT, key))
             if lease is None and self._leases.may_be_lock(key):

@@ -19,13 +19,12 @@ from oarlock.kv.encoding import (
     TOMBSTONE,
     TOMBSTONE_META,
     escape,
-    inverted,
     matches_digest,
     record_key,
 )
 from oarlock.kv.metadata import KEYS, REVISIONS
 from oarlock.machine import RecordDamaged, Trees
-from oarlock.machine.checksums import HEADER, INTACT, WHOLE, crc32c, damaged
+from oarlock.machine.checksums import CONTENT, HEADER, INTACT, WHOLE, crc32c, damaged
 from oarlock.machine.records import RecordTree
 
 WITHOUT_VALUE: Final = RECORD_HEADER_BYTES + MAX_KEY_BYTES
@@ -62,7 +61,7 @@ def value_at(trees: Trees, tree_key: bytes, key: bytes, meta: bytes) -> bytes:
     """Returns the value of the version whose record in `keys` is (`tree_key`, `meta`). A tombstone's value is empty."""
     position = tree_key[POSITION].translate(INVERSE)
     data = trees.txn.get(position, b"", trees.named[REVISIONS])
-    if data[HEADER] == WHOLE and crc32c(position + data) == INTACT and type(meta) is not PlainRecord:
+    if data.startswith(WHOLE) and crc32c(position + data) == INTACT and type(meta) is not PlainRecord:
         return data[_KEY_OFFSET + len(key) : -4]  # The fast path of `CHANGES.read` would copy the value once more.
     try:
         record = CHANGES.read(trees, position, data)
@@ -82,7 +81,10 @@ def meta_of(trees: Trees, position: bytes, record: bytes) -> bytes:
     flags, key = record_key(record)
     if len(key) > MAX_KEY_BYTES or len(position) != REVISION_BYTES:
         raise damaged(REVISIONS, position, "is malformed")
-    meta = VERSIONS.require(trees, escape(key) + inverted(position))
+    tree_key = escape(key) + position.translate(INVERSE)
+    data = trees.txn.get(tree_key, b"", trees.named[KEYS])
+    is_intact = data[HEADER] == WHOLE and crc32c(tree_key + data) == INTACT  # A backup does this for every version.
+    meta = data[CONTENT] if is_intact else VERSIONS.require(trees, tree_key)
     if flags != meta[0] & TOMBSTONE:
         raise damaged(REVISIONS, position, "does not match its version")
     return meta

@@ -157,7 +157,7 @@ class RecordTree:
                 raise damaged(self.name, key, "is out of order")
         if cursor.prev() if key else cursor.last():
             before, data = cursor.item()
-            if data[HEADER] != WHOLE or crc32c(before + data) != INTACT:
+            if not data.startswith(WHOLE) or crc32c(before + data) != INTACT:
                 self.read(trees, before, data, 0)
             if before >= target:
                 raise damaged(self.name, before, "is out of order")
@@ -179,7 +179,7 @@ class RecordTree:
         key, data = cursor.item()
         if key <= current:
             raise damaged(self.name, key, "is out of order")
-        is_intact = data[HEADER] == self._header and crc32c(key + data) == INTACT
+        is_intact = self._header and data.startswith(WHOLE) and crc32c(key + data) == INTACT
         return key, data[CONTENT] if is_intact else self.read(trees, key, data, size)
 
     def scan(self, trees: Trees, start: bytes = b"", prefix: bytes = b"") -> Iterator[tuple[bytes, bytes]]:

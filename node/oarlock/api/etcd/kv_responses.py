@@ -80,13 +80,9 @@ def encode_deleted_items(items: Sequence[KeyValue]) -> bytes:
 
 def _add_items(add: Callable[..., Any], items: Sequence[KeyValue]) -> None:
     for item in items:
-        added = add(
-            key=item.key,
-            create_revision=item.create_revision,
-            mod_revision=item.mod_revision,
-            version=item.version,
-            value=item.value,
-        )
+        added = add()  # Assignments are faster than keyword arguments.
+        added.key, added.value, added.version = item.key, item.value, item.version
+        added.create_revision, added.mod_revision = item.create_revision, item.mod_revision
         if item.lease:
             added.lease = signed(item.lease)
 

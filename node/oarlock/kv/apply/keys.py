@@ -40,10 +40,9 @@ def apply_delete(store: WritableStore, delete: Delete, context: ApplyContext) ->
         return Result(_PRECONDITION, store.revision, pack_number(current))
     if not current:
         return Result(Status.NOT_FOUND, store.revision)
-    revision = store.advance_revision(context.time_ms)
-    store.delete(key, revision)
+    store.delete(key, context.time_ms)
     store.delete_emptied_leases()
-    return Result(_OK, revision)
+    return Result(_OK, store.revision)
 
 
 def apply_compact(store: WritableStore, compact: Compact, context: ApplyContext) -> Result:

@@ -6,6 +6,7 @@ The revision advances by one for each command that changes keys. The only other 
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator, Sequence
+from hashlib import blake2b
 from typing import Final, TypeAlias
 
 from oarlock.kv import retention
@@ -14,19 +15,22 @@ from oarlock.kv.encoding import (
     AFTER_KEY,
     DIGEST_BYTES,
     DIGEST_MODULUS,
+    DIGESTED_NUMBERS,
+    DIGESTED_POSITION,
+    DIGESTED_RECORD,
     ESCAPED,
     INVERSE,
+    LEASED,
     MAX_VALUE_BYTES,
     META,
     TOMBSTONE,
     TOMBSTONE_META,
     escape,
     lease_of,
-    pack_record,
-    pack_revision,
+    new_hasher,
+    pack_digested,
     pack_revisions,
     pack_tombstones,
-    pack_version,
     revision_of,
     unescape,
 )
@@ -41,6 +45,9 @@ from oarlock.machine.tree_check import running_sum
 
 CHUNK_KEYS: Final = 64  # the number of keys between two yields; in the worst case, each of them causes a page fault
 
+_START, _LEASED_START = WHOLE + b"\0", WHOLE + bytes((LEASED,))
+_WHOLE_BYTES = len(WHOLE) + PAGE_CONTENT_BYTES
+_unpack_meta = META.unpack_from
 _ABSENT = 0, 0, 0, 0
 _number = int.from_bytes  # big-endian
 
@@ -189,66 +196,63 @@ class WritableStore:
         The command must call `delete_emptied_leases` after its last write.
         """
         escaped, _, meta = self._last_search if key == self._last_key else self._search(key)
-        create_revision, version, old, added_keys = revision, 0, 0, 1
         if meta:
-            flags, create_revision, version, digest = META.unpack_from(meta)
-            old, added_keys = _number(digest), 0
+            flags, create_revision, version, old = _unpack_meta(meta)
             if flags and (old_lease := lease_of(meta)) != lease:
                 self.leases.detach(old_lease, escaped)
-        position, meta, record, new = pack_version(revision, create_revision, version + 1, key, value, sub, lease)
-        self._write_version(escaped, position, meta, record, _number(new) - old, added_keys)
+        else:
+            create_revision, version, old = revision, 0, b""
+            self._key_count += escaped < self._counted_to
+        version += 1
+        # The position and the record are parts of the digest's input (see `version_digest`).
+        data = b"".join((pack_digested(revision, sub, create_revision, version, len(key)), key, value))
+        salt = lease.to_bytes(8, "big") if lease else b""
+        hasher = blake2b(digest_size=DIGEST_BYTES, salt=salt) if lease else new_hasher()
+        hasher.update(data)
+        new, position = hasher.digest(), data[DIGESTED_POSITION]
+        tree_key = escaped + position.translate(INVERSE)
+        meta = b"".join((_LEASED_START if lease else _START, data[DIGESTED_NUMBERS], new, salt, self.change_record))
+        record = _START + data[DIGESTED_RECORD]
+        if not self.has_checksums:
+            meta, record = meta[len(WHOLE) :], record[len(WHOLE) :]
+        else:
+            meta += pack_checksum(crc32c(tree_key + meta))
+            if len(record) <= _WHOLE_BYTES:
+                record += pack_checksum(crc32c(position + record))
+            else:
+                record = checked_record(self.trees, position, record[len(WHOLE) :])
+        self._last_key = None
+        self._insert_newest(escaped, tree_key, meta)
+        if not self._revisions_cursor.put(position, record, True, True, True):  # The binding parses keywords slowly.
+            raise damaged(REVISIONS, position, "cannot be appended, because a later revision exists")
+        added = _number(new) - _number(old)
+        self._digest += added
+        if self._running_sum is not None:
+            self._running_sum.add(escaped, added, not old)
         if lease:
             self.leases.attach(lease, escaped, key, new, revision)
-        return version + 1
+        return version
 
-    def delete(self, key: bytes, revision: int) -> None:
-        """Writes a tombstone for an existing key, as the only change of `revision`. See `put`."""
+    def delete(self, key: bytes, time_ms: int) -> None:
+        """Writes a tombstone for an existing key, as the only change of a new revision. See `put`."""
         escaped, _, meta = self._last_search if key == self._last_key else self._search(key)
         if lease := lease_of(meta):
             self.leases.detach(lease, escaped)
-        record, old = pack_record(TOMBSTONE, key, b""), _number(META.unpack_from(meta)[3])
-        self._write_version(escaped, pack_revision(revision), TOMBSTONE_META, record, -old, -1)
+        RevisionWriter(self, time_ms).write_tombstones([(escaped, _unpack_meta(meta)[3])])
 
     def delete_emptied_leases(self) -> None:
         """Deletes the single-key leases that have lost their key. A command with many keys must do that in chunks."""
         if self._leases is not None:
             self._leases.delete_emptied()
 
-    def _write_version(
-        self, escaped: bytes, position: bytes, meta: bytes, record: bytes, added_digest: int, added_keys: int
-    ) -> None:
-        """Writes a version of a key at the packed revision `position`, and updates the store's digest and key count.
-
-        The search for the key has already moved the cursor to the key's page, so LMDB does not search the tree again.
-        The flags (dupdata, overwrite and append) are passed by position because the binding parses keyword arguments
-        slowly.
-        """
-        tree_key = escaped + position.translate(INVERSE)
-        meta += self.change_record
-        if self.has_checksums and len(record) <= PAGE_CONTENT_BYTES:
-            meta, record = WHOLE + meta, WHOLE + record  # This is `add_checksum`, without its function calls.
-            meta += pack_checksum(crc32c(tree_key + meta))
-            record += pack_checksum(crc32c(position + record))
-        elif self.has_checksums:
-            meta, record = add_checksum(tree_key, meta), checked_record(self.trees, position, record)
-        self._last_key = None
-        self._insert_newest(tree_key, meta)
-        if not self._revisions_cursor.put(position, record, True, True, True):
-            raise damaged(REVISIONS, position, "cannot be appended, because a later revision exists")
-        self._digest += added_digest
-        if added_keys and escaped < self._counted_to:
-            self._key_count += added_keys
-        if self._running_sum is not None:
-            self._running_sum.add(escaped, added_digest, added_keys > 0)
-
-    def _insert_newest(self, tree_key: bytes, data: bytes) -> None:
+    def _insert_newest(self, escaped: bytes, tree_key: bytes, data: bytes) -> None:
         """Inserts a key's newest version into the `keys` tree, where it must precede the key's other versions.
 
         The search for the key has not checked a damaged record that sorts between the key and this version.
         """
         cursor = self._keys_cursor
         cursor.put(tree_key, data)
-        if cursor.prev() and cursor.key() >= tree_key[ESCAPED]:
+        if cursor.prev() and cursor.key() >= escaped:
             raise damaged(KEYS, cursor.key(), "is out of order")
 
 
@@ -261,8 +265,9 @@ class RevisionWriter:
 
     def put(self, key: bytes, value: bytes, lease: int) -> int:
         """Writes a key and returns its new version number."""
-        revision, sub = self._allocate_positions()
-        return self._store.put(key, value, lease, revision, sub)
+        self._revision = self._revision or self._store.advance_revision(self._time_ms)
+        self._sub += 1
+        return self._store.put(key, value, lease, self._revision, self._sub - 1)
 
     def delete(self, keys: DeleteKeys | DeleteRange) -> Generator[None, None, int]:
         """Deletes the matching keys and returns how many were deleted."""
@@ -293,7 +298,7 @@ class RevisionWriter:
             changes = [(position, add_checksum(position, record)) for position, record in changes]
         store._last_key = None
         for tree_key, data in tombstones:
-            store._insert_newest(tree_key, data)
+            store._insert_newest(tree_key[ESCAPED], tree_key, data)
         if store._revisions_cursor.putmulti(changes, append=True)[1] != len(changes):
             raise damaged(REVISIONS, positions[0], "cannot be appended, because a later revision exists")
         if store._running_sum is not None:
@@ -302,7 +307,7 @@ class RevisionWriter:
         store._key_count -= sum([escaped < store._counted_to for escaped, _ in keys])
         store._digest -= sum([int.from_bytes(digest, "big") for _, digest in keys])
 
-    def _allocate_positions(self, count: int = 1) -> tuple[int, int]:
+    def _allocate_positions(self, count: int) -> tuple[int, int]:
         if not self._revision:
             self._revision = self._store.advance_revision(self._time_ms)
         sub, self._sub = self._sub, self._sub + count

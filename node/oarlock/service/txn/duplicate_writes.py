@@ -44,9 +44,9 @@ def _contested_keys(transaction: RangeTxn) -> Steps[list[bytes]]:
                 pending.append(write)
         if pending:
             yield
-    put_counts = Counter(puts)
-    if not puts or (not deletions and len(put_counts) == len(puts)):
+    if not puts or (not deletions and len(set(puts)) == len(puts)):
         return []
+    put_counts = Counter(puts)
     yield
     keys = sorted(put_counts)
     yield
