@@ -136,11 +136,16 @@ class ApplyJob:
         if self._state != "running":
             raise RuntimeError(f"cannot run an apply job that is {self._state}")
         started_at = now = clock()
-        deadline = started_at + budget_seconds
+        # A pause of the process must not cause a replay, so a job that has joined others gets its time in two halves.
+        spare_seconds = budget_seconds / 2 if self._shared is not None and self._shared.entries else 0.0
+        deadline = started_at + budget_seconds - spare_seconds
         try:
             with convert_space_errors:
                 for _ in self._work:
                     if (now := clock()) >= deadline:
+                        if spare_seconds:
+                            deadline, spare_seconds = now + spare_seconds, 0.0
+                            continue
                         if self._shared is not None and self._shared.entries:
                             raise SliceExceeded  # Readers need the earlier jobs of this transaction, without this job.
                         self._shared = None

@@ -6,6 +6,7 @@ import asyncio
 import os
 import threading
 from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -15,6 +16,7 @@ from tests.support.state_machine_driver import Driver, TickingClock, disk_full, 
 
 from oarlock.kv import KvMachine, encode_put, list_page
 from oarlock.machine import Result, StateOutOfSpace, Trees, shared_transaction
+from oarlock.machine.apply import SliceExceeded
 from oarlock.raft.types import Entry
 from oarlock.runtime.state.applier import Applier
 
@@ -205,3 +207,14 @@ async def test_job_that_starts_over_does_not_wait_for_a_copy(store: Store) -> No
     copying.join()
     draining.join()
     assert (in_time, store.visible) == ([True], b"abcd")
+
+
+@pytest.mark.parametrize(("readings", "revisions"), [([0, 1], 4), ([0, 1, 2], 1)], ids=["paused", "slow"])
+async def test_one_pause_does_not_end_the_slice_of_a_job_that_has_joined(store: Store, readings, revisions) -> None:
+    store.put(b"a")
+    entry = store.driver.batch(*(encode_put(key, b"") for key in (b"b", b"c", b"d")))
+    job, clock = store.environment.begin([entry], share=True), iter(readings)
+    with suppress(SliceExceeded):
+        assert job.run(0.01, lambda: next(clock, readings[-1]))
+        job.commit()
+    assert store.environment.revision == revisions
