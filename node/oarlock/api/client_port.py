@@ -32,7 +32,6 @@ from oarlock.api.http.request_headers import is_cross_origin, parse_headers
 from oarlock.api.kv.app import RESOURCES, KvApp
 from oarlock.api.kv.keys import PREFIX
 from oarlock.api.limits import Limits
-from oarlock.api.machine.app import MachineApp, is_machine_path
 from oarlock.api.metrics.client_metrics import ClientMetrics
 from oarlock.api.routing.base_app import CALLER_KEY, RawApp
 from oarlock.api.rpc import Code
@@ -42,7 +41,6 @@ from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.runtime.replica.types import ReplicaLimits
 from oarlock.service.auth import CERTIFICATE_REQUIRED, Caller, check_certificate
-from oarlock.typed import TypedMachine
 
 OVERVIEW = "/v1/overview"
 STATUS = "/v1/status"
@@ -59,7 +57,11 @@ class ClientApp:
         # A request waits as long for a starting member as for an election, after which its client tries another member.
         self._wait_seconds = min(limits.request_seconds, ReplicaLimits().leaderless_seconds)
         self._raw_app: RawApp
-        if isinstance(machine, TypedMachine):
+        if machine.executes_since:  # A key-value store starts faster without these modules.
+            from oarlock.api.machine.app import MachineApp, is_machine_path
+            from oarlock.typed import TypedMachine
+
+            assert isinstance(machine, TypedMachine)
             self._raw_app, self._is_raw_path = MachineApp(node, machine, limits, counts), is_machine_path
         else:
             self._raw_app, self._is_raw_path = KvApp(node, limits, counts), _is_store_path

@@ -32,13 +32,11 @@ from oarlock.api.http.asgi import CACHE_CONTROL
 from oarlock.api.http.errors import ApiError, Headers
 from oarlock.api.limits import Limits
 from oarlock.api.openapi.kv import KV_TAGS, add_kv_paths
-from oarlock.api.openapi.machine import MACHINE_TAGS, add_machine_paths
 from oarlock.api.overview.collector import OverviewCollector
 from oarlock.api.routing.base_app import CALLER_KEY
 from oarlock.runtime.errors import stopping
 from oarlock.runtime.node import Node
 from oarlock.service.auth import ANONYMOUS, check_still_valid
-from oarlock.typed import TypedMachine
 from oarlock.wire.client_models import ClientStatusResponse, ClusterResponse
 from oarlock.wire.overview_models import OverviewResponse
 
@@ -67,17 +65,24 @@ router = make_router()
 
 def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> FastAPI:
     """Creates the application. `common` returns the headers to add to every response."""
-    typed = node.machine if isinstance(node.machine, TypedMachine) else None
-    title, description = (typed.name, inspect.cleandoc(typed.cls.__doc__ or "")) if typed else ("Oarlock", DESCRIPTION)
-    app = make_app(node, limits, title, description, (MACHINE_TAGS if typed else KV_TAGS) | TAGS, docs=True)
+    title, description, tags = "Oarlock", DESCRIPTION, KV_TAGS
+    add_paths: Callable[[dict[str, Any]], dict[str, Any]] = add_kv_paths
+    if (machine := node.machine).executes_since:  # A key-value store has not loaded these modules.
+        from oarlock.api.openapi.machine import MACHINE_TAGS, add_machine_paths
+        from oarlock.typed import TypedMachine
+
+        assert isinstance(machine, TypedMachine)
+        title, description, tags = machine.name, inspect.cleandoc(machine.cls.__doc__ or ""), MACHINE_TAGS
+        add_paths = partial(add_machine_paths, machine=machine.cls)
+    app = make_app(node, limits, title, description, tags | TAGS, docs=True)
     app.state.common, app.state.collector = common, OverviewCollector(node)
     add_token_routes(app, TokenAdmin(node, limits), "/v1", client_caller, lambda: _as_text(common()))
     methods = ["GET", "PUT", "POST", "DELETE"]
-    for name in KV_RESOURCES if typed else ("commands", "queries"):
+    for name in KV_RESOURCES if machine.executes_since else ("commands", "queries"):
         for path in (f"/v1/{name}", f"/v1/{name}/{{path:path}}"):
             app.add_api_route(path, _reject_other_machine, methods=methods, include_in_schema=False)
     add_routes(app, router)
-    app.openapi = partial(_openapi, app, typed)  # type: ignore[method-assign]  # as FastAPI documents it
+    app.openapi = partial(_openapi, app, add_paths)  # type: ignore[method-assign]  # as FastAPI documents it
     return app
 
 
@@ -174,10 +179,10 @@ async def snapshot_head(request: Request, fresh: Fresh = False) -> Response:
 
 async def _reject_other_machine(request: Request) -> Response:
     machine = node_of(request).machine
-    raise ApiError("no_such_route", other_machine_message(machine.name if isinstance(machine, TypedMachine) else ""))
+    raise ApiError("no_such_route", other_machine_message(machine.name if machine.executes_since else ""))
 
 
-def _openapi(app: FastAPI, typed: TypedMachine | None) -> dict[str, Any]:
+def _openapi(app: FastAPI, add_paths: Callable[[dict[str, Any]], dict[str, Any]]) -> dict[str, Any]:
     if app.openapi_schema is None:
         schema = get_openapi(
             title=app.title,
@@ -189,7 +194,7 @@ def _openapi(app: FastAPI, typed: TypedMachine | None) -> dict[str, Any]:
         schema["servers"] = [{"url": "./"}]  # The URL is relative, because a proxy may add a path prefix.
         schema["security"] = [{}, {"token": []}]
         schema.setdefault("components", {})["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
-        app.openapi_schema = add_machine_paths(schema, typed.cls) if typed else add_kv_paths(schema)
+        app.openapi_schema = add_paths(schema)
     return app.openapi_schema
 
 

@@ -22,6 +22,21 @@ def test_startup_does_not_import_fastapi() -> None:
     assert done.stdout == "False\n"
 
 
+@pytest.mark.slow
+def test_key_value_store_imports_neither_state_machines_nor_rich_even_for_a_request() -> None:
+    program = """
+import sys
+sys.modules["httpx._main"] = None  # as in `oarlock.cli.main`
+import oarlock.cli.serve.command as serve
+serve.configure(serve.LogFormat.CONSOLE, "info")
+serve.watch_commands(serve.load_machine(None), None)
+serve.suspend_frozen(serve.load_machine(None), "")
+import oarlock.api.server, oarlock.api.client_routes, oarlock.api.admin.routes, oarlock.api.console.app
+print(*{"oarlock.typed", "rich"} & sys.modules.keys())
+"""
+    assert subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout == "\n"
+
+
 async def test_operator_can_observe_a_new_leader_before_fastapi_is_loaded(tmp_path, monkeypatch) -> None:
     monkeypatch.delattr("oarlock.api.admin.routes.admin_app")
     async with running_member(tmp_path) as member:

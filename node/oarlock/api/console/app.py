@@ -20,7 +20,6 @@ from oarlock.api.framework.middleware import RouteName
 from oarlock.api.http.asgi import CERTIFICATE_NAME, JSON, NO_STORE, Receive, Scope, Send, respond
 from oarlock.api.http.errors import ApiError, Headers
 from oarlock.runtime.node import Node
-from oarlock.typed import TypedMachine
 from oarlock.version import __version__
 
 PREFIX: Final = "/console/"
@@ -108,7 +107,7 @@ class ConsoleApp:
 
 def member_console(node: Node, *, needs_token: bool = False) -> ConsoleApp:
     """With `needs_token`, the page asks for a token even while authentication is disabled."""
-    machine = node.machine.name if isinstance(node.machine, TypedMachine) else None
+    machine = node.machine.name if node.machine.executes_since else None
 
     def settings(scope: Scope) -> PageSettings:
         asks_for_token = needs_token or (node.auth.state.on and not scope.get(CERTIFICATE_NAME))

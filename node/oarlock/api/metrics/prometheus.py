@@ -16,7 +16,6 @@ from prometheus_client.registry import Collector
 
 from oarlock.api.counters import GrpcTransportCounts, HttpCounts
 from oarlock.api.metrics.etcd import ETCD_METRICS
-from oarlock.api.metrics.machine import MACHINE_METRICS, MachineScrape
 from oarlock.api.metrics.member import MEMBER_METRICS
 from oarlock.api.metrics.scrape import Scrape
 from oarlock.base.metric_declarations import Metric, exported_fields
@@ -25,9 +24,9 @@ from oarlock.peers.options import PeerCounters
 from oarlock.runtime.errors import DamagedState
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.node import Node
-from oarlock.typed import TypedMachine
 
 CONTENT_TYPE = CONTENT_TYPE_LATEST.encode()
+_Values = Iterator[tuple[Metric[Any], object]]
 
 COUNTER_CLASSES: Mapping[type, Callable[[Scrape], object]] = {
     Counters: lambda scrape: scrape.node.metrics,
@@ -52,6 +51,7 @@ class MemberCollector(Collector):
     def __init__(self, node: Node, counts: HttpCounts) -> None:
         self._node = node
         self._counts = counts
+        self._read_machine = _machine_reader(node)
 
     def describe(self) -> list[Family]:
         """Returns an empty list, so that prometheus_client's registry skips its check for duplicate metric names.
@@ -61,19 +61,32 @@ class MemberCollector(Collector):
         return []
 
     def collect(self) -> Iterator[Family]:
-        for metric, value in _read_values(Scrape(self._node, self._counts)):
+        for metric, value in _read_values(Scrape(self._node, self._counts), self._read_machine):
             if value is not None:
                 yield build_family(metric, value)
 
 
-def _read_values(scrape: Scrape) -> Iterator[tuple[Metric[Any], object]]:
+def _machine_reader(node: Node) -> Callable[[Scrape], _Values]:
+    """Imports the metrics of a custom state machine only if the member runs one, and before the first scrape."""
+    if not (machine := node.machine).executes_since:
+        return lambda _: iter(())
+    from oarlock.api.metrics.machine import MACHINE_METRICS, MachineScrape
+    from oarlock.typed import TypedMachine
+
+    def read(scrape: Scrape) -> _Values:
+        assert isinstance(machine, TypedMachine)
+        machine_scrape = MachineScrape(machine, scrape.driver, scrape.status)
+        return ((metric, metric.read(machine_scrape)) for metric in MACHINE_METRICS)
+
+    return read
+
+
+def _read_values(scrape: Scrape, read_machine: Callable[[Scrape], _Values]) -> _Values:
     for metrics in MEMBER_METRICS.values():
         yield from ((metric, _read(metric, scrape)) for metric in metrics)
     for cls, instance_of in COUNTER_CLASSES.items():
         yield from ((metric, getattr(instance_of(scrape), name)) for name, _, metric in exported_fields(cls))
-    if isinstance(scrape.node.machine, TypedMachine):
-        machine_scrape = MachineScrape(scrape.node.machine, scrape.driver, scrape.status)
-        yield from ((metric, metric.read(machine_scrape)) for metric in MACHINE_METRICS)
+    yield from read_machine(scrape)
     if scrape.node.settings.etcd_metrics:
         yield from ((metric, _read(metric, scrape)) for metric in ETCD_METRICS)
 

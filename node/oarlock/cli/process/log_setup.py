@@ -34,7 +34,13 @@ QUIET = {"uvicorn": logging.ERROR, "httpx": logging.WARNING, "httpcore": logging
 
 def configure(format_: LogFormat, level: LogLevel, **constant_fields: str) -> None:
     """Sends structlog and the standard library's logging to stderr. Adds `constant_fields` to every line."""
-    import structlog  # It is imported here because only `serve` writes a log.
+    # structlog would import rich and pygments for tracebacks that this log does not use. A user's class may need rich.
+    sys.modules.setdefault("rich", None)  # type: ignore[arg-type]
+    try:
+        import structlog  # It is imported here because only `serve` writes a log.
+    finally:
+        if sys.modules.get("rich") is None:
+            del sys.modules["rich"]
 
     shared: list[Processor] = [
         structlog.contextvars.merge_contextvars,

@@ -36,6 +36,8 @@ def load_machine(machine_spec: str | None, skip: frozenset[int] = frozenset()) -
 
 def watch_commands(machine: StateMachine, data_dir: Path) -> None:
     """Starts the watchdog that detects stuck commands, if the member runs a user's state machine."""
+    if not machine.executes_since:
+        return
     from oarlock.typed import TypedMachine
     from oarlock.typed.legacy.watchdog import start_watchdog
 
@@ -50,6 +52,8 @@ def suspend_frozen(machine: StateMachine, stacks: str) -> None:
     A member exits if a command holds the GIL for too long. `stacks` contains the stack traces that the previous process
     saved when it exited. If no command appears in those traces, this function does nothing.
     """
+    if not machine.executes_since:
+        return
     from oarlock.typed import TypedMachine
     from oarlock.typed.frozen_command import suspend_frozen_command
 
