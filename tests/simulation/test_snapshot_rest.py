@@ -12,6 +12,7 @@ from tests.simulation.infrastructure import process
 from tests.simulation.scripted import ScriptedCluster, running_cluster
 
 from oarlock.kv import encode_put
+from oarlock.kv.commands import PutKey, Txn, encode
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.host.verifier import verify_in_thread
 from oarlock.runtime.node import Node
@@ -112,3 +113,33 @@ def test_single_voter_rebuilds_a_lost_state_while_a_snapshot_is_delayed(cluster:
     path.unlink()
     member.start()
     cluster.until(lambda: member.state and member.node.ready and member.state.revision == revision)
+
+
+def write_in_bulk(cluster: ScriptedCluster, transactions: int) -> None:
+    payload = encode(Txn((), tuple(PutKey(b"%d" % key, b"") for key in range(100)), ()))
+
+    async def put(node: Node) -> None:
+        for _ in range(transactions):
+            await node.propose(payload)
+
+    cluster.on(cluster.leader, put)
+
+
+@pytest.mark.parametrize("threshold", [None, 1 << 30], ids=["snapshot", "checkpoint"])
+def test_keys_of_a_short_log_bound_the_replay(threshold: int | None) -> None:
+    with running_cluster(1, 1, **SETTINGS | {"replay_operations": 300, "snapshot_wal_bytes": threshold}) as cluster:
+        checkpoints = driver(cluster).state.checkpoints
+        write(cluster, 0.5, seconds=BUSY_SECONDS)
+        assert (checkpoints.is_suspended, taken(cluster)) == (True, 0)
+        write_in_bulk(cluster, 4 if threshold else 3)
+        index = driver(cluster).core.applied_index
+        write(cluster, 0.01, seconds=BUSY_SECONDS)
+        assert (checkpoints.is_suspended, taken(cluster)) == ((False, 0) if threshold else (True, 1))
+        assert (checkpoints.durable or driver(cluster).data.snapshots.newest).index >= index
+
+
+def test_member_with_checkpoints_takes_no_snapshot_for_its_keys() -> None:
+    with running_cluster(1, 1, **SETTINGS | {"replay_operations": 300, "busy_bytes": 1 << 30}) as cluster:
+        write_in_bulk(cluster, 4)
+        cluster.sleep(3)
+        assert taken(cluster) == 0

@@ -60,6 +60,8 @@ class CounterMachine(WithoutVersions):
 
 
 class CounterSession(SessionWithoutVersions):
+    changes = 0
+
     def __init__(self, trees: Trees) -> None:
         self._txn, self._counts, self._totals = trees.txn, trees.named["counts"], trees.named["totals"]
         data = self._txn.get(b"total", bytes(24), db=self._totals)

@@ -163,6 +163,11 @@ class ApplyJob:
         """What `commit` would return. No client may see these results before the commit."""
         return self._results
 
+    @property
+    def changes(self) -> int:
+        """See `Session.changes`."""
+        return self._session.changes
+
     def finish(self) -> AppliedState:
         """Writes the job's metadata, as the first part of `commit`. After any other call, the job must be aborted."""
         with convert_space_errors:

@@ -114,6 +114,10 @@ def hashed(key: bytes, value: bytes) -> bytes:
 class Session(Protocol):
     """Applies commands to a state machine within one write transaction."""
 
+    @property
+    def changes(self) -> int:
+        """The keys or rows that the session has written, apart from simple puts. It only schedules local work."""
+
     def apply(self, payload: bytes, context: ApplyContext) -> Result | Generator[None, None, Result]: ...
 
     def upgrade(self, data: bytes, context: ApplyContext) -> Iterator[None]:

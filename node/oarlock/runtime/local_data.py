@@ -95,6 +95,7 @@ class LocalData:
             recovered.store,
             recovered.snapshot,
             is_format_raised=recovered.wal.format_version >= RAISED_FORMAT_VERSION,
+            unreplayed_bytes=recovered.wal.bytes_since(0) if recovered.reused_state else 0,
         )
         snapshots = self.snapshots
         self._replacer = replacer = Replacer(context, replica, state, log_tail)
@@ -139,7 +140,7 @@ class LocalData:
     # -- the driver's inputs ----------------------------------------------------------------------------------------
 
     def applied(self, entries: Sequence[Entry], results: Sequence[Sequence[Result]]) -> None:
-        self.state.checkpoints.applied(entries, results)
+        self.state.checkpoints.applied(entries, results, self.state.applier.last_changes)
         self.divergence.applied()
         if self.scrubber.is_replaying:
             self.scrubber.applied()

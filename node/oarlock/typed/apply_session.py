@@ -38,6 +38,7 @@ class TypedSession:
         self._machine, self._state = machine, metadata.WritableState(trees)
         self._execution = self._stored_execution = metadata.read_execution(trees)
         self._parts = StagedParts(trees)
+        self.changes = 0
 
     @cached_property
     def _legacy(self) -> LegacySession:
@@ -58,6 +59,7 @@ class TypedSession:
             return Result(Status.CONFLICT, self._state.revision)
         if executed.parts or len(executed.writes) > ROWS_PER_STEP:
             return self._write_in_steps(executed)
+        self.changes += len(executed.writes)
         for key, value in executed.writes:
             self._state.rows.write(key, value)
         return self._record_execution(executed)
@@ -95,6 +97,7 @@ class TypedSession:
 
     def _write_in_steps(self, executed: Executed) -> Generator[None, None, Result]:
         for writes in self._parts.groups() if executed.parts else (executed.writes,):
+            self.changes += len(writes)
             for count, (key, value) in enumerate(writes):
                 if count % ROWS_PER_STEP == 0:
                     yield

@@ -5,7 +5,7 @@ The revision advances by one for each command that changes keys. The only other 
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from hashlib import blake2b
 from typing import Final, TypeAlias
 
@@ -47,7 +47,7 @@ CHUNK_KEYS: Final = 64  # the number of keys between two yields; in the worst ca
 
 _START, _LEASED_START = WHOLE + b"\0", WHOLE + bytes((LEASED,))
 _WHOLE_BYTES = len(WHOLE) + PAGE_CONTENT_BYTES
-_unpack_meta = META.unpack_from
+_unpack_meta: Callable[[bytes], tuple[int, int, int, bytes]] = META.unpack_from
 _ABSENT = 0, 0, 0, 0
 _number = int.from_bytes  # big-endian
 
@@ -71,6 +71,7 @@ class WritableStore:
         "_running_sum",
         "_sampled_ms",
         "change_record",
+        "changes",
         "floor",
         "has_checksums",
         "keeps_old_samples",
@@ -86,6 +87,7 @@ class WritableStore:
         metadata = read_metadata(trees)
         self.revision = metadata.revision
         self.floor = metadata.floor
+        self.changes = 0  # the versions that a `RevisionWriter` has written
         self._changed_ms = metadata.changed_ms
         self._sampled_ms = metadata.sampled_ms
         self._digest = _number(metadata.digest)  # `finish` reduces it modulo DIGEST_MODULUS.
@@ -265,9 +267,12 @@ class RevisionWriter:
 
     def put(self, key: bytes, value: bytes, lease: int) -> int:
         """Writes a key and returns its new version number."""
-        self._revision = self._revision or self._store.advance_revision(self._time_ms)
-        self._sub += 1
-        return self._store.put(key, value, lease, self._revision, self._sub - 1)
+        store, sub = self._store, self._sub
+        if not sub:
+            self._revision = store.advance_revision(self._time_ms)
+        self._sub = sub + 1
+        store.changes += 1
+        return store.put(key, value, lease, self._revision, sub)
 
     def delete(self, keys: DeleteKeys | DeleteRange) -> Generator[None, None, int]:
         """Deletes the matching keys and returns how many were deleted."""
@@ -297,6 +302,7 @@ class RevisionWriter:
             tombstones = [(tree_key, add_checksum(tree_key, meta)) for tree_key, meta in tombstones]
             changes = [(position, add_checksum(position, record)) for position, record in changes]
         store._last_key = None
+        store.changes += len(keys)
         for tree_key, data in tombstones:
             store._insert_newest(tree_key[ESCAPED], tree_key, data)
         if store._revisions_cursor.putmulti(changes, append=True)[1] != len(changes):

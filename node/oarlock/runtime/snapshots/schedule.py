@@ -63,6 +63,7 @@ class Situation:
     retains: bool = True
     has_checkpoint: bool = False
     supports_checkpoints: bool = False  # This is also True while they are suspended.
+    is_replay_long: bool = False  # A busy member has applied `replay_operations` since its last snapshot.
     work_seconds: float = 0.0  # the duration of the last snapshot that this process took, and of compression since
     seconds_since_work: float = 0.0  # since that snapshot was started
     lacks_fallback: bool = False  # Snapshots were deleted, and the member needs another one to fall back on.
@@ -149,6 +150,7 @@ def _plan_retained(situation: Situation, settings: NodeSettings) -> Step:
         return Step.PRUNE_AND_TAKE  # The damaged snapshot occupies the space.
     older = 0 if newest is None or is_pinned else situation.log_before + sum(snapshot.size for snapshot in stored[:-1])
     is_log_long = has_entries and situation.log_since > _log_threshold(last, settings)
+    is_log_long |= has_entries and situation.is_replay_long and settings.snapshot_wal_bytes is None
     should_delay = _should_delay(last, situation, settings)
     action = next_step(
         SpaceFigures(situation.free, situation.copy, situation.log_after + last.size if has_entries else 0, older),

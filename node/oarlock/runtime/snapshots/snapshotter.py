@@ -38,6 +38,8 @@ from oarlock.storage.snapshots import SnapshotStore
 DURABLE_SECONDS = 30.0  # how long a new snapshot waits for the log to become durable up to the snapshot's index
 VERIFY_DELAY_SECONDS = 30.0  # A start from a checkpoint does not read the newest snapshot, which is verified later.
 RETRY_SECONDS = 10.0  # the minimum delay after a failure
+MAX_REPLAY_FACTOR = 4 / 3  # Checkpoints resume if no snapshot is complete after this multiple of `replay_operations`.
+MIN_OPERATION_BYTES = 32  # about the size of a small key and its value in the log
 
 
 class Snapshotter:
@@ -51,7 +53,9 @@ class Snapshotter:
         newest: SnapshotMeta | None,
         *,
         is_format_raised: bool = False,
+        unreplayed_bytes: int = 0,
     ) -> None:
+        """`unreplayed_bytes` is the size of the log that the start skipped, so its operations are unknown."""
         self._context, self._replica, self._state, self._log_tail = context, replica, state, log_tail
         self._store = store
         self.inventory = Inventory(context, replica, state, store, newest, self._is_fallback, self.reverify)
@@ -76,6 +80,7 @@ class Snapshotter:
         self._wants_second = False
         # The last snapshot that this process took, and the lineage of the state that it copied.
         self._last_taken: tuple[SnapshotMeta, object] | None = None
+        self._covered_operations = -(unreplayed_bytes // MIN_OPERATION_BYTES)  # `Checkpointer.operations` at that time
         # The start of that snapshot, and the time that it and any later compression have taken.
         self._work_started_at, self._work_seconds = context.now(), 0.0
         self._scheduled_at = context.now()
@@ -118,9 +123,16 @@ class Snapshotter:
             return None
         if self._is_overdue or not self.has_only_snapshots_from(self._state.environment.legacy_calls_end):
             return None
+        if self._replay_share() > MAX_REPLAY_FACTOR:
+            return None
         if newest is None:
             return 0 if self.keep_from() == 0 else None
         return newest.index if self._last_taken == (newest, self._state.environment.lineage) else None
+
+    def _replay_share(self) -> float:
+        """Returns the work of a restart without a checkpoint, as a multiple of the work that makes a snapshot due."""
+        operations = self._state.checkpoints.operations - self._covered_operations
+        return operations / self._context.settings.tuning.replay_operations
 
     async def close(self) -> None:
         for task in (self.compressor.task, self._checking, self._taking, self.fetcher.task):
@@ -220,6 +232,7 @@ class Snapshotter:
             retains=self.retention.retains,
             has_checkpoint=self._state.checkpoints.durable is not None,
             supports_checkpoints=self._state.checkpoints.is_supported,
+            is_replay_long=self._replay_share() >= 1 and (self._state.checkpoints.is_suspended or self._is_overdue),
             work_seconds=self._work_seconds,
             seconds_since_work=self._context.now() - self._work_started_at,
             lacks_fallback=self._wants_second
@@ -382,7 +395,7 @@ class Snapshotter:
     async def _take(self) -> SnapshotMeta:
         context, inventory = self._context, self.inventory
         started_at, lineage = context.host.work_clock(), self._state.environment.lineage
-        work_started_at = context.now()
+        work_started_at, operations = context.now(), self._state.checkpoints.operations
         try:
             if self.suspended:
                 raise overloaded("this member is replacing its state with the leader's; try again later")
@@ -399,6 +412,7 @@ class Snapshotter:
                 meta = await inventory.change(self._store.publish, path, meta)
                 inventory.use(meta)
                 self._last_taken = meta, lineage
+                self._covered_operations = operations
                 self._work_started_at, self._work_seconds = work_started_at, context.now() - work_started_at
                 self._is_overdue = False
         except Exception as e:

@@ -88,6 +88,7 @@ class Applier:
         self._job: ApplyJob | None = None
         self._entries: list[Entry] = []
         self._job_started_at = 0.0
+        self.last_changes = 0  # `ApplyJob.changes` of the job for which `on_applied` is called
         self._swap_task: asyncio.Task[None] | None = None
         self._durable_markers = 0  # how many queued swaps, from the front, have a durable marker; see `add_swap`
         self._next_run: asyncio.Handle | None = None  # the timer that calls `_run`
@@ -357,6 +358,7 @@ class Applier:
         has_joined = bool(pending.entries)  # Such a job gets a full slice, because it must start over if it needs more.
         if self._job.run(SLICE_SECONDS if has_joined else slice_seconds, self._work_clock):
             results = self._job.commit()
+            self.last_changes = self._job.changes
             if pending.must_commit or (pending.entries and not has_joined):
                 self._flush_after(0 if pending.must_commit else FLUSH_SECONDS)
             self.out_of_space = ""

@@ -5,7 +5,7 @@ Frequent checkpoints therefore add few writes. They keep the syncs, the growth o
 
 Without a checkpoint, LMDB reuses the same few pages, and the page cache absorbs most writes. A busy member with a small
 state therefore suspends its checkpoints, because its retained snapshots already bound the replay. They resume if a
-due snapshot is delayed.
+due snapshot is delayed, or does not keep up with the writes.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import NamedTuple
 # LMDB does not count the pages that it writes, so these figures estimate them.
 COMMIT_BYTES = 32 << 10
 COMMAND_BYTES = 1 << 10
+CHANGE_BYTES = 256  # This is counted for each key of a transaction, and thus bounds the replay of bulk writes.
 SWEEP_STEP_BYTES = 256 << 10
 
 # Scattered small writes change several times as many pages as estimated, and several intervals can be pinned at once.
@@ -28,7 +29,7 @@ class Progress(NamedTuple):
 
     commits: int
     file_bytes: int
-    work_bytes: int  # the applied log, plus the estimates for commands and sweep steps
+    work_bytes: int  # the applied log, plus the estimates for commands, changes and sweep steps
 
 
 def backlog_bytes(durable: Progress, now: Progress) -> int:

@@ -58,6 +58,7 @@ class Checkpointer:
         self._tasks: set[asyncio.Task[bool]] = set()
         self._interval = schedule.interval_bytes(context.settings.tuning.checkpoint_bytes, free_bytes)
         self._work_bytes = 0
+        self.operations = 0  # the commands or changed keys that this process has applied, which a replay would repeat
         self.waits_for_log = self.is_suspended = False
         self._last_logged = (0, 0)  # the term and index of the last entry that the log has reported as durable
         # The next three fields describe the moment at which the last completed checkpoint began. While checkpoints are
@@ -114,9 +115,14 @@ class Checkpointer:
 
     # -- scheduling -------------------------------------------------------------------------------------------------
 
-    def applied(self, entries: Sequence[Entry], results: Sequence[Sequence[Result]]) -> None:
-        for entry, commands in zip(entries, results, strict=True):
-            self._work_bytes += len(entry.data) + (len(commands) or 1) * schedule.COMMAND_BYTES
+    def applied(self, entries: Sequence[Entry], results: Sequence[Sequence[Result]], changes: int = 0) -> None:
+        """Counts one apply job. For `changes`, see `Session.changes`."""
+        commands = 0
+        for entry, of_entry in zip(entries, results, strict=True):
+            self._work_bytes += len(entry.data)
+            commands += len(of_entry) or 1
+        self._work_bytes += max(commands * schedule.COMMAND_BYTES, changes * schedule.CHANGE_BYTES)
+        self.operations += max(commands, changes)
         self._start_if_due()
 
     def sweep(self, step: Callable[[], bool]) -> bool:

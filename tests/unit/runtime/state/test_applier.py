@@ -70,6 +70,8 @@ class Loop:
 
 
 class Job:
+    changes = 0
+
     def __init__(self, environment: Fake, entries: Sequence[Entry]) -> None:
         self.environment, self.entries = environment, entries
         self.slices = environment.slices

@@ -218,3 +218,9 @@ async def test_both_files_are_kept_if_an_adoption_fails_between_the_copies(membe
     for path in (member.driver.path, successor.path):
         await member.checkpoints.delete_state(path)
         assert path.exists()
+
+
+async def test_checkpoint_is_due_after_one_command_that_has_changed_many_keys(member: Member) -> None:
+    entries = [member.driver.batch(b"x")]
+    member.checkpoints.applied(entries, member.driver.apply(entries), 4096)
+    assert await member.settled() == 2
