@@ -8,5 +8,6 @@ Invariants:
 * `SnapshotReader` does not trust its file. Invalid content raises `UnusableSnapshot`.
 * An import keeps the revision of every version, and the same snapshot always results in the same bytes.
 * After etcd restores an export, its revision is at least as high as the store's, so no fencing token is reused.
-* Both directions stream the keys, so memory use does not grow with their number.
+* Both directions stream the keys, so memory use does not grow with their number. A member keeps only a small export
+  in memory.
 """

@@ -12,12 +12,14 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain
 from typing import Final, NamedTuple, TypeAlias
 
 from oarlock.etcd_snapshot import layout
 
 PAGE_BYTES: Final = 4096
 _MAX_UNUSED_SHARE: Final = 8  # A leaf grows by overflow pages while more than 1/8 of it would stay unused.
+_ELEMENT_BYTES: Final = layout.LEAF_ELEMENT.size
 _MIN_CHILDREN: Final = 2
 _FREELIST_PAGE_ID: Final = 2
 _FIRST_TREE_PAGE_ID: Final = 3
@@ -39,18 +41,22 @@ class Shape(NamedTuple):
         return self.pages * PAGE_BYTES
 
 
-def measure(buckets: Buckets) -> Shape:
+def measure(buckets: Buckets, tree_pages: list[bytes] | None = None) -> Shape:
+    """Adds the pages that follow `first_pages` to `tree_pages`, if that is given. No second pass is then needed."""
     builder = _Builder()
-    for _ in builder.database(buckets):
-        pass
+    for page in builder.database(buckets):
+        if tree_pages is not None:
+            tree_pages.append(page)
     return builder.shape
+
+
+def first_pages(shape: Shape) -> list[bytes]:
+    return [_meta_page(0, shape), _meta_page(1, shape), _page(_FREELIST_PAGE_ID, layout.FREELIST_PAGE, 0, [])]
 
 
 def pages(buckets: Buckets, shape: Shape) -> Iterator[bytes]:
     """Yields the whole database. `shape` must be the result of `measure` for the same entries."""
-    yield _meta_page(0, shape)
-    yield _meta_page(1, shape)
-    yield _page(_FREELIST_PAGE_ID, layout.FREELIST_PAGE, 0, [])
+    yield from first_pages(shape)
     builder = _Builder()
     yield from builder.database(buckets)
     if builder.shape != shape:
@@ -139,7 +145,7 @@ def _leaves(entries: Iterable[Entry]) -> Iterator[list[Entry]]:
     for key, value in entries:
         if key <= previous:
             raise ValueError(f"the key {key!r} does not sort after {previous!r}")
-        size, unused = layout.LEAF_ELEMENT.size + len(key) + len(value), -used % PAGE_BYTES
+        size, unused = _ELEMENT_BYTES + len(key) + len(value), -used % PAGE_BYTES
         if size > unused and unused * _MAX_UNUSED_SHARE <= used + unused:
             yield leaf
             leaf, used = [], layout.PAGE_HEADER.size
@@ -149,13 +155,12 @@ def _leaves(entries: Iterable[Entry]) -> Iterator[list[Entry]]:
 
 
 def _leaf_page(page_id: int, entries: list[Entry], flags: int) -> bytes:
-    elements, data = [], []
-    offset = len(entries) * layout.LEAF_ELEMENT.size
+    elements, pack = [], layout.LEAF_ELEMENT.pack
+    offset = len(entries) * _ELEMENT_BYTES
     for key, value in entries:
-        elements.append(layout.LEAF_ELEMENT.pack(flags, offset, len(key), len(value)))
-        data += [key, value]
-        offset += len(key) + len(value) - layout.LEAF_ELEMENT.size
-    return _page(page_id, layout.LEAF_PAGE, len(entries), elements + data)
+        elements.append(pack(flags, offset, len(key), len(value)))
+        offset += len(key) + len(value) - _ELEMENT_BYTES
+    return _page(page_id, layout.LEAF_PAGE, len(entries), [b"".join(chain(elements, *entries))])
 
 
 def _branch_page(page_id: int, children: list[_Child]) -> bytes:

@@ -31,6 +31,7 @@ class ExportPlan(NamedTuple):
     shape: bbolt_writer.Shape
     revision: int
     warnings: tuple[str, ...]  # the ways in which this particular store will behave differently in etcd
+    pages: tuple[bytes, ...] = ()  # the whole database, if it was kept
 
     @property
     def size_bytes(self) -> int:
@@ -41,18 +42,23 @@ def _ignore_progress(done: int, total: int) -> None:
     """Does nothing. This is the default callback for callers that do not show progress."""
 
 
-def plan_export(path: Path, progress: Progress = _ignore_progress) -> ExportPlan:
-    """Reads the backup to find the size of the exported file. Raises WrongState, StateOutOfSpace or OSError."""
+def plan_export(path: Path, progress: Progress = _ignore_progress, *, keeps_pages: bool = False) -> ExportPlan:
+    """Reads the backup to find the size of the exported file. Raises WrongState, StateOutOfSpace or OSError.
+
+    `keeps_pages` saves the second conversion, but needs up to about as much memory as the backup has bytes.
+    """
+    kept: list[bytes] = []
     with opened_state(path, KvMachine()) as (trees, access):
-        shape = bbolt_writer.measure(_buckets(trees, access, progress))
-        return ExportPlan(shape, revisions_of(trees).current, tuple(_warnings(trees, shape.size_bytes)))
+        shape = bbolt_writer.measure(_buckets(trees, access, progress), kept if keeps_pages else None)
+        pages = (*bbolt_writer.first_pages(shape), *kept) if keeps_pages else ()
+        return ExportPlan(shape, revisions_of(trees).current, tuple(_warnings(trees, shape.size_bytes)), pages)
 
 
 def export_chunks(path: Path, plan: ExportPlan, progress: Progress = _ignore_progress) -> Generator[bytes, None, None]:
     """Yields the snapshot file in parts. The last part is the SHA-256. Raises the same errors as `plan_export`."""
     digest, chunk = hashlib.sha256(), bytearray()
     with opened_state(path, KvMachine()) as (trees, access):
-        for page in bbolt_writer.pages(_buckets(trees, access, progress), plan.shape):
+        for page in plan.pages or bbolt_writer.pages(_buckets(trees, access, progress), plan.shape):
             if len(chunk) >= CHUNK_BYTES:
                 yield bytes(chunk)
                 chunk.clear()

@@ -11,6 +11,7 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from oarlock.etcd_snapshot import layout
@@ -100,11 +101,11 @@ def _key_entries(trees: Trees, revisions: Revisions, progress: Progress) -> Iter
                 if not is_compacted:
                     yield layout.revision_key(revision, number, tombstone=True), _bytes_field(1, key)
                 continue
-            escaped = escape(key)
-            own_key = escaped + inverted(position)
-            if not is_compacted or VERSIONS.find(trees, versions, escaped + at_compaction)[0] == own_key:
-                message = _key_value(key, record_value(record, key), revision, meta)
-                yield layout.revision_key(revision, number), message
+            if is_compacted:
+                escaped = escape(key)
+                if VERSIONS.find(trees, versions, escaped + at_compaction)[0] != escaped + inverted(position):
+                    continue
+            yield layout.revision_key(revision, number), _key_value(key, record_value(record, key), revision, meta)
     if revision < revisions.current:
         # etcd's tools take the revision of a snapshot from its last change, for example for `--bump-revision`. They
         # mark a revision jump with a change of the empty key, which no client can read or watch.
@@ -113,11 +114,20 @@ def _key_entries(trees: Trees, revisions: Revisions, progress: Progress) -> Iter
 
 
 def _key_value(key: bytes, value: bytes, revision: int, meta: bytes) -> bytes:
-    """Returns an `mvccpb.KeyValue` message."""
+    """Returns an `mvccpb.KeyValue` message. It is called for every version, so it computes most tags itself."""
     flags, create_revision, version, _ = META.unpack_from(meta)
-    numbers = _number_field(2, create_revision) + _number_field(3, revision) + _number_field(4, version)
-    lease = _number_field(6, lease_of(meta)) if flags else b""
-    return b"".join((_bytes_field(1, key), numbers, _bytes_field(5, value), lease))
+    return b"".join(
+        (
+            _tagged_varint(1 << 3 | 2, len(key)) if key else b"",
+            key,
+            _tagged_varint(2 << 3, create_revision),
+            _tagged_varint(3 << 3, revision),
+            _tagged_varint(4 << 3, version),
+            _tagged_varint(5 << 3 | 2, len(value)) if value else b"",
+            value,
+            _number_field(6, lease_of(meta)) if flags else b"",
+        )
+    )
 
 
 def _lease_entry(lease: int, record: LeaseRecord) -> Entry:
@@ -135,6 +145,7 @@ def _bytes_field(field: int, data: bytes) -> bytes:
     return _tagged_varint(field << 3 | 2, len(data)) + data if data else b""
 
 
+@lru_cache(4096)  # Lengths and version numbers repeat.
 def _tagged_varint(tag: int, number: int) -> bytes:
     encoded = [tag]
     while number > 0x7F:

@@ -62,10 +62,10 @@ class RunningExport:
 
 
 @asynccontextmanager
-async def running_export(snapshot: BinaryIO, digest: str) -> AsyncIterator[RunningExport]:
+async def running_export(snapshot: BinaryIO, digest: str, memory_bytes: int = 0) -> AsyncIterator[RunningExport]:
     """Starts a child process that converts the open file `snapshot` to etcd's format. Raises ExportFailed.
 
-    `digest` is the expected SHA-256 of `snapshot`.
+    `digest` is the expected SHA-256 of `snapshot`. A snapshot of up to `memory_bytes` is converted in one pass.
     """
     async with AsyncExitStack() as cleanup:
         try:
@@ -74,6 +74,7 @@ async def running_export(snapshot: BinaryIO, digest: str) -> AsyncIterator[Runni
                 child_process.running(
                     export_child.__name__,
                     digest,
+                    memory_bytes,
                     niceness=_NICENESS,
                     stdin=snapshot,
                     stdout=child_end,

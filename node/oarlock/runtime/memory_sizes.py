@@ -48,4 +48,5 @@ def tuning_for(limit_bytes: int | None) -> Tuning:
         watch_cache_bytes=scaled(full.watch_cache_bytes),
         watch_match_bytes=scaled(full.watch_match_bytes),
         live_query_bytes=scaled(full.live_query_bytes),
+        export_bytes=scaled(full.export_bytes),
     )

@@ -108,3 +108,12 @@ def test_long_export_shows_its_progress(driver: Driver, capsys: pytest.CaptureFi
     assert capsys.readouterr().err.splitlines() == ["writing: 25%", "writing: 75%"]
     assert sum(map(len, chunks)) == plan.size_bytes
     assert max(map(len, chunks)) < 2 * export.CHUNK_BYTES
+
+
+def test_export_in_memory_reads_the_keys_once_and_has_the_same_bytes(driver: Driver) -> None:
+    for number in range(20):
+        driver.command(encode_put(b"key%d" % number, bytes(500 * number)))
+    backup, second_pass = backup_of(driver), []
+    kept, streamed = plan_export(backup, keeps_pages=True), plan_export(backup)
+    exported = b"".join(export_chunks(backup, kept, lambda *counts: second_pass.append(counts)))
+    assert (exported, second_pass, streamed.pages) == (b"".join(export_chunks(backup, streamed)), [], ())

@@ -63,8 +63,9 @@ class SnapshotService:
         A failure never has the code `Unavailable`, because etcd's Go client would then repeat the call 100 times.
         """
         seconds = self._limits.snapshot_seconds + meta.size_bytes / self._limits.snapshot_bytes_per_second
+        memory_bytes = self._node.settings.tuning.export_bytes
         try:
-            async with running_export(file, meta.digest) as export, asyncio.timeout(seconds):
+            async with running_export(file, meta.digest, memory_bytes) as export, asyncio.timeout(seconds):
                 await _send_while_connected(rpc, export)
         except TimeoutError:
             message = f"oarlock: converting and downloading the snapshot took more than {seconds:.0f} seconds"
