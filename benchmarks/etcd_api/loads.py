@@ -24,6 +24,9 @@ from benchmarks.etcd_api.clients import (
 )
 from benchmarks.harness.clusters import System
 from benchmarks.harness.load_generators import LoadFailed
+from benchmarks.harness.page_cache import databases_in_memory
+from benchmarks.harness.probes import stable_disk_usage
+from benchmarks.harness.rounds import wait_for_idle_host
 from benchmarks.noisy_clients.measurement import Plan, run_clients
 from benchmarks.noisy_clients.results import Noisy, Quiet
 from benchmarks.noisy_clients.scenarios import SCENARIOS
@@ -94,7 +97,11 @@ def listing(count: int, value_bytes: int, page: int) -> Prepare:
     async def prepare(system: System) -> AsyncIterator[Load]:
         values = f"--total={count} --val-size={value_bytes}"
         await output_of(load_program(), "fill", *values.split(), "--clients=4", *await connection_flags(system))
-        yield lambda _: _own(system, f"list {values} --page-size={page}")
+        # The writes cause snapshots, which the members first copy and then verify.
+        await asyncio.gather(*(stable_disk_usage(system.directory(name), 2, 15) for name in system.names))
+        await wait_for_idle_host()
+        with databases_in_memory(system):
+            yield lambda _: _own(system, f"list {values} --page-size={page}")
 
     return prepare
 

@@ -25,8 +25,8 @@ class Result:
         return min(map(len, self.samples.values()), default=0)
 
 
-def _value(sample: Sample) -> float:
-    return sample.value
+def _main_metric(kind: Kind) -> Callable[[Sample], float]:
+    return lambda sample: sample.latency_ms if kind is Kind.QUIET_CLIENT else sample.value
 
 
 def _cpu(sample: Sample) -> float:
@@ -70,6 +70,8 @@ def figure(kind: Kind, samples: Sequence[Sample]) -> str:
         return seconds(value)
     if kind is Kind.LATENCY:
         return f"{milliseconds(1000 * value)} (p99 {milliseconds(latency)}, {cpu})"
+    if kind is Kind.QUIET_CLIENT:
+        return f"{milliseconds(latency)} (beside {format_rate(value)}, {cpu})"
     if kind is Kind.IDLE:
         return cpu
     if kind is Kind.CHECK:
@@ -83,7 +85,7 @@ def _cells(workload: Workload, result: Result, servers: Sequence[str]) -> list[s
     if result.failed:
         ratio = "The run failed"
     elif kind not in (Kind.CHECK, Kind.IDLE):
-        ratio = _ratio_to_best_etcd(result, _value, lowest=kind in (Kind.DURATION, Kind.LATENCY))
+        ratio = _ratio_to_best_etcd(result, _main_metric(kind), lowest=kind not in (Kind.RATE, Kind.SUSTAINED))
     return [
         workload.title,
         *(figure(kind, result.samples.get(server, ())) for server in servers),
@@ -116,7 +118,9 @@ def targets(results: Mapping[str, Result], servers: Sequence[str]) -> str:
     newest = next((server for server in reversed(servers) if server.startswith(ETCD)), ETCD)
     for name, result in results.items():
         workload = WORKLOADS[name]
-        metrics = [] if workload.kind in (Kind.CHECK, Kind.IDLE) else [(name, _value, workload.target)]
+        metrics = (
+            [] if workload.kind in (Kind.CHECK, Kind.IDLE) else [(name, _main_metric(workload.kind), workload.target)]
+        )
         for title, metric, target in (*metrics, (f"{name}: CPU time", _cpu, workload.cpu_target)):
             compared = {server: _compare(result, server, metric, target) for server in baselines}
             met = ("Yes" if row.holds else "**No**") if target and (row := compared.get(newest)) else ""

@@ -78,7 +78,7 @@ async def _in_rounds(
     async with contextlib.AsyncExitStack() as stack:
         systems = await _enter_all(stack, {name: run_cluster(make) for name, make in servers.items()})
         loads = await _enter_all(stack, {name: workload.prepare(system) for name, system in systems.items()})
-        if workload.kind in (Kind.RATE, Kind.LATENCY, Kind.IDLE):
+        if workload.kind in (Kind.RATE, Kind.LATENCY, Kind.QUIET_CLIENT, Kind.IDLE):
             for load in loads.values():
                 await load(WARM_UP_SIZE * plan.size)
         await wait_for_idle_host(IDLE_WAIT_SECONDS)

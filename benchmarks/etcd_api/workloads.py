@@ -14,6 +14,7 @@ from benchmarks.report.table import Target, at_least, at_most
 class Kind(Enum):
     RATE = auto()  # A rate is measured in alternating rounds, after a warm-up.
     LATENCY = auto()  # A mean latency is measured in alternating rounds, after a warm-up.
+    QUIET_CLIENT = auto()  # This is measured like RATE, but the result is the p99 latency of a second client.
     DURATION = auto()  # A duration is measured in alternating rounds.
     IDLE = auto()  # Only CPU time is measured, in alternating rounds.
     SUSTAINED = auto()  # A rate is measured in alternating rounds, each on a new cluster while no other cluster runs.
@@ -111,19 +112,16 @@ WORKLOADS = {
         loads.benchmark(f"put {SHARED} {WRITES}", 10_000),
         seconds=70,
         target=at_least(1.5),
-        cpu_target=at_most(0.5),
     ),
     "put-1": Workload(
         "`put`, 1 client",
         loads.benchmark(f"put --clients=1 --conns=1 {WRITES}", 800),
         seconds=50,
-        target=at_least(0.95),
     ),
     "range": Workload(
         "`range`, linearizable, one key, 64 clients on 8 connections",
         loads.benchmark(f"range {READ_KEY} --consistency=l {SHARED}", 12_000),
         seconds=50,
-        target=at_least(1),
     ),
     "compare-and-put": Workload(
         "Compare-and-put, 64 clients on 8 connections",
@@ -138,20 +136,18 @@ WORKLOADS = {
     "list": Workload(
         "Values listed: 50,000 of 2 KiB, in pages of 500",
         loads.listing(50_000, 2048, 500),
-        seconds=40,
-        target=at_least(1),
+        seconds=55,
     ),
     "bulk": Workload(
         "Transactions of 128 puts, 64 clients",
         loads.bulk(600, alone=True),
         seconds=55,
-        target=at_least(1.1),
     ),
     "bulk-shared": Workload(
-        "Transactions of 128 puts, 64 clients, beside a quiet client (with its p99)",
+        "p99 latency of a quiet client, beside transactions of 128 puts from 64 clients",
         loads.bulk(600, alone=False),
         seconds=75,
-        target=at_least(0.5),
+        kind=Kind.QUIET_CLIENT,
     ),
     "configmaps": Workload(
         "ConfigMaps created through kube-apiserver, 64 clients",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import functools
+import pathlib
 import subprocess
 
 from benchmarks.harness.clusters import DATA, python
@@ -20,13 +21,19 @@ def commit_of(name: str) -> str:
     return found.stdout.strip()
 
 
+def sources_at(commit: str) -> pathlib.Path:
+    """Returns a directory with the compiled member of `commit`, and with the benchmarks of that commit."""
+    sources = DATA / f"sources-{commit}"
+    with made_once(sources) as partial:
+        if partial:
+            releases.extract(commit, partial)
+            subprocess.run([*python(), "-m", "compileall", "-q", partial / "node"], check=True)
+    return sources
+
+
 @functools.cache
 def python_at(commit: str) -> tuple[str, ...]:
     """Returns the command that runs the members' Python on the compiled sources of `commit`."""
-    sources = DATA / f"release-{commit}"
-    with made_once(sources) as partial:
-        if partial:
-            releases.extract(commit, partial, "node")
-            subprocess.run([*python(), "-m", "compileall", "-q", partial], check=True)
+    sources = sources_at(commit)
     *environment, interpreter = python()  # The command ends with `env VARIABLE... INTERPRETER`.
     return (*environment, f"PYTHONPATH={sources}/node", interpreter)

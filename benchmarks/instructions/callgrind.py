@@ -24,8 +24,8 @@ def missing_programs() -> list[str]:
     return [program for program in PROGRAMS if shutil.which(program) is None]
 
 
-def instructions_per_operation(names: Iterable[str], keep: Path | None = None) -> dict[str, int]:
-    """Counts the named workloads. With `keep`, their profiles are copied to that directory."""
+def instructions_per_operation(names: Iterable[str], keep: Path | None = None, root: Path = ROOT) -> dict[str, int]:
+    """Counts the named workloads of the sources in `root`. With `keep`, their profiles are copied to that directory."""
     with tempfile.TemporaryDirectory() as directory:
         library, output = Path(directory, "callgrind.so"), Path(directory, "profile")
         subprocess.run(["gcc", "-O2", "-shared", "-fPIC", "-o", library, Path(__file__).with_suffix(".c")], check=True)
@@ -33,8 +33,8 @@ def instructions_per_operation(names: Iterable[str], keep: Path | None = None) -
         child = (sys.executable, "-m", "benchmarks.instructions.workloads", library, *names)
         subprocess.run(
             ["valgrind", *options, f"--callgrind-out-file={output}", *child],
-            env=os.environ | {"PYTHONHASHSEED": "0", "GLIBC_TUNABLES": TUNABLES},
-            cwd=ROOT,
+            env=os.environ | {"PYTHONHASHSEED": "0", "GLIBC_TUNABLES": TUNABLES, "PYTHONPATH": str(root / "node")},
+            cwd=root,
             check=True,
         )
         counts = {}

@@ -128,6 +128,14 @@ def test_latency_is_compared_with_the_faster_etcd_and_only_after_three_rounds(ro
     assert f"| {rounds} | {ratios} |" in tables({"follower-read": Result(samples)}, list(samples))
 
 
+def test_row_beside_a_quiet_client_leads_with_the_latency_of_that_client() -> None:
+    figures = {"Oarlock": (80, 50), "etcd 3.4": (300, 1000), "etcd 3.6": (200, 500)}
+    samples = {name: [Sample(*figure)] * 3 for name, figure in figures.items()}
+    text = tables({"bulk-shared": Result(samples)}, list(samples))
+    assert "| 50.0 ms (beside 80/s" in text
+    assert "| 3 | 0.10x " in text
+
+
 def test_kubernetes_ratio_is_the_median_of_three_rounds() -> None:
     def section(*pairs: tuple[float, float]) -> str:
         rounds: kubernetes.Rounds = {"Oarlock": [], "etcd 3.6": []}
