@@ -12,7 +12,7 @@ Invariants:
 
 from __future__ import annotations
 
-import asyncio
+import gc
 import os
 import signal
 import subprocess
@@ -87,6 +87,8 @@ def start(
 @asynccontextmanager
 async def running(module: str, *arguments: object, **options: Any) -> AsyncIterator[Child]:
     """Works like `start`, and kills the child if it still runs at the end of the block."""
+    import asyncio  # The caller has loaded it already, and most children start faster without it.
+
     child = start(module, *arguments, **options)
     try:
         yield child
@@ -100,6 +102,8 @@ async def run(module: str, *arguments: object, stderr: int | None = subprocess.P
 
     If `stderr` is None, the child writes to the standard error of this process.
     """
+    import asyncio
+
     child = start(module, *arguments, stdout=subprocess.PIPE, stderr=stderr, **options)
     reading = asyncio.ensure_future(asyncio.to_thread(child.communicate))
     try:
@@ -140,7 +144,11 @@ def _run_main(module: str, niceness: int) -> None:
     if niceness:
         with suppress(OSError):  # A sandbox may forbid this call.
             os.nice(niceness)
-    import_module(module).main()
+    gc.disable()  # Imports create many objects but no garbage, so no collection needs to scan those objects.
+    main = import_module(module).main
+    gc.freeze()
+    gc.enable()
+    main()
 
 
 def _reap(child: Child) -> None:
