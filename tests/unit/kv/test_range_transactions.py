@@ -160,7 +160,10 @@ def test_the_depth_limit_does_not_depend_on_the_decoder_or_on_the_chosen_branch(
 
 def test_every_phase_of_a_large_transaction_yields(active: Driver) -> None:
     puts = tuple(RangePut(b"p/%04d" % number, b"v") for number in range(KEYS))
-    assert slices(active, RangeTxn((), puts)) >= 2 * KEYS, "each put is checked and written in its own slice"
+    assert slices(active, RangeTxn((), puts)) >= KEYS + KEYS // 17, "each put is written in its own slice"
+    active.command(encode(GrantLease(7, 1000)))
+    leased = tuple(RangePut(b"l/%04d" % number, b"v", 7) for number in range(KEYS))
+    assert slices(active, RangeTxn((), leased)) >= 2 * KEYS, "a check that may read the store has its own slice"
     assert slices(active, RangeTxn((), (RangeTxn(),) * KEYS)) >= KEYS
     idle = slices(active, RangeTxn((RangeCompare(b"q", b"r", Target.VERSION, Operator.EQ, 0),), (DeleteRange(b"q"),)))
     compare = RangeCompare(b"p", b"q", Target.VERSION, Operator.EQ, 1)

@@ -101,12 +101,16 @@ def _run_range_txn(store: WritableStore, txn: RangeTxn, context: ApplyContext) -
     if _is_too_deep(txn):
         return store.result(Status.INVALID)
     steps = yield from choose_steps(store, txn, SIGNED_READERS)
-    usable_leases = {0}
+    usable_leases, plain_puts = {0}, 0
     for step in steps:
         if type(step) is bool:
             continue
         if (rejection := _check_step(store, step, context, usable_leases)) is not None:
             return rejection
+        if type(step) is RangePut and not (step.lease or step.keep_value or step.keep_lease) and plain_puts < 16:
+            plain_puts += 1  # The check of such a put reads nothing, and is cheaper than a yield.
+            continue
+        plain_puts = 0
         yield
     writer, before = RevisionWriter(store, context.time_ms), store.revision
     numbers: list[int] = []
