@@ -15,6 +15,7 @@ from oarlock.api.kv import app as kv_app
 from oarlock.api.limits import Limits
 from oarlock.api.machine import app as machine_app
 from oarlock.api.routing.route import QueryCheck, Route
+from oarlock.kv import KvMachine
 from oarlock.runtime.node import Node
 
 
@@ -36,7 +37,7 @@ def _raw_row(route: Route) -> str:
 
 
 def _fastapi_rows() -> list[str]:
-    node = cast(Node, SimpleNamespace(machine=None, cluster_id=None))  # No handler runs, so no member is needed.
+    node = cast(Node, SimpleNamespace(machine=KvMachine(), cluster_id=None))  # No handler runs, so this is enough.
     rows = []
     for route in client_app(node, Limits(), list).routes:
         if isinstance(route, APIRoute) and route.include_in_schema:

@@ -1,8 +1,8 @@
 """Members report skewed clocks, and a fast leader deletes no valid token. Rule 36 (replicated permissions)."""
 
 import pytest
+from tests.simulation.overview import overview
 from tests.simulation.scripted import running_cluster
-from tests.simulation.test_reported_causes import overview
 from tests.support.queue_machine import Jobs
 
 from oarlock.machine.auth.tokens import IssueToken, RevokeToken, SwitchAuth, encode_change

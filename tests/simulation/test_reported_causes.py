@@ -4,20 +4,12 @@ from functools import partial
 
 import pytest
 from tests.simulation.infrastructure import process
+from tests.simulation.overview import overview
 from tests.simulation.scripted import running_cluster
 
-from oarlock.api.admin.status import member_status
-from oarlock.api.overview.observation import MemberReport, Observation
-from oarlock.api.overview.response import overview_response
 from oarlock.runtime.host.injected_dependencies import Host
 
 CODES = ("commit_stalled", "member_impaired", "slow_syncs", "cpu_throttled", "peer_unreachable", "name_lookup_failed")
-
-
-def overview(cluster):
-    statuses = [member_status(member.node) for member in cluster.members if member.up]
-    reports = tuple(MemberReport(status.node_id, "", status, 0.0) for status in statuses)
-    return overview_response(Observation(0, statuses[0], reports, 0.5), [], [])
 
 
 def causes(cluster):
