@@ -622,6 +622,9 @@ spec:
                 - message: annotations with the prefix oarlock.dev/ are reserved for
                     the operator
                   rule: '!(self.exists(key, key.startsWith(''oarlock.dev/'')))'
+                - message: a key must have up to 63 letters, digits, '-', '_' or '.',
+                    after an optional prefix such as example.com/
+                  rule: '!(self.exists(key, !key.matches(''^([a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'')))'
               commonLabels:
                 additionalProperties:
                   maxLength: 63
@@ -639,6 +642,9 @@ spec:
                   rule: '!(self.exists(key, key.startsWith(''oarlock.dev/'') || key
                     in [''app.kubernetes.io/name'', ''app.kubernetes.io/instance'',
                     ''app.kubernetes.io/managed-by'', ''oarlock.dev/cluster'']))'
+                - message: a key must have up to 63 letters, digits, '-', '_' or '.',
+                    after an optional prefix such as example.com/
+                  rule: '!(self.exists(key, !key.matches(''^([a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'')))'
               console:
                 description: Whether the members serve the web console at /console
                   on the client port. If unset, the console is enabled. Disabling

@@ -325,6 +325,8 @@ spec:
                     and labels with the prefix oarlock.dev/, are reserved for the operator
                   rule: '!(self.exists(key, key.startsWith(''oarlock.dev/'') || key in [''app.kubernetes.io/name'', ''app.kubernetes.io/instance'',
                     ''app.kubernetes.io/managed-by'', ''oarlock.dev/cluster'']))'
+                - message: a key must have up to 63 letters, digits, '-', '_' or '.', after an optional prefix such as example.com/
+                  rule: '!(self.exists(key, !key.matches(''^([a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'')))'
               commonAnnotations:
                 additionalProperties:
                   type: string
@@ -335,6 +337,8 @@ spec:
                 x-kubernetes-validations:
                 - message: annotations with the prefix oarlock.dev/ are reserved for the operator
                   rule: '!(self.exists(key, key.startsWith(''oarlock.dev/'')))'
+                - message: a key must have up to 63 letters, digits, '-', '_' or '.', after an optional prefix such as example.com/
+                  rule: '!(self.exists(key, !key.matches(''^([a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'')))'
               pod:
                 description: Settings for the members' Pods. A change starts a rolling update.
                 properties:

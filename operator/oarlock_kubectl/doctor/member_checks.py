@@ -186,7 +186,9 @@ def check_contact(observed: ObservedCluster) -> Iterator[Finding]:
         elif why := _explain_absence(observed, voter):
             pass
         elif status is not None and status.state is State.ISOLATED:
-            why = f"it has no contact with a leader. {status.reason}".rstrip(". ")
+            why = "it has no contact with a leader"
+            if "no contact with a leader" not in status.reason:
+                why = f"{why}. {status.reason}".rstrip(". ")
         elif (
             voter != observed.leader.node_id
             and age is not None

@@ -86,13 +86,10 @@ def check_duplicates(observed: ObservedCluster) -> Iterator[Finding]:
             f"{len(installations)} operators watch this cluster: {', '.join(map('/'.join, installations))}.",
             "Only one of them manages the members at a time, but each can take over. If their versions or settings "
             "differ, a takeover can restart the members.",
-            tuple(
-                f"kubectl -n {where} scale deployment/{name} --replicas=0  # unless you want to keep this operator"
-                for where, name in installations
-            ),
+            tuple(f"kubectl -n {where} get deployment/{name} -o wide" for where, name in installations),
             "docs/run/kubernetes.md#install-the-operator",
-            "Keep one operator. Do not run `kubectl delete -f install.yaml`, because deleting the CRDs deletes every "
-            "RaftCluster.",
+            "Keep one operator, and scale the other Deployments to 0. Do not run `kubectl delete -f install.yaml`, "
+            "because deleting the CRDs deletes every RaftCluster.",
         )
 
 

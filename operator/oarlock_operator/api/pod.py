@@ -45,13 +45,23 @@ _RESERVED_ANNOTATIONS = _reject_keys_if(
     f"key.startsWith('{names.GROUP}/')", f"annotations with the prefix {names.GROUP}/ are reserved for the operator"
 )
 _LABEL_NAME = "[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?"
+
+
+def _with_valid_keys(rules: dict[str, Any]) -> dict[str, Any]:
+    syntax = _reject_keys_if(
+        f"!key.matches('^([a-z0-9]([-a-z0-9.]{{0,251}}[a-z0-9])?/)?{_LABEL_NAME}$')",
+        "a key must have up to 63 letters, digits, '-', '_' or '.', after an optional prefix such as example.com/",
+    )
+    return {name: rules[name] + syntax[name] for name in rules}
+
+
 CommonLabels = Annotated[
     dict[str, Annotated[str, Field(max_length=63, pattern=f"^({_LABEL_NAME})?$")]] | None,
     Field(
         max_length=64,
         description="Labels for every object of the cluster, including its Pods, PVCs, Secrets and Jobs. More specific "
         "labels take precedence. A change starts a rolling update, and keeps all volumes.",
-        json_schema_extra=_RESERVED_LABELS,
+        json_schema_extra=_with_valid_keys(_RESERVED_LABELS),
     ),
 ]
 CommonAnnotations = Annotated[
@@ -60,7 +70,7 @@ CommonAnnotations = Annotated[
         max_length=64,
         description="Annotations for the same objects as commonLabels. More specific annotations and those of the "
         "operator take precedence. A change starts a rolling update, and keeps all volumes.",
-        json_schema_extra=_RESERVED_ANNOTATIONS,
+        json_schema_extra=_with_valid_keys(_RESERVED_ANNOTATIONS),
     ),
 ]
 

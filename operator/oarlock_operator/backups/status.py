@@ -342,6 +342,8 @@ def _report_ready(view: ObservedBackups, schedule: Schedule, now: datetime) -> C
         return make_condition(False, "BackupStalled", f"Kubernetes rejected the next RaftBackup: {why.rstrip('.')}.")
     for backup in backups:
         if backup.succeeded is None and (why := backup.message("Stalled")):
+            if backup.spec.destination != schedule.spec.destination:
+                why += " Delete that RaftBackup, because it still has the schedule's previous destination."
             return make_condition(False, "BackupStalled", f"The RaftBackup {backup.name} cannot start. {why}")
     last = next((other_backup for other_backup in reversed(backups) if other_backup.succeeded is not None), None)
     if last is not None and not last.succeeded:

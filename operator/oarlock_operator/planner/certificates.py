@@ -16,6 +16,7 @@ from __future__ import annotations
 import base64
 import ipaddress
 import re
+import shlex
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
@@ -215,20 +216,33 @@ def explain_postponement(world: ObservedState) -> str:
     cluster, before = world.cluster, world.cluster.status.tls
     if before is None or not is_postponed(world):
         return ""
+    return (
+        f"Secret {names.certificate_secret(cluster.name)} was deleted, and the key of its CA is gone. The members keep "
+        "their certificate, so clients still work, but no Pod can start, and backups and the archive fail. The "
+        f"operator switches to a new CA {'a day after publishing it, or ' if world.certified else ''}when the quorum "
+        "needs a new Pod. To restore the Secret without an outage, run this in Bash: "
+        + _format_restore_command(world, before.authority)
+    )
+
+
+def _format_restore_command(world: ObservedState, signer: str) -> str:
+    """The command creates nothing unless it has read all files, and passes the private key in no program's argument."""
+    cluster, common = world.cluster, world.cluster.spec.common_metadata
     name, where = names.certificate_secret(cluster.name), f"-n {cluster.namespace}"
     pod = max(world.pods, key=lambda pod: (pod.started, pod.tls_stage is not TlsStage.PLAIN, pod.ready)).name
     files = {"crt": "tls.crt", "key": "tls.key", "ca": AUTHORITY_KEY}
     read = f"kubectl exec {where} {pod} -c {names.MEMBER_CONTAINER} -- cat {CERTIFICATE_DIRECTORY}"
     reads = "".join(f"{variable}=$({read}/{file}) && " for variable, file in files.items())
-    values = " ".join(f'--from-literal={file}="${variable}"' for variable, file in files.items())
+    values = " ".join(f'--from-file={file}=<(echo "${variable}")' for variable, file in files.items())
+    annotations = common.get("annotations", {}) | {names.DESIRED_ANNOTATION: "restored", SIGNED_BY: signer}
+    edits = "".join(
+        f"kubectl {verb} --local -f - -o yaml {shlex.join(map('='.join, pairs.items()))} | "
+        for verb, pairs in (("label", common.get("labels")), ("annotate", annotations))
+        if pairs
+    )
     return (
-        f"Secret {name} was deleted, and the key of its CA is gone. The members keep their certificate, so clients "
-        "still work, but no Pod can start, and backups and the archive fail. The operator switches to a new CA "
-        f"{'a day after publishing it, or ' if world.certified else ''}when the quorum needs a new Pod. "
-        f"To restore the Secret without an outage, run: {reads}"
-        f"kubectl create secret generic {name} {where} --type=kubernetes.io/tls {values} --dry-run=client -o yaml | "
-        f"kubectl annotate --local -f - -o yaml {names.DESIRED_ANNOTATION}=restored {SIGNED_BY}={before.authority} | "
-        f"kubectl create {where} -f -"
+        f"{reads}kubectl create secret generic {name} {where} --type=kubernetes.io/tls {values} --dry-run=client "
+        f"-o yaml | {edits}kubectl create {where} -f -"
     )
 
 

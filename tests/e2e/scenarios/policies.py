@@ -19,6 +19,8 @@ from tests.e2e.scenarios.rolling_update import images
 from tests.e2e.shell import Shell
 from tests.support import openshift
 
+from oarlock_operator import names
+
 HOME = "policies"
 WHERE = ("-n", HOME)
 REQUESTED = "localhost/upstream/node"
@@ -119,6 +121,9 @@ def test_production_cluster_is_created_updated_and_repaired(db: RaftCluster, tmp
         with pytest.raises(RuntimeError, match="reserved for the operator"):
             db.change(commonLabels={key: "other"})
 
+    with pytest.raises(RuntimeError, match="a key must have"):
+        db.change(commonLabels={"two words": "a"})
+
     volumes = read_uids(*db.claims().values())
     helm("upgrade", *release, "--set=commonLabels.team=b,resources.limits.memory=1100Mi")
     outdated = ("pods,pvc,secrets,services,statefulsets,leases", *WHERE, "-l", "temporary,!job-name")
@@ -143,3 +148,11 @@ def test_production_cluster_is_created_updated_and_repaired(db: RaftCluster, tmp
     assert list_writes(kube)[writes:] == []
     assert [name for name, uid in read_uids(*db.pods()).items() if uid != before[name]] == ["db-2"]
     assert app.etcdctl("password", "get", "app/key", "--print-value-only") == "value"
+
+    kube.kubectl("annotate", "raft/db", *WHERE, f"{names.PAUSED_ANNOTATION}=true")
+    kube.kubectl("delete", "secret", names.ca_secret("db"), names.certificate_secret("db"), *WHERE)
+    kube.kubectl("annotate", "raft/db", *WHERE, f"{names.PAUSED_ANNOTATION}-")
+    command = until("the remedy is reported", lambda: db.condition("Degraded")[1].partition("in Bash: ")[2], 60)
+    Shell(kube, tmp_path).check(command)
+    until("the Secret is restored", lambda: db.condition("Degraded")[1].startswith("CAReplaced"), 60)
+    assert app.etcdctl("password", "put", "app/key", "new") == "OK"

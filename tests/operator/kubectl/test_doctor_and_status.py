@@ -187,7 +187,7 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
         ),
         *("DefinitionOutdated", "helm upgrade"),
     ),
-    "a second operator": (around(operators=(deployment(), deployment(only=NAMESPACE))), "DuplicateOperator", "scale"),
+    "a second operator": (around(operators=(deployment(), deployment(only=NAMESPACE))), "DuplicateOperator", "get"),
     "a kept image": (
         changed(status={"conditions": [condition("Degraded", "False", "ImageKept")]}),
         "ImageKept",
