@@ -15,7 +15,7 @@ INSTRUCTIONS = {
     "http-put-64": 177_000,
     "compare-and-put-64": 283_000,
     "read-64": 183_000,
-    "bulk": 67_700,
+    "bulk": 63_600,
     "watched-bulk": 83_400,
     "list": 38_700,
     "count": 8_200,

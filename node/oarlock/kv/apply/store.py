@@ -224,7 +224,10 @@ class WritableStore:
             else:
                 record = checked_record(self.trees, position, record[len(WHOLE) :])
         self._last_key = None
-        self._insert_newest(escaped, tree_key, meta)
+        cursor = self._keys_cursor  # This is `_insert_newest`, without its function call.
+        cursor.put(tree_key, meta)
+        if cursor.prev() and cursor.key() >= escaped:
+            raise damaged(KEYS, cursor.key(), "is out of order")
         if not self._revisions_cursor.put(position, record, True, True, True):  # The binding parses keywords slowly.
             raise damaged(REVISIONS, position, "cannot be appended, because a later revision exists")
         added = _number(new) - _number(old)
@@ -247,14 +250,14 @@ class WritableStore:
         if self._leases is not None:
             self._leases.delete_emptied()
 
-    def _insert_newest(self, escaped: bytes, tree_key: bytes, data: bytes) -> None:
+    def _insert_newest(self, tree_key: bytes, data: bytes) -> None:
         """Inserts a key's newest version into the `keys` tree, where it must precede the key's other versions.
 
         The search for the key has not checked a damaged record that sorts between the key and this version.
         """
         cursor = self._keys_cursor
         cursor.put(tree_key, data)
-        if cursor.prev() and cursor.key() >= escaped:
+        if cursor.prev() and cursor.key() >= tree_key[ESCAPED]:
             raise damaged(KEYS, cursor.key(), "is out of order")
 
 
@@ -304,7 +307,7 @@ class RevisionWriter:
         store._last_key = None
         store.changes += len(keys)
         for tree_key, data in tombstones:
-            store._insert_newest(tree_key[ESCAPED], tree_key, data)
+            store._insert_newest(tree_key, data)
         if store._revisions_cursor.putmulti(changes, append=True)[1] != len(changes):
             raise damaged(REVISIONS, positions[0], "cannot be appended, because a later revision exists")
         if store._running_sum is not None:
