@@ -37,7 +37,7 @@ def _raw_row(route: Route) -> str:
 
 
 def _fastapi_rows() -> list[str]:
-    node = cast(Node, SimpleNamespace(machine=KvMachine(), cluster_id=None))  # No handler runs, so this is enough.
+    node = cast(Node, SimpleNamespace(machine=KvMachine(), cluster_id=None))  # No handler runs, so no member is needed.
     rows = []
     for route in client_app(node, Limits(), list).routes:
         if isinstance(route, APIRoute) and route.include_in_schema:
