@@ -38,7 +38,8 @@ LOSSES = {"file": Path.unlink, "directory": lambda path: shutil.rmtree(path.pare
 
 
 async def start(path: Path) -> Node:
-    return await Node.start(override(settings(path), segment_bytes=1 << 15, auto_defragment=False), KvMachine(), never)
+    """A segment holds three values with a margin, so the last key never needs a new one in a wiped directory."""
+    return await Node.start(override(settings(path), segment_bytes=36 << 10, auto_defragment=False), KvMachine(), never)
 
 
 async def start_and_lose(path: Path, lose: Callable[[Path], None]) -> Node:
