@@ -280,6 +280,11 @@ async def test_a_backup_that_cannot_start_shows_in_its_schedule(cause: str) -> N
     ready = schedule["status"]["conditions"][0]
     assert (ready["type"], ready["status"], ready["reason"]) == ("Ready", "False", "BackupStalled")
     assert cause.replace("refused", QUOTA) in ready["message"]
+    assert "previous destination" not in ready["message"]
+    if cause == "refused":
+        schedule["spec"] = {**schedule["spec"], "destination": {"persistentVolumeClaim": {"claimName": "other"}}}
+        await passes(sim)
+        assert "previous destination" in schedule["status"]["conditions"][0]["message"]
 
 
 async def test_a_verified_backup_stays_until_its_stored_backup_is_deleted() -> None:
