@@ -53,7 +53,7 @@ def test_vote_is_denied_while_a_leader_is_active_except_for_a_transfer() -> None
     gets a vote, nor is its term taken; but for whom that leader itself hands over to."""
     granted = 0
     for leads, silent, ahead, index, last_term, transfer in product(
-        (False, True), (0.0, 0.5, 0.99, 1.01), (1, 7), (1, 2, 3), (0, 1, 2), (False, True)
+        (False, True), (0.0, 0.5, 0.99, 1.01, 1.51), (1, 7), (1, 2, 3), (0, 1, 2), (False, True)
     ):
         solo = Solo(terms=[1])
         if leads:
@@ -64,7 +64,7 @@ def test_vote_is_denied_while_a_leader_is_active_except_for_a_transfer() -> None
         solo.tick(silent)
         response = solo.ask_vote("c", term + ahead, index, last_term, transfer=transfer)
         case = f"leads {leads}, silent for {silent}, asked for term +{ahead} with {last_term}.{index}, {transfer}"
-        if silent < 1.0 and not transfer:
+        if silent < (1.5 if leads else 1.0) and not transfer:
             assert (response, solo.core.term) == (None, term), case
         else:
             assert response is ((last_term, index) >= last), case

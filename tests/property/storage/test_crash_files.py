@@ -122,7 +122,9 @@ def _without_lmdb(monkeypatch: pytest.MonkeyPatch) -> None:
         directory: object, machine: object, opened: OpenedLog, durable_state: object, prefers_link: object
     ) -> Any:
         applied = SimpleNamespace(index=opened.base_index)
-        environment = SimpleNamespace(applied=applied, path=HOME / "state/state-1.mdb", close=lambda: None)
+        environment = SimpleNamespace(
+            applied=applied, path=HOME / "state/state-1.mdb", close=lambda: None, write_position=(0, 0)
+        )
         return crash_recovery._OpenedState(opened, environment, False)
 
     monkeypatch.setattr(crash_recovery, "_open_state", nothing)
