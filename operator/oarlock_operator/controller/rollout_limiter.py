@@ -24,7 +24,7 @@ from ..status.kstatus import STALLED, find_condition
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """The part of the limit that one cluster uses."""
+    """One cluster's update, which counts toward the limit."""
 
     cluster: str  # NAMESPACE/NAME
     image: str = ""  # the image that the update introduces, if any
@@ -90,17 +90,14 @@ def assume_claim(raw: Manifest, default_image: str) -> Claim | None:
 
 
 def find_new_image(world: ObservedState) -> str:
-    """Returns the member image that the spec requests, or an empty string if the cluster ran it before this update.
-
-    Only the last part of the names is compared, because an admission policy may have rewritten the registry.
-    """
+    """Returns the member image that the spec requests, or an empty string if the cluster ran it before this update."""
     status = world.cluster.status
     image = str(find_member_container(pod_templates.render_spec(world).body)["image"])
     if is_rolling_update(status.operation) or world.statefulset is None:
         before = status.rollout.good_image if status.rollout is not None else ""
     else:
         before = read_requested_image(world.statefulset)
-    return "" if image.rpartition("/")[2] == before.rpartition("/")[2] else image
+    return "" if image == before else image
 
 
 def _find_claim(world: ObservedState, diagnosis: Diagnosis) -> Claim | None:

@@ -206,3 +206,11 @@ async def test_cluster_that_cannot_be_read_releases_its_slot() -> None:
         with pytest.raises(KubeError):
             await update.sim.run(1, update.reconciler)
         assert (update.blocks(""), update.blocks("a:2")) == (has_slot, True)
+
+
+async def test_image_from_another_registry_counts_as_new() -> None:
+    update = Update()
+    await update.start("mirror/a:1")
+    update.sim.annotate(names.PAUSED_ANNOTATION, "true")
+    await update.sim.run(1, update.reconciler)
+    assert (update.blocks(""), update.blocks("mirror/a:1")) == (False, True)
