@@ -39,7 +39,7 @@ class Tuning:
 
     retain_below_bytes: int = 256 << 20  # AUTO retains snapshots below this state size, and stops at 1.5 times the size
     snapshot_log_bytes: int = 64 << 20  # the threshold if `snapshot_wal_bytes` is not set
-    replay_operations: int = 75_000  # Without checkpoints, a snapshot is also due after this many commands or keys.
+    replay_operations: int = 75_000  # Without checkpoints, a snapshot is also due after this many commands.
     temporary_snapshot_seconds: float = 120.0  # how long an unused temporary snapshot or partial download is kept
     paced_copy_bytes: int = 128 << 20  # A larger copy or download is synced in steps while it is written.
     # A checkpoint is due after about `checkpoint_bytes` were written to the state, or after `checkpoint_seconds` if

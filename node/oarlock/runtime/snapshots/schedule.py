@@ -63,7 +63,7 @@ class Situation:
     retains: bool = True
     has_checkpoint: bool = False
     supports_checkpoints: bool = False  # This is also True while they are suspended.
-    is_replay_long: bool = False  # A busy member has applied `replay_operations` since its last snapshot.
+    is_replay_long: bool = False  # A busy member has applied `replay_operations` commands since its last snapshot.
     work_seconds: float = 0.0  # the duration of the last snapshot that this process took, and of compression since
     seconds_since_work: float = 0.0  # since that snapshot was started
     lacks_fallback: bool = False  # Snapshots were deleted, and the member needs another one to fall back on.

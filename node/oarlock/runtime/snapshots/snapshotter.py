@@ -80,7 +80,8 @@ class Snapshotter:
         self._wants_second = False
         # The last snapshot that this process took, and the lineage of the state that it copied.
         self._last_taken: tuple[SnapshotMeta, object] | None = None
-        self._covered_operations = -(unreplayed_bytes // MIN_OPERATION_BYTES)  # `Checkpointer.operations` at that time
+        # The counters of the checkpointer at that time.
+        self._covered_commands = self._covered_operations = -(unreplayed_bytes // MIN_OPERATION_BYTES)
         # The start of that snapshot, and the time that it and any later compression have taken.
         self._work_started_at, self._work_seconds = context.now(), 0.0
         self._scheduled_at = context.now()
@@ -123,16 +124,22 @@ class Snapshotter:
             return None
         if self._is_overdue or not self.has_only_snapshots_from(self._state.environment.legacy_calls_end):
             return None
-        if self._replay_share() > MAX_REPLAY_FACTOR:
+        operations = self._state.checkpoints.operations - self._covered_operations
+        if operations > MAX_REPLAY_FACTOR * self._context.settings.tuning.replay_operations:
             return None
         if newest is None:
             return 0 if self.keep_from() == 0 else None
         return newest.index if self._last_taken == (newest, self._state.environment.lineage) else None
 
-    def _replay_share(self) -> float:
-        """Returns the work of a restart without a checkpoint, as a multiple of the work that makes a snapshot due."""
-        operations = self._state.checkpoints.operations - self._covered_operations
-        return operations / self._context.settings.tuning.replay_operations
+    def _is_replay_long(self) -> bool:
+        """Returns whether a snapshot should shorten the replay, so that checkpoints can stay suspended.
+
+        The keys of bulk transactions do not count here. Verifying a key in a snapshot costs about as much as writing it
+        in bulk, so it is cheaper to resume the checkpoints.
+        """
+        checkpoints = self._state.checkpoints
+        is_long = checkpoints.commands - self._covered_commands >= self._context.settings.tuning.replay_operations
+        return is_long and (checkpoints.is_suspended or self._is_overdue)
 
     async def close(self) -> None:
         for task in (self.compressor.task, self._checking, self._taking, self.fetcher.task):
@@ -232,7 +239,7 @@ class Snapshotter:
             retains=self.retention.retains,
             has_checkpoint=self._state.checkpoints.durable is not None,
             supports_checkpoints=self._state.checkpoints.is_supported,
-            is_replay_long=self._replay_share() >= 1 and (self._state.checkpoints.is_suspended or self._is_overdue),
+            is_replay_long=self._is_replay_long(),
             work_seconds=self._work_seconds,
             seconds_since_work=self._context.now() - self._work_started_at,
             lacks_fallback=self._wants_second
@@ -395,7 +402,7 @@ class Snapshotter:
     async def _take(self) -> SnapshotMeta:
         context, inventory = self._context, self.inventory
         started_at, lineage = context.host.work_clock(), self._state.environment.lineage
-        work_started_at, operations = context.now(), self._state.checkpoints.operations
+        work_started_at, covered = context.now(), (self._state.checkpoints.commands, self._state.checkpoints.operations)
         try:
             if self.suspended:
                 raise overloaded("this member is replacing its state with the leader's; try again later")
@@ -412,7 +419,7 @@ class Snapshotter:
                 meta = await inventory.change(self._store.publish, path, meta)
                 inventory.use(meta)
                 self._last_taken = meta, lineage
-                self._covered_operations = operations
+                self._covered_commands, self._covered_operations = covered
                 self._work_started_at, self._work_seconds = work_started_at, context.now() - work_started_at
                 self._is_overdue = False
         except Exception as e:

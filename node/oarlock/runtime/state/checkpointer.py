@@ -58,7 +58,8 @@ class Checkpointer:
         self._tasks: set[asyncio.Task[bool]] = set()
         self._interval = schedule.interval_bytes(context.settings.tuning.checkpoint_bytes, free_bytes)
         self._work_bytes = 0
-        self.operations = 0  # the commands or changed keys that this process has applied, which a replay would repeat
+        self.commands = 0  # the commands that this process has applied, which a replay would repeat
+        self.operations = 0  # the same, but a transaction counts once for each key that it has changed
         self.waits_for_log = self.is_suspended = False
         self._last_logged = (0, 0)  # the term and index of the last entry that the log has reported as durable
         # The next three fields describe the moment at which the last completed checkpoint began. While checkpoints are
@@ -122,6 +123,7 @@ class Checkpointer:
             self._work_bytes += len(entry.data)
             commands += len(of_entry) or 1
         self._work_bytes += max(commands * schedule.COMMAND_BYTES, changes * schedule.CHANGE_BYTES)
+        self.commands += commands
         self.operations += max(commands, changes)
         self._start_if_due()
 
