@@ -115,31 +115,36 @@ def test_single_voter_rebuilds_a_lost_state_while_a_snapshot_is_delayed(cluster:
     cluster.until(lambda: member.state and member.node.ready and member.state.revision == revision)
 
 
-def write_in_bulk(cluster: ScriptedCluster, transactions: int) -> None:
-    payload = encode(Txn((), tuple(PutKey(b"%d" % key, b"") for key in range(100)), ()))
+def write_transactions(cluster: ScriptedCluster, transactions: int, keys: int) -> None:
+    payload = encode(Txn((), tuple(PutKey(b"%d" % key, b"") for key in range(keys)), ()))
 
     async def put(node: Node) -> None:
-        for _ in range(transactions):
-            await node.propose(payload)
+        await asyncio.gather(*(node.propose(payload) for _ in range(transactions)))
 
     cluster.on(cluster.leader, put)
 
 
-@pytest.mark.parametrize("threshold", [None, 1 << 30], ids=["snapshot", "checkpoint"])
-def test_keys_of_a_short_log_bound_the_replay(threshold: int | None) -> None:
+@pytest.mark.parametrize(
+    ("transactions", "keys", "threshold", "snapshots"),
+    [(300, 1, None, 1), (400, 1, 1 << 30, 0), (4, 100, None, 0)],
+    ids=["commands", "configured threshold", "bulk"],
+)
+def test_keys_of_a_short_log_bound_the_replay(
+    transactions: int, keys: int, threshold: int | None, snapshots: int
+) -> None:
     with running_cluster(1, 1, **SETTINGS | {"replay_operations": 300, "snapshot_wal_bytes": threshold}) as cluster:
         checkpoints = driver(cluster).state.checkpoints
         write(cluster, 0.5, seconds=BUSY_SECONDS)
         assert (checkpoints.is_suspended, taken(cluster)) == (True, 0)
-        write_in_bulk(cluster, 4 if threshold else 3)
+        write_transactions(cluster, transactions, keys)
         index = driver(cluster).core.applied_index
         write(cluster, 0.01, seconds=BUSY_SECONDS)
-        assert (checkpoints.is_suspended, taken(cluster)) == ((False, 0) if threshold else (True, 1))
+        assert (checkpoints.is_suspended, taken(cluster)) == (bool(snapshots), snapshots)
         assert (checkpoints.durable or driver(cluster).data.snapshots.newest).index >= index
 
 
 def test_member_with_checkpoints_takes_no_snapshot_for_its_keys() -> None:
     with running_cluster(1, 1, **SETTINGS | {"replay_operations": 300, "busy_bytes": 1 << 30}) as cluster:
-        write_in_bulk(cluster, 4)
+        write_transactions(cluster, 400, 1)
         cluster.sleep(3)
         assert taken(cluster) == 0
