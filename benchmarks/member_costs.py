@@ -2,8 +2,8 @@
 
     python -m benchmarks.member_costs [--write]
 
-It requires Go, valgrind and gcc. It runs up to three rounds, as many as fit into eight minutes, after the clients have
-been built. The exit status does not depend on the targets, which apply to the default baseline.
+It requires Go, valgrind and gcc. It runs three rounds, which take about ten minutes after the clients have been built.
+The exit status does not depend on the targets, which apply to the default baseline.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ import asyncio
 import os
 import signal
 import sys
-import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable
 from typing import NamedTuple
@@ -33,7 +32,6 @@ from benchmarks.report.table import Report, Row, Target, at_most, compare, megab
 from tests.etcd.suites.programs import etcdctl
 
 BASELINE = "c2b4f881"  # release 0.5.0
-LIMIT_SECONDS = 460
 QUICK_SIZE = 0.01
 MEMBER = NAMES[0]
 KEYS, VERSIONS_PER_KEY = 10_000, 5
@@ -110,27 +108,23 @@ async def _instructions(commit: str) -> Row:
     return compare("Instructions for a bulk put", ours, theirs, "{:,.0f}".format, at_most(0.94), baseline=commit)
 
 
-async def measure(commit: str, most_rounds: int, size: float) -> tuple[Report, int]:
-    """Returns the results and the number of rounds."""
-    end, rounds = time.monotonic() + LIMIT_SECONDS, 0
+async def measure(commit: str, rounds: int, size: float) -> Report:
     systems: dict[str, ClusterFactory] = {"checkout": OarlockWithHistory, commit: oarlock_at(commit)}
     samples: dict[Cost, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
-    instructions, round_seconds = await _instructions(commit), 0.0
-    while not rounds or (rounds < most_rounds and time.monotonic() + round_seconds < end):
-        started_at = time.monotonic()
+    instructions = await _instructions(commit)
+    for number in range(rounds):
         for puts in (None, *LOADS):
-            for name in round_order(systems, rounds):
+            for name in round_order(systems, number):
                 async with running(systems[name], 1) as system:
                     costs = _puts_and_crash(system, puts, size) if puts else _small_store(system, size)
                     async for cost, value in costs:
                         samples[cost][name].append(value)
-                        print(f"round {rounds + 1}  {name}  {cost.title}: {cost.format_value(value)}", flush=True)
-        rounds, round_seconds = rounds + 1, time.monotonic() - started_at
+                        print(f"round {number + 1}  {name}  {cost.title}: {cost.format_value(value)}", flush=True)
     rows = [
         paired(cost.title, values["checkout"], values[commit], cost.format_value, cost.target, baseline=commit)
         for cost, values in samples.items()
     ]
-    return Report([*rows, instructions]), rounds
+    return Report([*rows, instructions])
 
 
 def main() -> None:
@@ -145,12 +139,10 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # A normal exit also stops the members.
     for prepare in (load_program, etcdctl, compile_sources):
         prepare()
-    most_rounds, size = (1, QUICK_SIZE) if arguments.quick else (MIN_ROUNDS, 1)
-    report, rounds = asyncio.run(measure(arguments.commit, most_rounds, size))
+    rounds, size = (1, QUICK_SIZE) if arguments.quick else (MIN_ROUNDS, 1)
+    report = asyncio.run(measure(arguments.commit, rounds, size))
     print(f"\nRounds: {rounds}\n\n{table([report], targets=True)}")
     if arguments.write:
-        if rounds < MIN_ROUNDS:
-            sys.exit(f"nothing was published, because {MIN_ROUNDS} rounds did not fit; use an idle or a faster host")
         page.replace_table("member-costs", f"{page.caption()}\n\n{table([report])}")
 
 
