@@ -298,7 +298,7 @@ def test_watch_fails_instead_of_skipping_a_hidden_revision(leaf: int, size: int)
         expected = list(range(start, cluster.leader.node.revision + 1))
         for watch in [watch_all(cluster, member, start) for member in cluster.members]:
             seen = revisions_of(cluster.finish(watch))
-            assert (watch.lines[-1]["code"], seen) == ("state_damaged", expected[: len(seen)])
+            assert (watch.lines[-1]["code"], seen) == ("compacted", expected[: len(seen)])
         cluster.until(lambda: logged(cluster, "state_repaired") == size and member.node.ready)
         resumed = watch_all(cluster, member, start)
         cluster.until(lambda: revisions_of(resumed) == expected)

@@ -65,11 +65,9 @@ class WatchCompacted(RevisionCompacted):
     while the event still exists.
     """
 
-    def __init__(self, revision: int, compact_revision: int, first_revision: int) -> None:
-        message = (
-            f"the changes of revision {revision} have been compacted; "
-            "read the watched keys again, and start a new watch after the revision of that read"
-        )
+    def __init__(self, revision: int, compact_revision: int, first_revision: int, cause: str = "") -> None:
+        cause = cause or f"the changes of revision {revision} have been compacted"
+        message = f"{cause}; read the watched keys again, and start a new watch after the revision of that read"
         super().__init__(message, compact_revision)
         self.first_revision = first_revision
 

@@ -1,8 +1,9 @@
-"""A real sole voter whose repair undoes a write, with an archiver and a learner. Rule 51 (damage never spreads)."""
+"""What watches, archivers and learners see if a real sole voter hides a key. Rule 51 (damage never spreads)."""
 
 from __future__ import annotations
 
 import json
+from contextlib import closing
 from pathlib import Path
 
 import httpx
@@ -13,6 +14,8 @@ from tests.support.disk.page_damage import hide_key
 from tests.support.process_cluster import MemberProcess
 from tests.support.releases import V0_4_0, python
 from tests.support.waiting import wait_until
+
+from oarlock.client import Client
 
 HEADERS = {"Authorization": "Bearer secret"}
 
@@ -27,6 +30,31 @@ def restart(member: MemberProcess) -> None:
     wait_until(
         lambda: status(member)["state"] == "Participating", member.log.read_text, seconds=60, ignore=(httpx.HTTPError,)
     )
+
+
+def test_damaged_page_makes_the_clients_of_open_watches_read_again(tmp_path: Path) -> None:
+    with support.running(tmp_path, 1) as (member,), httpx.Client(trust_env=False, timeout=60) as http:
+        support.Shell(tmp_path, [member])("cluster", "bootstrap")
+        with Client(member.client_url, timeout=60) as client:
+            for key in ("account", "zebra"):
+                client.put(key, "original")
+            member.stop()
+            restart(member)
+            hide_key(next((member.directory / "state").glob("*.mdb")), b"zebra")
+            requests = 2 * json.dumps({"create_request": {"key": "AA==", "range_end": "AA=="}})
+            with (
+                closing(client.watch(prefix="", current=True)) as watch,
+                http.stream("POST", f"{member.client_url}/v3/watch", content=requests) as stream,
+            ):
+                responses = (json.loads(line).get("result", {}) for line in stream.iter_lines())
+                assert all(next(responses)["created"] for _ in range(2))
+                client.put("before", "")
+                assert [next(watch).key for _ in range(2)] == ["account", "before"]
+
+                http.post(f"{member.peer_url}/admin/defragment", headers=HEADERS)  # This checks the pages.
+                assert sum("compact_revision" in response for response in responses) == 2
+                client.put("later", "")
+                assert {next(watch).key for _ in range(2)} == {"zebra", "later"}
 
 
 @pytest.mark.long

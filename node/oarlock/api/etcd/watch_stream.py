@@ -27,6 +27,7 @@ from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
 from oarlock.service.errors import WatchCompacted
 from oarlock.service.store import Store
+from oarlock.service.watch.sender import must_read_again, read_again_error
 from oarlock.service.watch.watchers import Watcher, WatchRequest
 
 NO_WATCH_ID: Final = -1  # the ID in a rejection, and in a progress response for all watchers of the stream
@@ -74,9 +75,10 @@ class WatchStream:
             await self._rpc.until_closing()
             if (error := self._rpc.closing) is not None and not self._rpc.call.ended:
                 requests.cancel()
+                finish = self._prevent_resuming if must_read_again(self.node, error) else self._send_final_progress
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(self._send_final_progress(), FINAL_PROGRESS_SECONDS)
-                self.abort(error)
+                    await asyncio.wait_for(finish(), FINAL_PROGRESS_SECONDS)
+                self._rpc.set_exception(error)
         finally:
             requests.cancel()
             if self._periodic_progress is not None:
@@ -86,7 +88,17 @@ class WatchStream:
 
     def abort(self, error: Exception) -> None:
         """Ends the stream with `error`. The watches stay open until `run` closes them, but they send nothing more."""
-        self._rpc.set_exception(error)
+        if isinstance(error, RequestError) and must_read_again(self.node, error):
+            self._rpc.close_soon(error)
+        else:
+            self._rpc.set_exception(error)
+
+    async def _prevent_resuming(self) -> None:
+        for watch_id in list(self._watches):
+            await self._take_turn()
+            await self.output.wait_for_client()
+            if watch := self._watches.get(watch_id):
+                watch.subscriber.fail(read_again_error(watch.watcher))
 
     async def _take_turn(self) -> None:
         """Makes the code up to the task's next suspension count toward the stream's share of time."""

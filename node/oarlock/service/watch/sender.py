@@ -42,6 +42,8 @@ class Sender:
 
     def fail(self, watcher: Watcher, error: RequestError) -> None:
         self._close(watcher)
+        if watcher.heartbeats and must_read_again(self._node, error):  # etcd's streams do this for all their watchers.
+            error = read_again_error(watcher)
         watcher.subscriber.fail(error)
 
     def send_next(self, watcher: Watcher, end: int, ready_watchers: int = 1) -> bool:
@@ -186,6 +188,23 @@ def _merged_changes(matches: Sequence[Match], last: int) -> list[KeyChange]:
         for change in match.changes:
             size_bytes += len(change.record)
     return changes
+
+
+def must_read_again(node: Node, error: RequestError) -> bool:
+    """Returns whether `error` ends a watch because of damage that may have hidden changes or keys from its client."""
+    if error.code != "state_damaged" or node.driver is None:
+        return False
+    integrity = node.driver.state.integrity
+    return integrity.may_have_misled and integrity.is_out_of_service
+
+
+def read_again_error(watcher: Watcher) -> WatchCompacted:
+    """Reports a compaction, because etcd's clients resume after any other error.
+
+    A client that only continues at the reported revision skips no further event.
+    """
+    revision = watcher.position + 1
+    return WatchCompacted(revision, revision, revision, "this member's damaged state may have given wrong results")
 
 
 def compacted_error(trees: Trees, revision: int) -> WatchCompacted:
