@@ -397,6 +397,12 @@ def return_freed_memory() -> None:
         mallopt(_M_TRIM_THRESHOLD, 2 << 20)
 
 
+def trim_heap() -> None:
+    """Returns the free pages between the C allocator's small blocks to the kernel. Does nothing without glibc."""
+    if (malloc_trim := _libc_function("malloc_trim")) is not None:
+        malloc_trim(0)
+
+
 def usable_cores(cgroup: Path = Path("/sys/fs/cgroup")) -> int:
     """Returns the number of cores that this process may keep busy, given its affinity and its container's CPU limit."""
     get_affinity = getattr(os, "sched_getaffinity", None)

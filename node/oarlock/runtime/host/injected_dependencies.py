@@ -51,6 +51,7 @@ def tune_gc() -> None:
     (heartbeats before data).
     """
     gc.collect()
+    system.trim_heap()  # The start leaves about 3 MB of freed memory behind.
     gc.freeze()
     gc.set_threshold(100_000, 50, 100)
 
