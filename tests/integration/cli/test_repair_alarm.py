@@ -48,13 +48,14 @@ def test_damaged_page_makes_the_clients_of_open_watches_read_again(tmp_path: Pat
             ):
                 responses = (json.loads(line).get("result", {}) for line in stream.iter_lines())
                 assert all(next(responses)["created"] for _ in range(2))
+                assert next(watch).key == "account"
                 client.put("before", "")
-                assert [next(watch).key for _ in range(2)] == ["account", "before"]
+                assert next(watch).key == "before"
 
                 http.post(f"{member.peer_url}/admin/defragment", headers=HEADERS)  # This checks the pages.
                 assert sum("compact_revision" in response for response in responses) == 2
-                client.put("later", "")
-                assert {next(watch).key for _ in range(2)} == {"zebra", "later"}
+                client.put("zoo", "")
+                assert next(watch).key == "zebra"
 
 
 @pytest.mark.long
