@@ -41,6 +41,7 @@ SECTIONS = {
         "cluster": ("cluster.command", "app"),
         "member": ("cluster.member", "app"),
         "machine": ("machine.command", "app"),
+        "health": ("health", "health"),
         "top": ("top.command", "top"),
         "usage": ("usage.command", "usage"),
     },
@@ -67,8 +68,8 @@ class _Root(RootGroup):
         "archive restore": _RESTORE_ARCHIVE + _OR_UNDO,
         "backup": "To save a backup, run `oarlock snapshot save FILE`",
         **dict.fromkeys(
-            ("status", "health", "endpoint", "cluster status", "cluster health"),
-            "To see the cluster's health, run `oarlock top`",
+            ("status", "endpoint", "cluster status", "cluster health"),
+            "To see the cluster's health, run `oarlock health` or `oarlock top`",
         ),
         "set": "To write a key, run `oarlock put KEY VALUE`",
         **dict.fromkeys(("del", "rm", "remove"), "To delete a key, run `oarlock delete KEY`"),
