@@ -130,15 +130,13 @@ def _switch_auth(admin: AdminClient, body: dict[str, Any]) -> None:
 
 
 def _wait_for_members(admin: AdminClient, *, enabled: bool) -> None:
-    """Waits until every member reports that authentication is enabled (`on=True`) or disabled (`on=False`).
+    """Waits until every member reports that authentication is enabled or disabled, as `enabled` requests.
 
     On timeout, raises a CommandError that names the members which have not confirmed the change.
     """
     while True:
-        configuration = admin.configuration()
-        members = (*configuration.voters, *configuration.learners)
         lagging = []
-        for member in members:
+        for member in admin.configuration().members:
             status = admin.try_status(member.peer_url)
             if status is None or status.access_rights != enabled:
                 lagging.append(member.id)

@@ -139,9 +139,11 @@ def _check_quorum(members: dict[str, StatusResponse]) -> None:
     """Raises CommandError if a member's own configuration shows that too many voters were emptied to elect a leader."""
     empty = {status.peer_url or url: status.node_id for url, status in members.items() if status.cluster_id is None}
     for url, status in members.items():
-        voters = status.configuration.voters if status.configuration is not None else ()
-        lost = [voter.id for voter in voters if empty.get(voter.peer_url, voter.id) != voter.id]
-        if lost and spare_voters(len(voters), available=len(voters) - len(lost)) < 0:
+        if (configuration := status.configuration) is None:
+            continue
+        lost = [voter.id for voter in configuration.all_voters if empty.get(voter.peer_url, voter.id) != voter.id]
+        halves = filter(None, (configuration.voters, configuration.outgoing))
+        if any(spare_voters(len(half), available=sum(m.id not in lost for m in half)) < 0 for half in halves):
             raise CommandError(
                 f"{url} belongs to the cluster {status.cluster_id}, which has lost its quorum: empty members have taken"
                 f" the place of {', '.join(lost)}. Nothing was changed. To keep the data, run `oarlock cluster recover"

@@ -38,9 +38,10 @@ def check_no_running_cluster(admin: AdminClient, members: Mapping[str, StatusRes
 
 
 def _working_leader(admin: AdminClient, cluster_id: str) -> str | None:
-    """Returns the URL of the leader once a majority has responded to it during this call.
+    """Returns the URL of the leader once a quorum has responded to it during this call.
 
-    The role alone is not proof, because a leader keeps it for some time after it has lost its quorum.
+    The role alone is not proof, because a leader keeps it for some time after it has lost its quorum. A joint
+    configuration needs a majority of both the old and the new voters.
     """
     started_at = time.monotonic()
     with contextlib.suppress(CallError):
@@ -50,9 +51,9 @@ def _working_leader(admin: AdminClient, cluster_id: str) -> str | None:
             if leader.cluster_id != cluster_id or leader.configuration is None:
                 break
             ages = {node_id: peer.contact_age_seconds for node_id, peer in leader.peers.items()} | {leader.node_id: 0.0}
-            voters = [ages.get(voter.id) for voter in leader.configuration.voters]
-            available = sum(age is not None and age <= elapsed_seconds for age in voters)
-            if spare_voters(len(voters), available=available) >= 0:
+            responded = {node_id for node_id, age in ages.items() if age is not None and age <= elapsed_seconds}
+            halves = filter(None, (leader.configuration.voters, leader.configuration.outgoing))
+            if all(spare_voters(len(half), available=sum(m.id in responded for m in half)) >= 0 for half in halves):
                 return url
             if not admin.pause():
                 break
