@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Annotated, Any
 
@@ -23,7 +23,7 @@ from oarlock.cli.backup.revision_options import BumpRevisionOption, MinRevisionO
 from oarlock.cli.cluster import bootstrap_from_backup
 from oarlock.cli.cluster.bootstrap_from_archive import ArchivePoint, restore_point
 from oarlock.cli.cluster.bootstrap_from_backup import RestoreOptions, verifies_like_this_command
-from oarlock.cli.cluster.formation import RESUME, Created, form_cluster
+from oarlock.cli.cluster.formation import RESUME, Created, form_cluster, read_statuses
 from oarlock.cli.cluster.recover import recover_cluster
 from oarlock.cli.cluster.running_cluster import check_no_running_cluster
 from oarlock.cli.command_base import OutputCommand, is_on_command_line
@@ -172,6 +172,11 @@ def bootstrap(
     body = {"request_id": request_id, "cluster_id": cluster_id, "min_voters": min_voters}
     resume = RESUME
 
+    def prepare_single_member() -> None:
+        members = read_statuses(admin, urls)
+        if restores:
+            check_no_running_cluster(admin, members)
+
     def create(url: str, request: dict[str, Any]) -> Created:
         # A release that reports no evidence would reject the field.
         if force_empty and "known_cluster" in admin.status(url).model_fields_set:
@@ -189,9 +194,10 @@ def bootstrap(
             response, advice = form(body, partial(restore_point, admin, point, options))
         elif len(urls) > 1:
             response, advice = form(body, lambda first, request: create(first.url, request))
+        elif restores and admin.try_status(urls[0]) is None:  # An unusable backup is reported without a wait.
+            response, advice = _create(admin, urls[0], backup, body, options, before_upload=prepare_single_member)
         else:
-            if restores and (status := admin.try_status(urls[0])) is not None:
-                check_no_running_cluster(admin, {urls[0]: status})
+            prepare_single_member()
             response, advice = create(urls[0], body)
     except KeyboardInterrupt:
         print_note(f"interrupted: {resume}")
@@ -237,13 +243,21 @@ def _check_options(options: RestoreOptions, urls: Sequence[str], backup: str | N
             raise CommandError(message, USAGE)
 
 
-def _create(admin: AdminClient, url: str, name: str | None, body: dict[str, Any], options: RestoreOptions) -> Created:
+def _create(
+    admin: AdminClient,
+    url: str,
+    name: str | None,
+    body: dict[str, Any],
+    options: RestoreOptions,
+    before_upload: Callable[[], None] = lambda: None,
+) -> Created:
     """Bootstraps one member, with the backup `name` if there is one."""
     if name is None:
         what = f"bootstrap (--request-id {body['request_id']})"
         return admin.post(url, "/admin/bootstrap", body, BootstrapResponse, what=what), []
     verifies = partial(verifies_like_this_command, admin, url)
     with open_backup(name, options.prefix, with_users=options.keep_tokens, receiver_verifies=verifies) as backup:
+        before_upload()
         restore = bootstrap_from_backup.upload(admin, url, backup, options)
         response = bootstrap_from_backup.request(admin, url, body, restore)
         bootstrap_from_backup.check_result(response, backup, options)

@@ -51,7 +51,7 @@ def form_cluster(
     `body` is the bootstrap request, whose `request_id` may be None. `create` sends that request to the first member.
     `force_empty` permits members that know of an existing cluster. So does `restores`, if that cluster has no leader.
     """
-    members = _read_statuses(admin, urls)
+    members = read_statuses(admin, urls)
     _check_compatible(members)
     _check_quorum(members)
     url, *others = ordered = sorted(members, key=lambda url: members[url].node_id)
@@ -94,7 +94,8 @@ def not_empty(url: str, status: StatusResponse, members: dict[str, StatusRespons
     return CommandError(f"{text}. {EMBEDDED_ADVICE}" if is_embedded(status) else text, reason="other_cluster")
 
 
-def _read_statuses(admin: AdminClient, urls: Sequence[str]) -> dict[str, StatusResponse]:
+def read_statuses(admin: AdminClient, urls: Sequence[str]) -> dict[str, StatusResponse]:
+    """Returns the status of each member, and waits for members that have just been started. Raises CallError."""
     deadline = time.monotonic() + STARTUP_SECONDS
     members: dict[str, StatusResponse] = {}
     for url in urls:
