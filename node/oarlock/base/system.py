@@ -323,6 +323,22 @@ def raise_open_file_limit(goal: int) -> int:
     return soft
 
 
+def take_notify_socket() -> str:
+    """Returns the address for `notify_ready`, or an empty string if no service manager expects a notification.
+
+    The variable is removed, so that neither a child process nor a user's library can notify in this process's place.
+    """
+    return os.environ.pop("NOTIFY_SOCKET", "")
+
+
+def notify_ready(address: str, timeout_seconds: float = 30.0) -> None:
+    """Reports a successful start, as sd_notify(3) does. Blocks while the receiver's queue is full. Raises OSError."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
+        sender.settimeout(timeout_seconds)
+        sender.connect("\0" + address[1:] if address.startswith("@") else address)  # @ marks an abstract socket.
+        sender.send(b"READY=1\n")
+
+
 def adopt_orphans() -> None:
     """Makes this process the parent of its orphaned descendants, so that it can reap them. Only Linux can do that;
     elsewhere the init process reaps them."""

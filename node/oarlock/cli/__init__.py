@@ -15,6 +15,7 @@ Invariants:
 from __future__ import annotations
 
 import gc
+import os
 import signal
 import sys
 
@@ -34,12 +35,13 @@ def main() -> None:
     # httpx would import its own command line tool, with click, rich and pygments, but works without that tool.
     sys.modules.setdefault("httpx._main", None)  # type: ignore[arg-type]
     if name in LONG_RUNNING:
+        # PID 1 of a container ignores SIGTERM unless it has a handler. The command soon replaces this handler. An
+        # exception can be lost during an import, so only `dev` raises one, in order to delete its temporary directory.
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(143) if name == "dev" else os._exit(143))
         from oarlock.base import stdio
 
         # The background writers start before the arguments are parsed, so that they also write a usage error.
         stdio.write_in_background()
-        # PID 1 of a container ignores SIGTERM unless it has a handler. The command soon replaces this handler.
-        signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     from oarlock.cli.app import build_app
 
     app = build_app(name)

@@ -6,6 +6,7 @@ member, it owns the process, so it also handles signals and reloads the token an
 
 Invariants:
 * The ports are bound before the node starts, so a port conflict is reported before the log is replayed.
+* systemd is notified once the ports and the data directory are open, with or without a quorum.
 * A stop first transfers leadership, then drains the client port, then stops the node, and closes the other ports last.
   See safety rule 43 (client lifecycle).
 * If a write to the log fails, the process exits without cleanup. See safety rule 5 (disk failures and full disks).

@@ -8,6 +8,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import gc
 import os
@@ -17,7 +18,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from oarlock.api.limits import Limits
-from oarlock.base import stdio
+from oarlock.base import stdio, system
 from oarlock.cli.output import CommandError, fail
 from oarlock.cli.process.log_setup import LogFormat, configure
 from oarlock.cli.process.machine_loader import load_machine, suspend_frozen, watch_commands
@@ -30,9 +31,11 @@ from oarlock.tls import Credentials
 
 if TYPE_CHECKING:
     from oarlock.machine.interface import StateMachine
+    from oarlock.runtime.node import Node
 
 FATAL_EXIT = 70
 STOP_SECONDS = 20.0
+OPENING_SECONDS = 3.0  # The notification of systemd waits at most this long for the crash recovery.
 
 
 @with_options(*OPTION_GROUPS)
@@ -49,6 +52,7 @@ def serve(**values: Any) -> None:
       oarlock serve --name m2 --data-dir data/m2 --cluster-token-file token
         --listen-client 10.0.0.2:2379 --listen-peer 10.0.0.2:2380 --listen-ops 10.0.0.2:2381
     """
+    notify_socket = system.take_notify_socket()
     try:
         configuration = read_configuration(values)
         options = configuration.options
@@ -68,15 +72,14 @@ def serve(**values: Any) -> None:
 
         watch_commands(machine, options.data_dir)
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            runner.run(_run(configuration, machine, limits))
+            runner.run(_run(configuration, machine, limits, notify_socket))
     except CommandError as e:
         fail(e)
 
 
-async def _run(configuration: ServeConfiguration, machine: StateMachine, limits: Limits) -> None:
+async def _run(configuration: ServeConfiguration, machine: StateMachine, limits: Limits, notify_socket: str) -> None:
     from oarlock.api.server import Listeners, Servers, TlsPolicies, bind
     from oarlock.base.event_logging import log
-    from oarlock.base.system import return_freed_memory
     from oarlock.peers.client import PeerClient
     from oarlock.runtime.host.command_thread import ExitingCommandThread
     from oarlock.runtime.host.freeze_record import FreezeRecord
@@ -93,7 +96,7 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
             effect += "; the nearest valid name has the opposite meaning"
         log.warning("variable_unknown", variable=variable, nearest=nearest, effect=effect)
     if is_scarce(settings.memory_limit_bytes):
-        return_freed_memory()
+        system.return_freed_memory()
     gc.freeze()  # Otherwise, the collection after the recovery would scan all modules.
     stopping = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -148,6 +151,8 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
         node.credentials = certificates.now
         certificates.changed, certificates.has_peers = changed, has_peers
         following.append(asyncio.create_task(certificates.follow()))
+    if notify_socket:
+        following.append(asyncio.create_task(_notify_started(node, notify_socket)))
     await stopping.wait()
     for task in following:
         task.cancel()
@@ -164,6 +169,26 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
         stdio.flush()
         os._exit(1)
     await servers.stop()
+
+
+async def _notify_started(node: Node, address: str) -> None:
+    """Tells systemd that the start has succeeded. The ports must be open, and the data directory must be locked.
+
+    The short wait lets an unreadable log or state file fail the start. The member never waits for a quorum or a long
+    recovery, because systemd would kill it after a timeout. For the same reason, a disabled member also notifies: it
+    must keep running to report its state and to be repaired.
+    """
+    from oarlock.base.event_logging import log
+    from oarlock.runtime.lifecycle.participation import Stage
+
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(OPENING_SECONDS):
+            while node.participation.stage is Stage.OPENING:
+                await node.changed.wait()
+    try:
+        await asyncio.to_thread(system.notify_ready, address)
+    except OSError as e:
+        log.warning("notify_failed", socket=address, why=str(e), effect="systemd may stop the member after a timeout")
 
 
 def _end_process(why: str) -> None:
