@@ -1,4 +1,4 @@
-"""Implements `oarlock dev`, which runs a cluster on the loopback interface from one terminal.
+"""Implements `oarlock dev`, which runs a cluster from one terminal, by default on the loopback interface.
 
 The members are real processes with real data directories. They are set up with the same commands and API calls that an
 administrator would use, so the cluster behaves as it does in production. The members always exit when this command
@@ -8,6 +8,7 @@ exits, even if the command is killed.
 from __future__ import annotations
 
 import contextlib
+import ipaddress
 import os
 import shlex
 import shutil
@@ -21,10 +22,11 @@ from typing import Annotated
 
 import typer
 
+from oarlock.base.system import take_notify_socket
 from oarlock.cli.dev import hints
 from oarlock.cli.dev.formation import form_cluster
 from oarlock.cli.dev.inspection import Inspection, Inspector
-from oarlock.cli.dev.members import HOST, POLL_SECONDS, Members
+from oarlock.cli.dev.members import HOST, POLL_SECONDS, ListenHost, Members
 from oarlock.cli.dev.monitor import Monitor
 from oarlock.cli.dev.probe_messages import LoadedClass
 from oarlock.cli.dev.reloading import Reloader
@@ -62,6 +64,15 @@ def dev(
             " this port plus 9, or any free port if that port is taken.",
         ),
     ] = 2379,
+    host: Annotated[
+        str,
+        typer.Option(
+            metavar="IP",
+            help="Address of the web console, the client ports and the metrics ports. Anyone who can reach it can"
+            " change the data and kill the members. In a container, use 0.0.0.0, and publish the ports with the same"
+            " numbers on 127.0.0.1.",
+        ),
+    ] = HOST,
     machine: Annotated[
         str | None,
         typer.Option(
@@ -100,12 +111,14 @@ def dev(
         if reload and machine is None:
             raise CommandError("--reload works only with your own state machine: add --machine", USAGE)
         parse_keep_revisions(keep_revisions)
+        listen_host = _listen_host(host)
+        take_notify_socket()  # The start of one member is not the start of this command.
         os.environ[KEEP_REVISIONS_VARIABLE] = keep_revisions  # The members inherit the environment.
         inspector = Inspector(machine) if machine is not None else None
         first = _first_inspection(inspector) if inspector is not None else None
         with _cluster_directory(directory) as home:
-            certificates = _certificates(home) if tls else None
-            cluster = Members(home, members, port, machine, certificates, temporary=directory is None)
+            certificates = _certificates(home, listen_host.reachable) if tls else None
+            cluster = Members(home, members, port, machine, certificates, temporary=directory is None, host=listen_host)
             monitor = Monitor(cluster)
             reloader = Reloader(cluster, monitor, inspector, first) if reload and inspector and first else None
             _run(cluster, monitor, reloader, first.loaded if first is not None else None)
@@ -113,6 +126,21 @@ def dev(
         fail(e)
     except OSError as e:
         fail(CommandError(f"the cluster cannot run: {e}", reason="file_error"))
+
+
+def _listen_host(text: str) -> ListenHost:
+    """Parses --host, and warns if other hosts may be able to connect. Raises CommandError."""
+    try:
+        address = ipaddress.ip_address(HOST if text == "localhost" else text)
+    except ValueError:
+        raise CommandError(f"--host takes an IP address without a port, such as 0.0.0.0, not {text!r}", USAGE) from None
+    if not address.is_loopback:
+        print_note(
+            f"warning: the cluster listens on {address}. Unless you enable authentication, anyone who can connect can"
+            " change its data and kill its members. In a container, publish its ports only on loopback and with the"
+            " same numbers, as in -p 127.0.0.1:PORT:PORT"
+        )
+    return ListenHost(str(address))
 
 
 @contextlib.contextmanager
@@ -131,15 +159,15 @@ def _cluster_directory(directory: Path | None) -> Iterator[Path]:
     yield directory.resolve()
 
 
-def _certificates(home: Path) -> TlsFiles:
+def _certificates(home: Path, address: str) -> TlsFiles:
     """Returns the certificates from a previous run, or generates new ones. Also makes this process trust their CA."""
-    directory = home / "tls"
+    directory = home / ("tls" if address == HOST else f"tls-{address}")  # The certificate must name the address.
     files = TlsFiles(directory / "members.pem", directory / "members.key", directory / "ca.pem")
     if not all(file.exists() for file in files):
         from oarlock.cli.dev.ca import DevCa
 
         directory.mkdir(mode=0o700, exist_ok=True)
-        files = DevCa(directory, datetime.now(UTC)).issue("members", [HOST, "localhost"])
+        files = DevCa(directory, datetime.now(UTC)).issue("members", list(dict.fromkeys((HOST, "localhost", address))))
     os.environ[CA_VARIABLE] = str(files.authority)
     return files
 

@@ -38,6 +38,30 @@ POLL_SECONDS = 0.25
 _GUARDIAN = "import os, signal, sys; os.read(0, 1); os.kill(int(sys.argv[1]), signal.SIGCONT)"
 
 
+@dataclass(frozen=True, slots=True)
+class ListenHost:
+    """The IP address of the console, the client ports and the metrics ports. The peer ports always use `HOST`."""
+
+    address: str = HOST
+
+    @property
+    def bound(self) -> str:
+        """The argument for `bind`. Only the empty string accepts IPv4 as well as IPv6 on every host."""
+        return "" if self.address == "::" else self.address
+
+    @property
+    def reachable(self) -> str:
+        """The address for clients. For a wildcard, it is loopback, which also works through a published port."""
+        return HOST if self.address in ("0.0.0.0", "::") else self.address
+
+    @property
+    def in_url(self) -> str:
+        return f"[{self.reachable}]" if ":" in self.reachable else self.reachable
+
+
+LOOPBACK = ListenHost()
+
+
 @dataclass(slots=True, eq=False)
 class MemberProcess:
     """The ports and files of one member, and its process while it is running."""
@@ -47,6 +71,7 @@ class MemberProcess:
     data_dir: Path
     log_file: Path
     tls: TlsFiles | None = None
+    host: ListenHost = LOOPBACK
     child: subprocess.Popen[bytes] | None = None
     restart_at: float = 0.0
     has_responded: bool = False
@@ -61,7 +86,7 @@ class MemberProcess:
 
     @property
     def client_url(self) -> str:
-        return f"{'https' if self.tls else 'http'}://{HOST}:{self.client_port}"
+        return f"{'https' if self.tls else 'http'}://{self.host.in_url}:{self.client_port}"
 
     @property
     def peer_url(self) -> str:
@@ -72,10 +97,12 @@ class MemberProcess:
         return self.child is not None and self.child.poll() is None
 
     def command(self, token_file: Path, machine: str | None, peers: Sequence[str]) -> list[str]:
-        ports = [f"{HOST}:{self.client_port + offset}" for offset in range(3)]
+        hosts = self.host.bound, HOST, self.host.bound
+        ports = [f"{host}:{self.client_port + offset}" for offset, host in enumerate(hosts)]
         command = [sys.executable, "-m", "oarlock.cli", "serve", "--name", self.name, "--data-dir", str(self.data_dir)]
         command += ["--cluster-token-file", str(token_file), "--log-format", "json"]
         command += ["--listen-client", ports[0], "--listen-peer", ports[1], "--listen-ops", ports[2]]
+        command += ["--client-url", self.client_url]
         command += ["--peers", ",".join(peers)]  # The members find each other even if --port has changed.
         command += ["--machine", machine] if machine is not None else []
         if self.tls is not None:
@@ -104,7 +131,15 @@ class Members:
     """Manages the member processes of a development cluster. Their data and logs are in the directory `home`."""
 
     def __init__(
-        self, home: Path, count: int, port: int, machine: str | None, tls: TlsFiles | None, *, temporary: bool
+        self,
+        home: Path,
+        count: int,
+        port: int,
+        machine: str | None,
+        tls: TlsFiles | None,
+        *,
+        temporary: bool,
+        host: ListenHost = LOOPBACK,
     ) -> None:
         existing = sorted(p.name for p in home.glob("m[1-9]") if p.is_dir())
         if len(existing) > count:
@@ -115,10 +150,10 @@ class Members:
             )
         if port + PORTS_APART * (count - 1) + 2 > 65_535:
             raise CommandError(f"--port {port} is too high for {count} members: choose a lower port", USAGE)
-        self.home, self.temporary = home, temporary
+        self.home, self.temporary, self.host = home, temporary, host
         self.token_file = _token_file(home)
         self.processes = [
-            MemberProcess(f"m{i + 1}", port + PORTS_APART * i, home / f"m{i + 1}", home / f"m{i + 1}.log", tls)
+            MemberProcess(f"m{i + 1}", port + PORTS_APART * i, home / f"m{i + 1}", home / f"m{i + 1}.log", tls, host)
             for i in range(count)
         ]
         self.exits = 0  # The total number of times that a member process has exited unexpectedly.

@@ -5,6 +5,7 @@ and `Load` sends a light stream of writes. `oarlock serve` has no playground.
 
 Invariants:
 * Only the main thread kills, pauses, resumes and restarts members. `Actions` passes the requests to that thread.
-* The port listens on loopback only. It also checks `Host` and `Origin`, so that another site cannot use the controls.
+* The port listens on loopback unless `--host` is given. It always checks `Host` and `Origin`, so that another site
+  cannot use the controls.
 * The forwarder has no credentials, so the members apply their usual checks to the browser's requests.
 """

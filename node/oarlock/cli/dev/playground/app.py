@@ -5,7 +5,7 @@
   administrator's token. You need no token to resume a paused member or to start a member that is down. These two
   controls must work even if no member is running to verify a token.
 
-The port listens on loopback only, but a page from any site can make the user's browser send requests to it.
+The port listens on loopback by default, but a page from any site can make the user's browser send requests to it.
 `check_host` and `check_origin` therefore decide which requests may reach the playground.
 """
 
@@ -70,7 +70,7 @@ class PlaygroundApp:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         path: str = scope["path"]
         try:
-            check_host(scope, self._port)
+            check_host(scope, self._members.host.in_url, self._port)
             if path in ("/", "/console") or path.startswith(PREFIX):
                 await self._console(scope, receive, send)
                 return
@@ -165,16 +165,17 @@ def _member_view(process: MemberProcess) -> MemberView:
     return MemberView(process.name, "starting" if status is None or status.state is State.REPLAYING else "running")
 
 
-def check_host(scope: Scope, port: int) -> None:
-    """Raises ApiError unless the request has exactly one `Host` header, which names this port on loopback.
+def check_host(scope: Scope, host: str, port: int) -> None:
+    """Raises ApiError unless the request has exactly one `Host` header, which names this port on loopback or `host`.
 
     This defeats DNS rebinding, in which a site makes its own host name resolve to 127.0.0.1, so that the browser treats
     the site and the playground as the same origin.
     """
     hosts = [value.lower() for name, value in scope["headers"] if name == b"host"]
     suffix = f":{port}" if port != 80 else ""
-    if hosts not in ([f"{name}{suffix}".encode()] for name in (HOST, "localhost")):
-        raise ApiError("forbidden", f"the playground rejects this Host header; open http://{HOST}:{port}/console/")
+    if hosts not in ([f"{name}{suffix}".encode()] for name in (HOST, "localhost", host)):
+        remedy = f"open http://{host}:{port}/console/ (a forwarded or published port must keep its number)"
+        raise ApiError("forbidden", f"the playground rejects this Host header; {remedy}")
 
 
 def check_origin(scope: Scope) -> None:

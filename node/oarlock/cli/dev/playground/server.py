@@ -13,7 +13,7 @@ import httpx
 import uvicorn
 
 from oarlock.api.server import bind
-from oarlock.cli.dev.members import HOST, Members
+from oarlock.cli.dev.members import Members
 from oarlock.cli.dev.playground.actions import Actions
 from oarlock.cli.dev.playground.app import PlaygroundApp
 from oarlock.cli.dev.playground.forwarding import Forwarder
@@ -28,7 +28,7 @@ STOP_SECONDS = 1
 @contextlib.contextmanager
 def serving(members: Members, actions: Actions, current_class: Callable[[], LoadedClass | None]) -> Iterator[str]:
     """Serves the playground, and yields the console's URL. Raises OSError."""
-    listener = _listen(members.processes[0].client_port + PORT_OFFSET)
+    listener = _listen(members.host.bound, members.processes[0].client_port + PORT_OFFSET)
     port = listener.getsockname()[1]
     # The transport verifies the members' certificates, and presents no certificate of its own. It keeps no idle
     # connections, so that a write to a killed member fails before it is sent, and can go to another member.
@@ -52,15 +52,15 @@ def serving(members: Members, actions: Actions, current_class: Callable[[], Load
     thread = threading.Thread(target=lambda: asyncio.run(server.serve([listener])), name="playground", daemon=True)
     thread.start()
     try:
-        yield f"http://{HOST}:{port}/console/"
+        yield f"http://{members.host.in_url}:{port}/console/"
     finally:
         server.should_exit = True
         thread.join(2 * STOP_SECONDS)
 
 
-def _listen(port: int) -> socket.socket:
+def _listen(host: str, port: int) -> socket.socket:
     """Listens on `port`, or on any free port if `port` is taken. A port conflict must not stop the cluster."""
     try:
-        return bind(HOST, port)
+        return bind(host, port)
     except OSError:
-        return bind(HOST, 0)
+        return bind(host, 0)
