@@ -23,6 +23,7 @@ FROM packages AS wheel
 COPY pyproject.toml README.md LICENSE ./
 COPY node/ node/
 COPY operator/ operator/
+COPY charts/oarlock-operator/files/ charts/oarlock-operator/files/
 RUN /opt/build/bin/python -m hatchling build -t wheel -d /dist
 
 FROM packages AS node-venv

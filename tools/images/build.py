@@ -40,7 +40,10 @@ PACKAGES = "python3,python3-venv,python3-pip,ca-certificates"
 UNNEEDED = ("var/cache/apt", "var/lib/apt/lists", "usr/share/doc", "usr/share/man", "usr/share/locale", "var/log")
 KEPT_LAYERS = 100  # of earlier builds, so that the packages are not installed again
 NAMES = {target: f"localhost/oarlock/{target}:{VERSION}" for target in ("node", "operator")}
-SOURCES = ("Dockerfile", ".dockerignore", "pyproject.toml", "README.md", "LICENSE", "requirements", "node", "operator")
+SOURCES = (
+    *("Dockerfile", ".dockerignore", "pyproject.toml", "README.md", "LICENSE", "requirements", "node", "operator"),
+    "charts/oarlock-operator/files",
+)
 
 
 def run(*command: object) -> str:
