@@ -51,6 +51,17 @@ def test_console_url_is_printed_first_and_listens_on_loopback_only(single: DevCl
         socket.create_connection(("127.0.0.2", single.http.base_url.port))
 
 
+def test_cluster_resumes_on_another_host_but_keeps_its_peer_port_on_loopback(tmp_path: Path) -> None:
+    with dev_cluster(tmp_path, "--members", "1", "--tls") as dev:
+        dev.until(lambda: dev.http.put("/v1/kv/key", content="kept").is_success)
+    with dev_cluster(tmp_path, "--members", "1", "--tls", "--host", "127.0.0.2") as dev:
+        assert (dev.http.base_url.host, dev.http.get("/v1/kv/key").text) == ("127.0.0.2", "kept")
+        for headers in ({"host": f"example.com:{dev.http.base_url.port}"}, {"origin": "http://example.com"}):
+            assert dev.http.get("/playground", headers=headers).status_code == 403
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection(("127.0.0.2", dev.port + 1))
+
+
 def test_members_have_no_controls(single: DevCluster) -> None:
     member = f"http://127.0.0.1:{single.port}"
     assert single.http.get(f"{member}/console/settings.json").json()["playground"] is False

@@ -26,6 +26,7 @@ WANTED = {
     "serve",
     "dev",
     "machine check",
+    "health",
     "top",
     "usage",
     "history",
@@ -309,6 +310,7 @@ def test_systemd_unit_names_only_settings_that_exist() -> None:
     parser.optionxform = str  # type: ignore[assignment, method-assign]  # configparser's own way to keep case
     parser.read_string(text)
     assert parser["Service"]["ExecStart"].split()[1:] == ["serve"]
+    assert parser["Service"]["Type"] == "notify"
     assert int(parser["Service"]["TimeoutStopSec"]) > STOP_SECONDS
 
 

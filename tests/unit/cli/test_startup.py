@@ -18,6 +18,15 @@ _, imported, program, *sys.argv[1:] = sys.argv
 sys.addaudithook(lambda event, details: event == "import" and details[0] == imported and os.kill(os.getpid(), 2))
 runpy.run_module(program, run_name="__main__")
 """
+TERMINATE_IN_FINALIZER = """
+import signal, sys
+from oarlock.cli import main
+class Garbage:
+    def __del__(self):
+        signal.raise_signal(signal.SIGTERM)
+sys.addaudithook(lambda event, details: event == "import" and details[0] == "typer" and Garbage())
+main()
+"""
 LIST_MODULES = """
 import atexit, sys, time
 from oarlock.cli import main
@@ -41,6 +50,12 @@ main()
 def test_ctrl_c_during_the_start_is_quiet(imported: str, line: str, status: int) -> None:
     result = subprocess.run([sys.executable, "-c", INTERRUPT_AT_IMPORT, imported, *line.split()], capture_output=True)
     assert (result.returncode, result.stdout, result.stderr) == (status, b"", b"")
+
+
+def test_sigterm_during_the_start_of_a_member_is_never_lost() -> None:
+    """Python ignores exceptions in finalizers and weak reference callbacks, and every import runs such a callback."""
+    result = subprocess.run([sys.executable, "-c", TERMINATE_IN_FINALIZER, "serve", "--help"], capture_output=True)
+    assert (result.returncode, result.stderr) == (143, b"")
 
 
 @pytest.mark.parametrize("line", ["get k --json", "put k v --ttl 1m"])

@@ -51,6 +51,8 @@ def test_wheel_contains_everything_that_users_import(tmp_path: Path) -> None:
     about = {**os.environ, "PYTHONPATH": str(site)}
     done = subprocess.run([sys.executable, "-c", USE], cwd=tmp_path, env=about, capture_output=True, text=True)
     assert (done.stdout.strip(), done.stderr) == (str(site), "")
+    (shared,) = site.glob("*.data/data/share/oarlock")
+    assert {file.name for file in shared.rglob("*.*")} == {"oarlock.service", "alerts.yaml", "oarlock.json"}
 
 
 @pytest.mark.long
