@@ -130,7 +130,7 @@ POSITIONS = [
     *("archive run /absent --keep {}", "archive list /absent/{}", "archive log /absent --since {}"),
     *("archive extract /absent /dev/null --time {}", "archive verify /absent --identity {}"),
     *("archive request-base /absent/{}", "archive take-over /absent --owner {}"),
-    *("top --callers -e {}", "top --callers --seconds {}"),
+    *("top --callers -e {}", "top --callers --seconds {}", "health -e {}", "health --timeout {}"),
     *("snapshot salvage {} /absent/file", "member defragment {}", "member clear-alarm {}"),
 ]
 ARGUMENTS = [b"", b"caf\xe9[/b]\x1b[2J\r", b"nan", b"inf", b"1" + b"0" * 30, b".", b"x" * 70_000]
