@@ -2,7 +2,7 @@
 
 Invariants:
 * The exit code is 0 only if every endpoint has passed in the same round. A missing or foreign response never passes.
-* The verdict alone is not sufficient, because it can be a second old. `/readyz` confirms the quorum with a read.
+* The verdict alone is not sufficient, because it can be seconds old. `/readyz` confirms the quorum with a read.
 * A round ends after `--timeout`, even if a DNS lookup or a response never finishes.
 """
 
@@ -159,7 +159,7 @@ def _check(client: CommandClient, url: str, seconds: float, *, with_overview: bo
         return Check(failure, ClusterSource(client, [url]).overview())
     except CallError as error:
         # A member that is not ready may be unable to verify a valid token.
-        if not failure and (isinstance(error, WrongEndpoint) or error.problem.get("status") in (401, 403, 404)):
+        if not failure and (isinstance(error, WrongEndpoint) or error.problem.get("status") in (400, 401, 403, 404)):
             raise
         return Check(failure or str(error))
 

@@ -61,6 +61,7 @@ CASES: dict[str, tuple[list[Handler], int, int, str]] = {
     "wrong token": ([member(NO_TOKEN)], 3, 0, "unauthenticated"),
     "unverifiable token": ([member(NO_TOKEN, "timeout")], 1, 1, "timed out"),
     "no certificate": ([lambda _: problem(403, "certificate_required", "not_applied")], 3, 3, "certificate_required"),
+    "no TLS": ([lambda _: problem(400, "tls_required", "not_applied")], 3, 3, "tls_required"),
     "other server": ([lambda _: httpx.Response(200, text="ok\n")], 3, 3, "like an Oarlock member"),
     "proxy alone": ([lambda _: httpx.Response(502)], 1, 1, "A proxy got no response"),
 }
