@@ -54,7 +54,7 @@ def test_member_that_cannot_start_does_not_notify(tmp_path: Path, manager: socke
     with running(tmp_path, 1) as (member,), socket.create_server(("127.0.0.1", 0)) as taken:
         Shell(tmp_path, [member])("cluster", "bootstrap")
         member.kill()
-        if fault == "log":  # Only the crash recovery finds this fault, after the ports have opened.
+        if fault == "log":  # Only the crash recovery finds this fault.
             shutil.rmtree(member.directory / "wal")
             (member.directory / "wal").touch()
         elif fault == "port":

@@ -36,6 +36,19 @@ async def test_neither_a_long_recovery_nor_a_disabled_member_blocks_the_notifica
         assert manager.recv(100, socket.MSG_DONTWAIT) == b"READY=1\n"
 
 
+async def test_notification_waits_for_a_short_recovery(monkeypatch: pytest.MonkeyPatch) -> None:
+    node, stages = node_in(Stage.OPENING), []
+
+    async def recover() -> None:
+        await asyncio.sleep(0)
+        node.participation = Participation(Stage.RUNNING)
+
+    node.changed = SimpleNamespace(wait=recover)
+    monkeypatch.setattr(system, "notify_ready", lambda _: stages.append(node.participation.stage))
+    await command._notify_started(node, "@manager")
+    assert stages == [Stage.RUNNING]
+
+
 async def test_missing_socket_is_only_logged(tmp_path: Path) -> None:
     with capture_logs() as events:
         await command._notify_started(node_in(Stage.RUNNING), f"{tmp_path}/missing")
