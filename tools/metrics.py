@@ -32,6 +32,8 @@ These conventions apply to all tables:
 
 * The Labels column shows only the labels that Oarlock sets. Prometheus adds target labels, such as `namespace`, `pod`
   and `instance`. The `peer` label contains the node ID of another member.
+* The operator's labels `cluster` and `raft_cluster` both contain the name of the RaftCluster. Use `raft_cluster` if
+  your monitoring system overwrites `cluster`.
 * A command is a write that goes through the Raft log. The store is the member's key-value store.
 * The operator also exports the `process_*` metrics. It has no memory-mapped store.
 * An [archiver](../run/backup.md#monitor-the-archive) serves its metrics at the address in `--listen`.

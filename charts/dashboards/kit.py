@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal, TypeVar
 
-from charts.dashboards.promql import STEP
+from charts.dashboards.promql import EVERY, STEP
 from grafana_foundation_sdk.builders import common as build_common
 from grafana_foundation_sdk.builders import dashboard as build
 from grafana_foundation_sdk.builders import prometheus, stat, statetimeline, timeseries
@@ -133,6 +133,10 @@ def _filled(
         target = prometheus.Dataquery().expr(query.expression).legend_format(query.legend).ref_id(letter)
         if STEP in query.expression:
             panel.interval("1m")  # Each step must contain a scrape.
+        if EVERY in query.expression:
+            # Grafana's rate window is at least four times the query's minimum step, whatever the data source assumes.
+            # It thus has two samples even with one scrape per minute. The panel's interval has no such effect.
+            target.interval("30s")
         panel.with_target((target.instant() if latest else target.range()).datasource(SOURCE))
     return panel
 

@@ -77,7 +77,8 @@ VARIABLES = (
         "query_result(group by (cluster) ("
         'label_replace(last_over_time(oarlock_build_info{namespace="$namespace"}[${__range_s}s]), '
         '"cluster", "$1", "pod", "(.+)-[0-9]+") '
-        f'or last_over_time({KNOWN}{{namespace="$namespace"}}[${{__range_s}}s])))',
+        f'or label_replace(last_over_time({KNOWN}{{namespace="$namespace"}}[${{__range_s}}s]), '
+        '"cluster", "$1", "raft_cluster", "(.+)")))',
         regex='/cluster="([^"]+)"/',
     ),
     variable(

@@ -1,8 +1,8 @@
 """Builds the PromQL expressions that the dashboard's panels use.
 
 * Members are selected only by the labels `namespace` and `pod`, which every common scrape configuration for Pods adds.
-  A cluster's Pods are named `<cluster>-<ordinal>`. The operator's series have their own `namespace` and `cluster`
-  labels.
+  A cluster's Pods are named `<cluster>-<ordinal>`. The operator's series have their own `namespace` and `raft_cluster`
+  labels. Their label `cluster` is not used, because Thanos and similar systems often overwrite it.
 * Every query aggregates away the label `instance`, which changes when a Pod is replaced.
 * Counters are shown as rates. Counters of rare events are shown as whole numbers, so that a single event is visible.
 """
@@ -11,7 +11,7 @@ from __future__ import annotations
 
 MEMBERS = 'namespace="$namespace",pod=~"$pod"'
 CLUSTER = 'namespace="$namespace",pod=~"$cluster-[0-9]+"'
-OPERATOR = 'namespace="$namespace",cluster="$cluster"'
+OPERATOR = 'namespace="$namespace",raft_cluster="$cluster"'
 EVERY = "$__rate_interval"
 STEP = "$__interval"
 

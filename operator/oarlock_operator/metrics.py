@@ -5,11 +5,13 @@ The number of series is bounded by the number of custom resources.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 from prometheus_client.core import CounterMetricFamily
+from prometheus_client.core import Metric as MetricFamily
 from prometheus_client.registry import Collector
 
 from oarlock.base import stdio
@@ -57,6 +59,23 @@ _TYPES: Mapping[type, MetricType] = {Counter: "counter", Gauge: "gauge", Histogr
 class DroppedLinesCollector(Collector):
     def collect(self) -> Iterator[CounterMetricFamily]:
         yield CounterMetricFamily(LOG_LINES_DROPPED.name, LOG_LINES_DROPPED.help, value=stdio.dropped_lines())
+
+
+class RaftClusterLabel(Collector):
+    """Repeats the label `cluster` as `raft_cluster`, for systems that use `cluster` for the Kubernetes cluster."""
+
+    def __init__(self, collector: Collector) -> None:
+        self._collector = collector
+
+    def describe(self) -> Iterator[MetricFamily]:
+        """Gives the registry the metric's name, which a scrape with the parameter `name[]` needs."""
+        return self.collect()
+
+    def collect(self) -> Iterator[MetricFamily]:
+        for family in self._collector.collect():
+            for sample in family.samples:  # Each collection creates new samples.
+                sample.labels["raft_cluster"] = sample.labels["cluster"]
+            yield family
 
 
 class Metrics:
@@ -137,8 +156,7 @@ class Metrics:
             labels=("namespace", "cluster"),
         )
         self.conditions = ConditionCollector()
-        self.declarations.append(CONDITION)
-        self.registry.register(self.conditions)
+        self._register(CONDITION, self.conditions)
         self.backup_success = self._declare(
             Gauge,
             "oarlock_operator_backup_last_success_timestamp_seconds",
@@ -159,8 +177,16 @@ class Metrics:
     def _declare(
         self, cls: type[Instrument], name: str, help: str, unit: str = "", labels: tuple[str, ...] = (), **options: Any
     ) -> Instrument:
-        self.declarations.append(Metric(name, _TYPES[cls], help, unit, labels))
-        return cls(name, help, labels, registry=self.registry, **options)
+        instrument = cls(name, help, labels, registry=None, **options)
+        self._register(Metric(name, _TYPES[cls], help, unit, labels), instrument)
+        return instrument
+
+    def _register(self, metric: Metric[None], collector: Collector) -> None:
+        if "cluster" in metric.labels:
+            metric = dataclasses.replace(metric, labels=(*metric.labels, "raft_cluster"))
+            collector = RaftClusterLabel(collector)
+        self.declarations.append(metric)
+        self.registry.register(collector)
 
     def set_backup_times(
         self, namespace: str, schedules: Mapping[tuple[str, str], tuple[float | None, float | None]]

@@ -26,13 +26,14 @@ def value_at(values: Values, minute: float) -> float | None:
 
 @dataclass(frozen=True)
 class Process:
-    """A process that is scraped twice per minute, from minute `since` until minute `until`."""
+    """A process that is scraped from minute `since` until minute `until`."""
 
     pod: str
     since: int = 0
     until: int = END
     address: str = ""  # By default, each process has its own address.
     extra: Mapping[str, Values] = field(default_factory=dict)
+    scrape_seconds: int = 30
 
     def scrape(self, minute: float) -> dict[str, float | None]:
         return {name: value_at(values, minute) for name, values in self.extra.items()}
@@ -75,15 +76,14 @@ class Member(Process):
 def operator(pod: str, replicas: int, *, since: int = 0, active_until: int = END) -> Process:
     seen = {minute: START + 60 * minute for minute in range(since, active_until)}
     series = {"desired_members": replicas, "seen_timestamp_seconds": seen}
-    return Process(
-        pod, since, extra={f'oarlock_operator_cluster_{name}{{cluster="db"}}': series[name] for name in series}
-    )
+    labels = 'cluster="europe",raft_cluster="db"'  # As in Thanos, `cluster` names the Kubernetes cluster.
+    return Process(pod, since, extra={f"oarlock_operator_cluster_{name}{{{labels}}}": series[name] for name in series})
 
 
 def _lines(namespace: str, process: Process) -> Iterator[str]:
     instance = process.address or f"{process.pod}.{process.since}"
     target = f'namespace="{namespace}",pod="{process.pod}",instance="{instance}"'
-    for second in range(60 * process.since + 7, 60 * process.until, 30):
+    for second in range(60 * process.since + 7, 60 * process.until, process.scrape_seconds):
         for series, value in process.scrape(second / 60).items():
             name, _, labels = series.rstrip("}").partition("{")
             if value is not None:

@@ -88,7 +88,7 @@ def test_queries_select_only_the_chosen_cluster(query: grafana.Query) -> None:
     for metric, selected in re.findall(r"\b((?:oarlock|process)_\w+)(?:\{([^}]*)\})?", query.expression):
         members = 'pod=~"$cluster-[0-9]+"' if query in FIRST_SCREEN else 'pod=~"$pod"'
         members = 'pod=~"$cluster-archiver-.+"' if query.of_archiver else members
-        wanted = 'cluster="$cluster"' if metric.startswith(grafana.OPERATOR) else members
+        wanted = 'raft_cluster="$cluster"' if metric.startswith(grafana.OPERATOR) else members
         is_global = metric in ("oarlock_operator_clusters", "oarlock_operator_log_lines_dropped_total")  # of no cluster
         assert is_global or ('namespace="$namespace"' in selected and wanted in selected), query
 

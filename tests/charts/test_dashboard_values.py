@@ -139,6 +139,7 @@ CASES: dict[str, tuple[list[Any], grafana.Screen]] = {
     ),
 }
 
+CPU = "process_cpu_seconds_total"
 SNAPSHOTS = "oarlock_snapshot_count_total"
 EVENTS = [
     Member("db-0", until=20, address="same", extra={SNAPSHOTS: {0: 1, 15: 2}}),
@@ -156,10 +157,15 @@ def with_every_metric(since: int, until: int) -> Member:
     return dataclasses.replace(member, extra={f"{name}{{{labels}}}": 1 for name in names} | removed)
 
 
+def scraped_once_per_minute() -> Process:
+    return Process("db-0", extra={CPU: {minute: 60 * minute for minute in range(END)}}, scrape_seconds=60)
+
+
 @pytest.fixture(scope="module")
 def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
     directory = tmp_path_factory.mktemp("prometheus")
     others = {"events": EVENTS, "every-metric": [with_every_metric(0, 20), with_every_metric(20, END)]}
+    others["slow-scrapes"] = [scraped_once_per_minute()]
     write_database(directory, {name: history for name, (history, _) in CASES.items()} | others)
     with serving(directory, {}) as started:
         yield started
@@ -189,3 +195,11 @@ def test_rare_events_are_counted_once_across_restarts_and_replacements(prometheu
     (query,) = (query for query in PER_MEMBER if SNAPSHOTS in query.metrics)
     points = series(prometheus, query, "events")["db-0 taken"]
     assert {(time - START) // 60: count for time, count in points.items() if count} == {16: 1, 21: 3, 31: 2, 36: 1}
+
+
+def test_rates_have_no_gaps_with_one_scrape_per_minute(prometheus: Prometheus) -> None:
+    windows = {query.rate_interval(15) for query in grafana.queries() if "$__rate_interval" in query.expression}
+    assert windows
+    for window in windows:
+        rows = prometheus.over(f'rate({CPU}{{namespace="slow-scrapes"}}[{window}])', *RANGE, 15)
+        assert [float(value) for row in rows for _, value in row["values"]] == [1] * (4 * (END - BEGIN) + 1), window

@@ -30,6 +30,12 @@ class Query:
     expression: str
     legend: str
     instant: bool
+    min_step: str = "15s"  # Without a minimum step, Grafana uses the data source's scrape interval, with this default.
+
+    def rate_interval(self, step: int) -> str:
+        """Returns `$__rate_interval` as Grafana computes it for a graph with a point every `step` seconds."""
+        scrape = int(self.min_step.removesuffix("s"))
+        return f"{max(step + scrape, 4 * scrape)}s"
 
     @property
     def of_operator(self) -> bool:
@@ -66,7 +72,7 @@ def panels_and_rows() -> list[dict[str, Any]]:
 
 def queries() -> list[Query]:
     return [
-        Query(panel["title"], target["expr"], target["legendFormat"], target["instant"])
+        Query(panel["title"], target["expr"], target["legendFormat"], target["instant"], target.get("interval", "15s"))
         for panel in panels()
         for target in panel["targets"]
     ]

@@ -213,7 +213,7 @@ async def test_schedule_creates_no_backups_while_its_cluster_is_paused() -> None
     assert "nextScheduleTime" not in status
     assert status["conditions"][0]["reason"] == "ClusterPaused"
     due = "oarlock_operator_backup_due_timestamp_seconds"
-    labels = {"namespace": "default", "cluster": "demo", "schedule": "hourly"}
+    labels = {"namespace": "default", "cluster": "demo", "raft_cluster": "demo", "schedule": "hourly"}
     assert sim.metrics.registry.get_sample_value(due, labels) is None
     sim.objects[names.KIND, "demo"]["metadata"]["annotations"] = {}
     await live(sim, 30)
@@ -227,7 +227,7 @@ async def test_a_backup_is_overdue_from_its_time_until_one_succeeds() -> None:
     sim.add_cluster()
     sim.put(names.SCHEDULE_KIND, "hourly", {**BACKUP, "schedule": "0 * * * *"})
     first = sim.now + timedelta(hours=1)
-    labels = {"namespace": "default", "cluster": "demo", "schedule": "hourly"}
+    labels = {"namespace": "default", "cluster": "demo", "raft_cluster": "demo", "schedule": "hourly"}
 
     def due() -> float | None:
         return sim.metrics.registry.get_sample_value("oarlock_operator_backup_due_timestamp_seconds", labels)
@@ -321,7 +321,7 @@ async def test_schedule_invariants_hold_under_random_faults(seed: int) -> None:
         await live(sim, rng.randrange(20, 90), step=rng.choice([2, 5]))
     sim.fault_rate, sim.crash_in = 0.0, None
     await live(sim, 120, step=4)
-    labels = {"namespace": "default", "cluster": "demo", "schedule": "often"}
+    labels = {"namespace": "default", "cluster": "demo", "raft_cluster": "demo", "schedule": "often"}
     last = sim.metrics.registry.get_sample_value("oarlock_operator_backup_last_success_timestamp_seconds", labels)
     assert last is not None
     assert sim.now.timestamp() - last < 2 * 3600, "it has come to rest without a backup"

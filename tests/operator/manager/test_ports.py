@@ -112,11 +112,12 @@ def test_port_serves_metrics_and_reports_liveness_failures() -> None:
         assert get(port, "/healthz") == (503, "no pass finished for too long: default/demo\n")
         status, body = get(port, "/metrics")
         assert status == 200
+        labels = 'namespace="default",raft_cluster="demo"'
         for name in (
-            'oarlock_operator_reconciles_total{cluster="demo",namespace="default",result="ok"} 0.0',
-            'oarlock_operator_reconcile_failures_total{cluster="demo",namespace="default"} 0.0',
-            'oarlock_operator_reconcile_duration_seconds_count{cluster="demo",namespace="default"} 0.0',
-            'oarlock_operator_membership_changes_total{cluster="demo",kind="promoted",namespace="default"} 0.0',
+            f'oarlock_operator_reconciles_total{{cluster="demo",{labels},result="ok"}} 0.0',
+            f'oarlock_operator_reconcile_failures_total{{cluster="demo",{labels}}} 0.0',
+            f'oarlock_operator_reconcile_duration_seconds_count{{cluster="demo",{labels}}} 0.0',
+            f'oarlock_operator_membership_changes_total{{cluster="demo",kind="promoted",{labels}}} 0.0',
         ):
             assert name in body
         assert get(port, "/other")[0] == 404
