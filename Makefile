@@ -7,7 +7,7 @@ MUST ?=
 OPTIONAL_TIERS ?=
 SHELL := /bin/bash
 
-.PHONY: help venv lock format format-console screenshots check docs test test-long sim mutants demo kube test-existing kube-plan kube-clean bench bench-large image dist release clean
+.PHONY: help venv lock format format-console screenshots check docs test test-long sim mutants demo dashboard kind kube test-existing kube-plan kube-clean bench bench-large image dist release clean
 .DEFAULT_GOAL := help
 
 help: ## List the targets
@@ -79,6 +79,12 @@ mutants: .venv/ready ## Check that the tests catch each mutant (a deliberate bug
 
 demo: .venv/member ## Run a local three-member cluster and print the URL of its web console; press Ctrl-C to stop it
 	@$(BIN)/oarlock dev
+
+dashboard: ## Run three members, Prometheus and Grafana, and print the URL of the dashboard (requires Docker with Compose)
+	@$(PYTHON) -m tools.laptop.dashboard
+
+kind: ## Run the operator and a three-member cluster in the kind cluster oarlock-demo (requires Docker, kind, kubectl and Helm)
+	@$(PYTHON) -m tools.laptop.kind
 
 STORE := etcd
 kube: kube-plan .venv/ready ## Run a local three-node Kubernetes cluster with the operator until Ctrl-C (requires root and Go; STORE=oarlock replaces its etcd)

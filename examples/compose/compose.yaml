@@ -2,11 +2,14 @@
 #
 #   docker compose up --detach          # Start the members.
 #   docker compose run --rm bootstrap   # Create the cluster. Run this command only once.
+#
+# `make dashboard` performs all these steps, and adds Prometheus and Grafana from the profile `monitoring`.
 name: oarlock
 
 x-container: &container
   image: localhost/oarlock/node:0.5.0
   pull_policy: never
+  init: true
   secrets: [token]
 
 x-member: &member
@@ -20,6 +23,26 @@ x-member: &member
     OARLOCK_LISTEN_CLIENT: ":2379"
     OARLOCK_LISTEN_PEER: ":2380"
     OARLOCK_LISTEN_OPS: ":2381"
+  # A member is healthy if it is a voter, confirms a quorum and has no alarm, such as a full disk. No member is healthy
+  # before the bootstrap, so omit `--wait` at the first start. The check does not import Oarlock, to save CPU time.
+  healthcheck:
+    test:
+      - CMD
+      - python
+      - -ISc
+      - |
+        import http.client
+        member = http.client.HTTPConnection("127.0.0.1:2381")
+        for path in ("/health", "/readyz"):
+            member.request("GET", path)
+            response = member.getresponse()
+            print(response.read().decode())
+            if response.status != 200:
+                raise SystemExit(1)
+    interval: 10s
+    timeout: 5s
+    retries: 2
+    start_period: 30s
 
 services:
   m1:
@@ -47,6 +70,40 @@ services:
     environment:
       OARLOCK_TOKEN_FILE: /run/secrets/token
 
+  prometheus:
+    image: prom/prometheus:v3.5.0
+    profiles: [monitoring]
+    restart: unless-stopped
+    ports: ["127.0.0.1:${PROMETHEUS_PORT:-9090}:9090"]
+    volumes:
+      - ./prometheus.yml:/etc/prometheus/prometheus.yml:ro
+      - ../../charts/oarlock-operator/files/alerts.yaml:/etc/prometheus/alerts.yaml:ro
+      - prometheus:/prometheus
+
+  # Anyone who can reach the port can view the dashboard. Nobody can log in, so the default password is unusable.
+  grafana:
+    image: grafana/grafana:12.1.1
+    profiles: [monitoring]
+    restart: unless-stopped
+    ports: ["127.0.0.1:${GRAFANA_PORT:-3000}:3000"]
+    volumes:
+      - ./grafana/datasources:/etc/grafana/provisioning/datasources:ro
+      - ./grafana/dashboards:/etc/grafana/provisioning/dashboards:ro
+      - ../../charts/oarlock-operator/files/dashboards:/etc/oarlock/dashboards:ro
+    environment:
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_AUTH_BASIC_ENABLED: "false"
+      GF_AUTH_DISABLE_LOGIN_FORM: "true"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/oarlock/dashboards/oarlock.json
+      # These settings keep Grafana from contacting the internet.
+      GF_ANALYTICS_REPORTING_ENABLED: "false"
+      GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
+      GF_ANALYTICS_CHECK_FOR_PLUGIN_UPDATES: "false"
+      GF_NEWS_NEWS_FEED_ENABLED: "false"
+      GF_PLUGINS_PREINSTALL_DISABLED: "true"
+      GF_PLUGINS_PUBLIC_KEY_RETRIEVAL_DISABLED: "true"
+      GF_SECURITY_DISABLE_GRAVATAR: "true"
+
 secrets:
   token:
     file: secrets/token
@@ -55,3 +112,4 @@ volumes:
   m1:
   m2:
   m3:
+  prometheus:

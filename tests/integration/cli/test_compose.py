@@ -1,98 +1,29 @@
-"""Runs the commands of examples/compose/compose.yaml and its guide as plain processes, without Docker.
-
-Loopback ports replace the containers' addresses, and directories replace their volumes and secrets.
-"""
+"""Tests examples/compose/compose.yaml, its guide and `make dashboard` with plain processes instead of containers."""
 
 from __future__ import annotations
 
 import contextlib
-import os
-import re
-import shlex
 import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-import httpx
 import pytest
-import yaml
-from tests.support import fork_server, manual
-from tests.support.process_cluster import free_ports
+from tests.support.compose_processes import BUILD, MEMBERS, ROOT, SERVICES, START, TOKEN, USE, Project
 from tests.support.waiting import wait_until
+from tools.laptop import commands, dashboard
 
 from oarlock.version import __version__
-
-ROOT = manual.DOCS.parent
-COMPOSE = yaml.safe_load((ROOT / "examples/compose/compose.yaml").read_text())
-SERVICES = COMPOSE["services"]
-GUIDE = manual.sections(manual.page("run/hosts.md"))["Run with Docker Compose"]
-BUILD, TOKEN, START, USE = manual.code_blocks(GUIDE, "sh")
-
-
-class Project:
-    def __init__(self, root: Path) -> None:
-        self.root = root
-        ports = iter(free_ports(3 * len(SERVICES)))
-        self._addresses = {
-            f"{name}:{port}": f"127.0.0.1:{next(ports)}" for name in SERVICES for port in (2379, 2380, 2381)
-        }
-
-    def _localize(self, name: str, text: str) -> str:
-        text = re.sub(r"(\w*)(:23\d\d)", lambda found: self._addresses[(found[1] or name) + found[2]], text)
-        for volume, path in (mount.split(":") for mount in SERVICES[name].get("volumes", ())):
-            assert volume in COMPOSE["volumes"]
-            text = text.replace(path, str(self.root / "volumes" / volume))
-        for secret in SERVICES[name]["secrets"]:
-            text = text.replace(f"/run/secrets/{secret}", str(self.root / COMPOSE["secrets"][secret]["file"]))
-        assert not text.startswith("/") or text.startswith(str(self.root)), f"nothing is mounted at {text}"
-        return text
-
-    def _arguments(self, name: str) -> list[str]:
-        return [self._localize(name, word) for word in shlex.split(SERVICES[name]["command"])]
-
-    def _environment(self, name: str) -> dict[str, str]:
-        return {key: self._localize(name, value) for key, value in SERVICES[name]["environment"].items()}
-
-    @contextlib.contextmanager
-    def up(self) -> Iterator[None]:
-        """Starts every service that has no profile. Like Compose, it does not wait for them."""
-        with contextlib.ExitStack() as stack, open(os.devnull) as nothing, (self.root / "log").open("a") as log:
-            for name in (name for name, service in SERVICES.items() if "profiles" not in service):
-                process = fork_server.Forked(self._arguments(name), (nothing, log, log), self._environment(name))
-                stack.callback(process.wait)
-                stack.callback(process.kill)
-            yield
-
-    def run(self, line: str) -> str:
-        match shlex.split(line):
-            case ["docker", "compose", "run", "--rm", name]:
-                done = fork_server.run(*self._arguments(name), env=self._environment(name))
-            case ["docker", "compose", "exec", name, "oarlock", *arguments]:
-                defaults = {"OARLOCK_ENDPOINTS": "http://:2379", "OARLOCK_PEERS": "http://:2380"}
-                environment = {key: self._localize(name, url) for key, url in defaults.items()}
-                done = fork_server.run(*arguments, env=environment | self._environment(name))
-            case _:
-                pytest.fail(f"the test does not know the command {line}")
-        assert done.returncode == 0, done.stderr + (self.root / "log").read_text()
-        return done.stdout
-
-    def wait_for_state(self, state: str) -> None:
-        for name in COMPOSE["volumes"]:
-            url = self._localize(name, "http://:2381/healthz/ready")
-            wait_until(
-                lambda url=url: state in httpx.get(url, trust_env=False).text,
-                f"{name} is not {state}",
-                seconds=60,
-                ignore=(httpx.HTTPError,),
-            )
 
 
 def test_services_use_the_local_image_and_none_starts_the_bootstrap() -> None:
     image = f"localhost/oarlock/node:{__version__}"
-    assert {(service["image"], service["pull_policy"]) for service in SERVICES.values()} == {(image, "never")}
+    own = [SERVICES[name] for name in (*MEMBERS, "bootstrap")]
+    assert {(service["image"], service["pull_policy"], service["init"]) for service in own} == {(image, "never", True)}
     assert f"--target node -t {image} ." in BUILD
-    assert [name for name, service in SERVICES.items() if "profiles" in service] == ["bootstrap"]
+    profiles = {name: service["profiles"] for name, service in SERVICES.items() if name not in MEMBERS}
+    assert profiles == {"bootstrap": ["manual"], "prometheus": ["monitoring"], "grafana": ["monitoring"]}
+    assert all(port.startswith("127.0.0.1:") for service in SERVICES.values() for port in service.get("ports", ()))
     assert not any("depends_on" in service for service in SERVICES.values())
     assert "restart" not in SERVICES["bootstrap"]
     directory = SERVICES["m1"]["environment"]["OARLOCK_DATA_DIR"]
@@ -110,6 +41,78 @@ def test_cluster_is_formed_once_and_is_not_replaced_after_it_has_lost_its_volume
     with project.up():
         project.wait_for_state("Participating")
         assert project.run("docker compose exec m3 oarlock get greeting").strip() == "hello"
+        project.kill("m1")
+        assert not project.is_healthy("m1")
+        wait_until(lambda: project.is_healthy("m3"), "two of three members are a quorum")
+        project.kill("m2")
+        assert not project.is_healthy("m3")
     shutil.rmtree(tmp_path / "volumes")
     with project.up():
         project.wait_for_state("Idle")
+        assert not any(map(project.is_healthy, MEMBERS))
+
+
+class Docker:
+    """Performs the commands of `make dashboard`. It only records the start of Prometheus and Grafana."""
+
+    def __init__(self, project: Project) -> None:
+        self.project, self.running = project, contextlib.ExitStack()
+        self.started: list[str] = []
+
+    def run(self, *command: str, **_: object) -> str:
+        match " ".join(command).removeprefix(" ".join(dashboard.COMPOSE)).split():
+            case ["docker", "volume", "ls", "--quiet"]:
+                return "\n".join(["other_m1", *(f"oarlock_{one.name}" for one in self.project.root.glob("volumes/*"))])
+            case ["up", "--detach", *names]:
+                self.started += names
+                if names == MEMBERS:
+                    self.running.close()
+                    self.running.enter_context(self.project.up())
+            case ["run", "--rm", name]:
+                self.started.append(name)
+                self.project.run(f"docker compose run --rm {name}")
+            case ["port", name, port]:
+                assert SERVICES[name]["ports"][0].endswith(f":{port}")
+                return self.project.addresses[f"{name}:{port}"] if name in MEMBERS else name
+            case other:
+                assert other[:2] == ["docker", "build"] or other == ["docker", "compose", "version"]
+        return ""
+
+
+@pytest.fixture
+def docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Docker]:
+    docker, get = Docker(Project(tmp_path)), dashboard.get
+    monkeypatch.setattr(commands, "require", lambda *_: None)
+    monkeypatch.setattr(commands, "run", docker.run)
+    monkeypatch.setattr(dashboard, "TOKEN", tmp_path / "secrets/token")
+    monkeypatch.setattr(dashboard, "get", lambda address, path: (200, "") if address in SERVICES else get(address, path))
+    with docker.running:
+        yield docker
+
+
+@pytest.mark.slow
+def test_make_dashboard_creates_a_cluster_only_at_the_first_start(docker: Docker, tmp_path: Path) -> None:
+    dashboard.main()
+    assert docker.started == [*MEMBERS, "bootstrap", "prometheus", "grafana"]
+    docker.project.run("docker compose exec m1 oarlock put greeting hello")
+    dashboard.main()
+    assert docker.project.run("docker compose exec m3 oarlock get greeting").strip() == "hello"
+    for lost, message in (("volumes/m1", r"Only some members are empty \(m1\)"), ("volumes", "All members are empty")):
+        docker.running.close()
+        shutil.rmtree(tmp_path / lost)
+        with pytest.raises(SystemExit, match=message):
+            dashboard.main()
+    assert docker.started.count("bootstrap") == 1
+
+
+def test_make_dashboard_leaves_the_volumes_of_another_checkout_alone(docker: Docker, tmp_path: Path) -> None:
+    (tmp_path / "volumes/m2").mkdir(parents=True)
+    with pytest.raises(SystemExit, match="volumes of an earlier cluster"):
+        dashboard.main()
+    assert (docker.started, dashboard.TOKEN.exists()) == ([], False)
+
+
+def test_make_dashboard_fails_if_a_service_does_not_respond(docker: Docker, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(dashboard, "WAIT_SECONDS", 0)
+    with pytest.raises(SystemExit, match=r"(?s)m1 is not ready.*refused.*docker compose logs m1"):
+        dashboard.wait_for_members({"m1": docker.project.addresses["m1:2379"]})
