@@ -85,7 +85,9 @@ def docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Docker]:
     monkeypatch.setattr(commands, "require", lambda *_: None)
     monkeypatch.setattr(commands, "run", docker.run)
     monkeypatch.setattr(dashboard, "TOKEN", tmp_path / "secrets/token")
-    monkeypatch.setattr(dashboard, "get", lambda address, path: (200, "") if address in SERVICES else get(address, path))
+    monkeypatch.setattr(
+        dashboard, "get", lambda address, path: (200, "") if address in SERVICES else get(address, path)
+    )
     with docker.running:
         yield docker
 
