@@ -385,7 +385,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "max(oarlock_operator_cluster_desired_members{namespace=\"$namespace\",cluster=\"$cluster\"} and topk(1, oarlock_operator_cluster_seen_timestamp_seconds{namespace=\"$namespace\",cluster=\"$cluster\"})) or max(oarlock_raft_voters{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and topk(1, (oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120) and (oarlock_raft_failure_tolerance{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_raft_failure_tolerance{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120) >= 0))",
+         "expr": "max(oarlock_operator_cluster_desired_members{namespace=\"$namespace\",raft_cluster=\"$cluster\"} and topk(1, oarlock_operator_cluster_seen_timestamp_seconds{namespace=\"$namespace\",raft_cluster=\"$cluster\"})) or max(oarlock_raft_voters{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and topk(1, (oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120) and (oarlock_raft_failure_tolerance{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_raft_failure_tolerance{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120) >= 0))",
          "instant": true,
          "legendFormat": "expected",
          "range": false,
@@ -867,6 +867,7 @@ data:
            },
            "expr": "sum(rate(oarlock_raft_commit_latency_seconds_count{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": true,
+           "interval": "30s",
            "legendFormat": "committed",
            "range": false,
            "refId": "A"
@@ -942,6 +943,7 @@ data:
            },
            "expr": "histogram_quantile(0.99, sum by (le) (rate(oarlock_raft_commit_latency_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
            "instant": true,
+           "interval": "30s",
            "legendFormat": "p99",
            "range": false,
            "refId": "A"
@@ -1932,6 +1934,7 @@ data:
            },
            "expr": "histogram_quantile(0.5, sum by (le) (rate(oarlock_raft_commit_latency_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "p50",
            "range": true,
            "refId": "B"
@@ -1943,6 +1946,7 @@ data:
            },
            "expr": "histogram_quantile(0.9, sum by (le) (rate(oarlock_raft_commit_latency_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "p90",
            "range": true,
            "refId": "C"
@@ -1954,6 +1958,7 @@ data:
            },
            "expr": "histogram_quantile(0.99, sum by (le) (rate(oarlock_raft_commit_latency_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "p99",
            "range": true,
            "refId": "D"
@@ -2013,6 +2018,7 @@ data:
            },
            "expr": "max by (pod) (deriv(oarlock_raft_last_index{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}} appended",
            "range": true,
            "refId": "A"
@@ -2024,6 +2030,7 @@ data:
            },
            "expr": "max by (pod) (deriv(oarlock_raft_commit_index{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}} committed",
            "range": true,
            "refId": "B"
@@ -2035,6 +2042,7 @@ data:
            },
            "expr": "max by (pod) (deriv(oarlock_raft_applied_index{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}} applied",
            "range": true,
            "refId": "C"
@@ -2094,6 +2102,7 @@ data:
            },
            "expr": "sum by (pod) (rate(oarlock_commands_proposed_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}} proposed",
            "range": true,
            "refId": "A"
@@ -2105,6 +2114,7 @@ data:
            },
            "expr": "sum by (pod) (rate(oarlock_commands_forwarded_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}} forwarded",
            "range": true,
            "refId": "B"
@@ -2116,6 +2126,7 @@ data:
            },
            "expr": "sum by (pod) (rate(oarlock_commands_refused_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}} rejected",
            "range": true,
            "refId": "C"
@@ -2175,6 +2186,7 @@ data:
            },
            "expr": "sum by (pod) (rate(oarlock_reads_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}}",
            "range": true,
            "refId": "A"
@@ -2234,6 +2246,7 @@ data:
            },
            "expr": "histogram_quantile(0.99, sum by (le, pod) (rate(oarlock_apply_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}}",
            "range": true,
            "refId": "A"
@@ -2307,6 +2320,7 @@ data:
            },
            "expr": "histogram_quantile(0.99, sum by (le, pod) (rate(oarlock_wal_fsync_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}}",
            "range": true,
            "refId": "A"
@@ -2366,6 +2380,7 @@ data:
            },
            "expr": "histogram_quantile(0.5, sum by (le, pod) (rate(oarlock_wal_fsync_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}}",
            "range": true,
            "refId": "A"
@@ -2425,6 +2440,7 @@ data:
            },
            "expr": "histogram_quantile(0.99, sum by (le, pod) (rate(oarlock_checkpoint_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}}",
            "range": true,
            "refId": "A"
@@ -2484,6 +2500,7 @@ data:
            },
            "expr": "sum by (pod) (rate(oarlock_wal_written_bytes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}}",
            "range": true,
            "refId": "A"
@@ -2543,6 +2560,7 @@ data:
            },
            "expr": "sum by (pod) (rate(oarlock_wal_read_entries_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}}",
            "range": true,
            "refId": "A"
@@ -2554,6 +2572,7 @@ data:
            },
            "expr": "sum by (pod) (rate(oarlock_wal_read_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}} failed",
            "range": true,
            "refId": "B"
@@ -3292,6 +3311,7 @@ data:
            },
            "expr": "histogram_quantile(0.99, sum by (le, pod) (rate(oarlock_snapshot_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}}",
            "range": true,
            "refId": "A"
@@ -3351,6 +3371,7 @@ data:
            },
            "expr": "sum by (pod) (rate(oarlock_snapshot_written_bytes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}}",
            "range": true,
            "refId": "A"
@@ -3410,6 +3431,7 @@ data:
            },
            "expr": "sum by (pod, direction) (rate(oarlock_peer_snapshot_bytes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}} {{direction}}",
            "range": true,
            "refId": "A"
@@ -3634,6 +3656,7 @@ data:
            },
            "expr": "sum by (namespace) (rate(oarlock_archive_failures_total{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "failures per second",
            "range": true,
            "refId": "B"
@@ -3693,6 +3716,7 @@ data:
            },
            "expr": "sum by (namespace) (rate(oarlock_archive_uploaded_bytes_total{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "uploaded per second",
            "range": true,
            "refId": "A"
@@ -3777,6 +3801,7 @@ data:
            },
            "expr": "sum by (route) (rate(oarlock_http_requests_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{route}}",
            "range": true,
            "refId": "A"
@@ -3836,6 +3861,7 @@ data:
            },
            "expr": "sum by (code) (rate(oarlock_http_requests_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{code}}",
            "range": true,
            "refId": "A"
@@ -3895,6 +3921,7 @@ data:
            },
            "expr": "histogram_quantile(0.99, sum by (le, route) (rate(oarlock_http_request_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{route}}",
            "range": true,
            "refId": "A"
@@ -4272,6 +4299,7 @@ data:
            },
            "expr": "sum by (method) (rate(oarlock_etcd_calls_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{method}}",
            "range": true,
            "refId": "A"
@@ -4331,6 +4359,7 @@ data:
            },
            "expr": "sum by (code) (rate(oarlock_etcd_calls_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{code}}",
            "range": true,
            "refId": "A"
@@ -4390,6 +4419,7 @@ data:
            },
            "expr": "histogram_quantile(0.99, sum by (le, method) (rate(oarlock_etcd_call_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{method}}",
            "range": true,
            "refId": "A"
@@ -4674,6 +4704,7 @@ data:
            },
            "expr": "histogram_quantile(0.99, sum by (le, pod) (rate(oarlock_event_loop_lag_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}} lag",
            "range": true,
            "refId": "A"
@@ -4685,6 +4716,7 @@ data:
            },
            "expr": "histogram_quantile(0.99, sum by (le, pod) (rate(oarlock_event_loop_iteration_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))) >= 0 or 0 * sum by (pod) (rate(oarlock_event_loop_iteration_seconds_count{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}} iteration",
            "range": true,
            "refId": "B"
@@ -5297,6 +5329,7 @@ data:
            },
            "expr": "sum by (command) (rate(oarlock_machine_executions_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{command}}",
            "range": true,
            "refId": "A"
@@ -5308,6 +5341,7 @@ data:
            },
            "expr": "sum by (pod) (rate(oarlock_machine_conflicts_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}} conflicts",
            "range": true,
            "refId": "B"
@@ -5367,6 +5401,7 @@ data:
            },
            "expr": "sum by (command) (rate(oarlock_machine_command_seconds_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])) / sum by (command) (rate(oarlock_machine_executions_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{command}}",
            "range": true,
            "refId": "A"
@@ -5581,6 +5616,7 @@ data:
            },
            "expr": "sum by (pod) (rate(oarlock_live_query_evaluations_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}} evaluations",
            "range": true,
            "refId": "A"
@@ -5592,6 +5628,7 @@ data:
            },
            "expr": "sum by (pod) (rate(oarlock_live_query_results_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}} results",
            "range": true,
            "refId": "B"
@@ -5651,6 +5688,7 @@ data:
            },
            "expr": "sum by (pod) (rate(oarlock_live_query_seconds_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}}",
            "range": true,
            "refId": "A"
@@ -5724,6 +5762,7 @@ data:
            },
            "expr": "sum by (pod, direction) (rate(oarlock_peer_bytes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}} {{direction}}",
            "range": true,
            "refId": "A"
@@ -5783,6 +5822,7 @@ data:
            },
            "expr": "sum by (pod, direction) (rate(oarlock_peer_frames_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}} {{direction}}",
            "range": true,
            "refId": "A"
@@ -6199,6 +6239,7 @@ data:
            },
            "expr": "sum by (pod) (rate(process_cpu_seconds_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{pod}}",
            "range": true,
            "refId": "A"
@@ -6518,8 +6559,9 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "sum by (result) (rate(oarlock_operator_reconciles_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__rate_interval]))",
+           "expr": "sum by (result) (rate(oarlock_operator_reconciles_total{namespace=\"$namespace\",raft_cluster=\"$cluster\"}[$__rate_interval]))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "{{result}}",
            "range": true,
            "refId": "A"
@@ -6577,7 +6619,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "max(oarlock_operator_cluster_available{namespace=\"$namespace\",cluster=\"$cluster\"})",
+           "expr": "max(oarlock_operator_cluster_available{namespace=\"$namespace\",raft_cluster=\"$cluster\"})",
            "instant": false,
            "legendFormat": "available",
            "range": true,
@@ -6588,7 +6630,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "time() - max(oarlock_operator_cluster_seen_timestamp_seconds{namespace=\"$namespace\",cluster=\"$cluster\"})",
+           "expr": "time() - max(oarlock_operator_cluster_seen_timestamp_seconds{namespace=\"$namespace\",raft_cluster=\"$cluster\"})",
            "instant": false,
            "legendFormat": "last observed (s)",
            "range": true,
@@ -6648,7 +6690,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "sum by () ((last_over_time(oarlock_operator_reconcile_failures_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__interval]) - last_over_time(oarlock_operator_reconcile_failures_total{namespace=\"$namespace\",cluster=\"$cluster\"}[1h] offset $__interval) >= 0) or last_over_time(oarlock_operator_reconcile_failures_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__interval]))",
+           "expr": "sum by () ((last_over_time(oarlock_operator_reconcile_failures_total{namespace=\"$namespace\",raft_cluster=\"$cluster\"}[$__interval]) - last_over_time(oarlock_operator_reconcile_failures_total{namespace=\"$namespace\",raft_cluster=\"$cluster\"}[1h] offset $__interval) >= 0) or last_over_time(oarlock_operator_reconcile_failures_total{namespace=\"$namespace\",raft_cluster=\"$cluster\"}[$__interval]))",
            "instant": false,
            "legendFormat": "failed",
            "range": true,
@@ -6707,8 +6749,9 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "histogram_quantile(0.5, sum by (le) (rate(oarlock_operator_reconcile_duration_seconds_bucket{namespace=\"$namespace\",cluster=\"$cluster\"}[$__rate_interval])))",
+           "expr": "histogram_quantile(0.5, sum by (le) (rate(oarlock_operator_reconcile_duration_seconds_bucket{namespace=\"$namespace\",raft_cluster=\"$cluster\"}[$__rate_interval])))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "p50",
            "range": true,
            "refId": "A"
@@ -6718,8 +6761,9 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "histogram_quantile(0.99, sum by (le) (rate(oarlock_operator_reconcile_duration_seconds_bucket{namespace=\"$namespace\",cluster=\"$cluster\"}[$__rate_interval])))",
+           "expr": "histogram_quantile(0.99, sum by (le) (rate(oarlock_operator_reconcile_duration_seconds_bucket{namespace=\"$namespace\",raft_cluster=\"$cluster\"}[$__rate_interval])))",
            "instant": false,
+           "interval": "30s",
            "legendFormat": "p99",
            "range": true,
            "refId": "B"
@@ -6778,7 +6822,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "sum by (kind) ((last_over_time(oarlock_operator_membership_changes_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__interval]) - last_over_time(oarlock_operator_membership_changes_total{namespace=\"$namespace\",cluster=\"$cluster\"}[1h] offset $__interval) >= 0) or last_over_time(oarlock_operator_membership_changes_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__interval]))",
+           "expr": "sum by (kind) ((last_over_time(oarlock_operator_membership_changes_total{namespace=\"$namespace\",raft_cluster=\"$cluster\"}[$__interval]) - last_over_time(oarlock_operator_membership_changes_total{namespace=\"$namespace\",raft_cluster=\"$cluster\"}[1h] offset $__interval) >= 0) or last_over_time(oarlock_operator_membership_changes_total{namespace=\"$namespace\",raft_cluster=\"$cluster\"}[$__interval]))",
            "instant": false,
            "legendFormat": "{{kind}}",
            "range": true,
@@ -6838,7 +6882,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "sum by (action) ((last_over_time(oarlock_operator_actions_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__interval]) - last_over_time(oarlock_operator_actions_total{namespace=\"$namespace\",cluster=\"$cluster\"}[1h] offset $__interval) >= 0) or last_over_time(oarlock_operator_actions_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__interval]))",
+           "expr": "sum by (action) ((last_over_time(oarlock_operator_actions_total{namespace=\"$namespace\",raft_cluster=\"$cluster\"}[$__interval]) - last_over_time(oarlock_operator_actions_total{namespace=\"$namespace\",raft_cluster=\"$cluster\"}[1h] offset $__interval) >= 0) or last_over_time(oarlock_operator_actions_total{namespace=\"$namespace\",raft_cluster=\"$cluster\"}[$__interval]))",
            "instant": false,
            "legendFormat": "{{action}}",
            "range": true,
@@ -7034,7 +7078,7 @@ data:
         "name": "cluster",
         "query": {
          "qryType": 3,
-         "query": "query_result(group by (cluster) (label_replace(last_over_time(oarlock_build_info{namespace=\"$namespace\"}[${__range_s}s]), \"cluster\", \"$1\", \"pod\", \"(.+)-[0-9]+\") or last_over_time(oarlock_operator_cluster_seen_timestamp_seconds{namespace=\"$namespace\"}[${__range_s}s])))",
+         "query": "query_result(group by (cluster) (label_replace(last_over_time(oarlock_build_info{namespace=\"$namespace\"}[${__range_s}s]), \"cluster\", \"$1\", \"pod\", \"(.+)-[0-9]+\") or label_replace(last_over_time(oarlock_operator_cluster_seen_timestamp_seconds{namespace=\"$namespace\"}[${__range_s}s]), \"cluster\", \"$1\", \"raft_cluster\", \"(.+)\")))",
          "refId": "cluster"
         },
         "refresh": 2,
