@@ -80,7 +80,7 @@ services:
       - ../../charts/oarlock-operator/files/alerts.yaml:/etc/prometheus/alerts.yaml:ro
       - prometheus:/prometheus
 
-  # Anyone who can reach the port can view the dashboard. Nobody can log in, so the default password is unusable.
+  # Anyone who can reach the port can view the dashboard. The login form and basic authentication are disabled.
   grafana:
     image: grafana/grafana:12.1.1
     profiles: [monitoring]
