@@ -311,4 +311,4 @@ def test_even_a_quick_repair_ends_the_open_watches() -> None:
         damaged = flip(member)
         assert is_rejected(get(cluster, member))
         assert_repaired(cluster, member, damaged)
-        assert watch.lines[-1].get("code") == "state_damaged"
+        assert watch.lines[-1].get("code") == "compacted"

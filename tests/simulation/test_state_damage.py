@@ -358,11 +358,11 @@ def test_watch_ends_instead_of_skipping_a_damaged_event() -> None:
         member = cluster.leader
         put(cluster, "watched", b"an event")
         flip(member, b"an event")
-        for _ in range(2):  # The second watch starts after the damage is known.
+        for code in ("compacted", "state_damaged"):  # The second watch starts after the damage is known.
             watch = cluster.call(
                 member, "GET", f"/v1/watch?key=watched&from={member.node.revision}", accept="application/x-ndjson"
             )
-            assert "state_damaged" in str(watch.lines), watch.response
+            assert code in str(watch.lines), watch.response
             cluster.until(lambda: condition(member) == "damaged")
 
 

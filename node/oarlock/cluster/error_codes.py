@@ -92,7 +92,7 @@ CLIENT_ERRORS: Final = (
         410,
         "compacted",
         "The revision has been compacted. For a read or a watch, the field `compact_revision` contains the oldest"
-        " revision that can still be read. A member that finds a damaged page also ends its watches with this code.",
+        " revision that can still be read. A member that finds damaged data also ends its watches with this code.",
     ),
     ErrorCode(
         412,

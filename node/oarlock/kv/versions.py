@@ -66,8 +66,8 @@ def value_at(trees: Trees, tree_key: bytes, key: bytes, meta: bytes) -> bytes:
     try:
         record = CHANGES.read(trees, position, data)
     except RecordDamaged as error:
-        kind, problem = (type(error), f"is damaged: {error.reason}") if data else (RecordDamaged, "is missing")
-        raise kind(f"a version of the key {key!r} {problem}") from None
+        problem = f"is damaged: {error.reason}" if data else "is missing"
+        raise RecordDamaged(f"a version of the key {key!r} {problem}") from None
     if type(record) is PlainRecord or type(meta) is PlainRecord:
         check_digest(position, key, meta, record)
     return record[RECORD_HEADER_BYTES + len(key) :]

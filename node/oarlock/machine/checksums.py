@@ -16,7 +16,7 @@ from typing import Final, TypeVar
 import msgspec
 from google_crc32c import value
 
-from oarlock.machine.errors import ChecksumMismatch, RecordDamaged
+from oarlock.machine.errors import RecordDamaged
 
 T = TypeVar("T")
 
@@ -48,7 +48,7 @@ def add_checksum(key: bytes, content: bytes, header: bytes = WHOLE) -> bytes:
 def checked_content(tree: str, key: bytes, data: bytes, header: bytes = WHOLE) -> bytes:
     """Reverses `add_checksum`. Raises RecordDamaged."""
     if data[:3] != header or crc32c(key + data) != INTACT:
-        raise mismatch(tree, key)
+        raise damaged(tree, key, "does not match its checksum")
     return data[CONTENT]
 
 
@@ -69,7 +69,3 @@ def decoded(decoder: msgspec.msgpack.Decoder[T], content: bytes) -> T:
 
 def damaged(tree: str, key: bytes, problem: str) -> RecordDamaged:
     return RecordDamaged(f"the record {key[:100]!r} in the tree {tree!r} {problem}")
-
-
-def mismatch(tree: str, key: bytes) -> ChecksumMismatch:
-    return ChecksumMismatch(damaged(tree, key, "does not match its checksum").reason)

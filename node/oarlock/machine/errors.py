@@ -47,10 +47,6 @@ class RecordDamaged(StateDamaged):
     """
 
 
-class ChecksumMismatch(RecordDamaged):
-    """A record does not match its checksum. Every read of the record fails, so no client has received it."""
-
-
 class CannotApply(Exception):
     """The data is intact, but this member does not run the state machine or the version that the data requires.
 

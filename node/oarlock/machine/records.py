@@ -36,7 +36,6 @@ from oarlock.machine.checksums import (
     crc32c,
     damaged,
     is_plain,
-    mismatch,
 )
 
 if TYPE_CHECKING:
@@ -108,7 +107,7 @@ class RecordTree:
             return self._join(trees, key, checked_content(self.name, key, data, SPLIT), size)
         content = self.plain_content(trees, data)
         if content is None:
-            raise mismatch(self.name, key)
+            raise damaged(self.name, key, "does not match its checksum")
         return content
 
     def content_size(self, trees: Trees, key: bytes, data: bytes) -> int:

@@ -94,9 +94,9 @@ class WatchStream:
             self._rpc.set_exception(error)
 
     async def _prevent_resuming(self) -> None:
+        """Does not wait for a stalled client, because each response needs less memory than the watcher it ends."""
         for watch_id in list(self._watches):
             await self._take_turn()
-            await self.output.wait_for_client()
             if watch := self._watches.get(watch_id):
                 watch.subscriber.fail(read_again_error(watch.watcher))
 

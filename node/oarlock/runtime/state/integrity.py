@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Literal
 
 from oarlock.base.event_logging import log
-from oarlock.machine.errors import ChecksumMismatch, damage_reason
+from oarlock.machine.errors import damage_reason
 from oarlock.runtime.metrics import Counters
 
 
@@ -26,7 +26,6 @@ class Integrity:
         self.is_repairable = self.is_stalled = self.is_unusable = False
         self.is_locating = False  # A state counts as repairable while this is set.
         self.has_diverged = False  # whether the other members have shown that the damage changed results
-        self.may_have_misled = False  # whether reads could pass the damage unnoticed before it was reported
 
     @property
     def is_out_of_service(self) -> bool:
@@ -52,7 +51,6 @@ class Integrity:
         """Records that the current state is damaged, which starts a repair."""
         if not self.damaged:
             self.damaged = damage_reason(error) or type(error).__name__
-            self.may_have_misled = not isinstance(error, ChecksumMismatch)
             log.error("state_damaged", why=self.damaged, remedy="check this host's disk and memory")
             self.start_locating()
 
@@ -82,7 +80,7 @@ class Integrity:
         """Forgets earlier damage, because the state at the applied index `index` is verified."""
         if self.damaged:
             self.damaged, self.is_repairable, self.is_stalled, self.is_unusable = "", False, False, False
-            self.has_diverged = self.is_locating = self.may_have_misled = False
+            self.has_diverged = self.is_locating = False
             self._metrics.state_repairs += 1
             log.warning("state_repaired", index=index)
             self._on_change()

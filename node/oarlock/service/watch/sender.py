@@ -191,11 +191,11 @@ def _merged_changes(matches: Sequence[Match], last: int) -> list[KeyChange]:
 
 
 def must_read_again(node: Node, error: RequestError) -> bool:
-    """Returns whether `error` ends a watch because of damage that may have hidden changes or keys from its client."""
-    if error.code != "state_damaged" or node.driver is None:
-        return False
-    integrity = node.driver.state.integrity
-    return integrity.may_have_misled and integrity.is_out_of_service
+    """Returns whether `error` ends a watch because of damage that may have hidden changes or keys from its client.
+
+    Even a wrong checksum counts, because the member has not yet checked whether its pages are damaged too.
+    """
+    return error.code == "state_damaged" and node.driver is not None and node.driver.state.integrity.is_out_of_service
 
 
 def read_again_error(watcher: Watcher) -> WatchCompacted:
