@@ -31,6 +31,7 @@ LOSSES = {  # Each log event reports lost data if its reason matches the pattern
     "checkpoint_not_used": "^(?!the replay of calls)",
     "member_disabled": "the log (lacks entry|starts after)",
 }
+FOUND = "a member found its state damaged"  # It then ends its watches as compacted.
 
 
 class Record(NamedTuple):
@@ -88,6 +89,8 @@ class Damage:
 
     def on_log(self, name: str, event: Mapping[str, Any]) -> None:
         """A member must not lose data unless a fault has damaged it. Its repair would otherwise hide the loss."""
+        if event["event"] == "state_damaged":
+            self._world.reach(FOUND)
         process, pattern = self._processes.get(name), LOSSES.get(event["event"])
         if process is None or pattern is None or process.disk.has_flips or not re.search(pattern, event["why"]):
             return

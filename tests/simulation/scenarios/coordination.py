@@ -16,6 +16,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 import msgspec
+from tests.simulation.checks.damage import FOUND
 from tests.simulation.checks.ledger import Ledger
 from tests.simulation.checks.oracles import ROUNDING_MS, Oracles, violated
 from tests.simulation.infrastructure.http_exchange import Exchange, Request, Response
@@ -237,7 +238,7 @@ class Watcher:
         if connection != self._connection:
             return
         self.world.reach(f"watch: refused, {problem['code']}")
-        if problem["code"] == "compacted":
+        if problem["code"] == "compacted" and not (self.world.reached[FOUND] and "damaged" in problem["detail"]):
             ledger = self.clients.ledger
             if self.next > ledger.floor:
                 raise violated(

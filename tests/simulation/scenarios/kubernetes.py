@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+from tests.simulation.checks.damage import FOUND
 from tests.simulation.checks.ledger import Ledger
 from tests.simulation.checks.oracles import violated
 from tests.simulation.infrastructure.etcd_exchange import EtcdExchange, EtcdOutcome, EtcdRequest
@@ -73,11 +74,13 @@ def check_error(ledger: Ledger, requested_revision: int, outcome: EtcdOutcome) -
         )
 
 
-def check_watch(ledger: Ledger, start: int, responses: Sequence[pb.WatchResponse]) -> int | None:
+def check_watch(
+    ledger: Ledger, start: int, responses: Sequence[pb.WatchResponse], *, may_be_damaged: bool = False
+) -> int | None:
     """Returns the revision at which the watch resumes, or None if the client has to list again."""
     for response in responses:
         if response.compact_revision:
-            if not start < response.compact_revision <= ledger.floor:
+            if not may_be_damaged and not start < response.compact_revision <= ledger.floor:
                 raise violated(
                     "etcd watch",
                     f"revision {start} is reported as compacted at {response.compact_revision}; the compaction "
@@ -182,7 +185,9 @@ class Reflector(ApiServerActor):
             outcome = yield EtcdRequest(pb.WatchRequest(create_request=create), rng.choice((0.0, 1.0)), 1.0)
             if any(response.events for response in outcome.responses):
                 self.world.reach("etcd: a watch had events")
-            start = check_watch(self.clients.ledger, start, outcome.responses)
+            start = check_watch(
+                self.clients.ledger, start, outcome.responses, may_be_damaged=FOUND in self.world.reached
+            )
             if start is None:
                 self.world.reach("etcd: a watch was compacted")
                 return
