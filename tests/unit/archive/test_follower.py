@@ -9,12 +9,14 @@ import pytest
 from tests.support.in_process_member import running_member
 
 from oarlock.archive.catalog import build_catalog
-from oarlock.archive.formats import unpack_chunk
-from oarlock.archive.writing.follower import Follower
+from oarlock.archive.formats import pack_chunk, unpack_chunk
+from oarlock.archive.reading import dating
+from oarlock.archive.writing.follower import Follower, Position
 from oarlock.archive.writing.members import Members
 from oarlock.archive.writing.settings import ArchiverSettings
 from oarlock.archive.writing.spool import Spool
 from oarlock.archive.writing.state import ArchiverState, now_ms
+from oarlock.machine import Batch, encode_batch
 from oarlock.peers.log_page import EntryId, LogPage
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime import applied_log
@@ -124,3 +126,13 @@ async def test_a_member_serves_its_log_from_disk_in_pages(tmp_path, monkeypatch)
         assert page.state_hash == member.node.environment.state_hash
         assert (await member.stranger.get("/admin/log")).status_code == 401
         assert (await member.peer.get("/admin/log?after=-1")).status_code == 400
+
+
+@pytest.mark.parametrize("has_quorum", [False, True], ids=["after an outage", "slow clock"])
+def test_a_late_write_shows_a_wrong_clock_only_if_its_member_has_a_quorum(has_quorum):
+    position = Position("c-1", EntryId(1, 1, 0), 0, 1000)
+    write = Entry(2, 1, EntryKind.COMMANDS, 0, encode_batch(Batch(2000, ())))
+    page = LogPage("c+1", False, False, 2100, has_quorum, EntryId.of(write), 1, "hash", position.last, [write])
+    position.advance(page, 60_000)
+    chunk = position.take_chunk(60_000)
+    assert dating.shows_wrong_clock([dating.testimony_of(pack_chunk(chunk, [])[0], chunk, 0)]) == has_quorum

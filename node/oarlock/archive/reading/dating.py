@@ -38,7 +38,7 @@ class Testimony(NamedTuple):
 
     name: ChunkName
     received_ms: int
-    is_caught_up: bool  # whether the archiver had all entries of the member
+    is_caught_up: bool  # whether the archiver had all entries of a member with a quorum
     writes: list[Write]  # the first and the last one, and those on both sides of a step or of the time
     migrations: list[Entry]
 
@@ -68,7 +68,9 @@ def testimony_of(name: ChunkName, chunk: Chunk, time_ms: int) -> Testimony:
         if is_across or one.term != following.term or _step_ms(one, following):
             kept |= {one, following}
     migrations = [entry for entry in chunk.entries if entry.kind == EntryKind.MACHINE]
-    return Testimony(name, chunk.received_ms, bool(chunk.state_hash), sorted(kept), migrations)
+    # A member without a quorum can supply old writes after an outage. Their chunk is dated just before the last one.
+    is_unconfirmed = bool(writes) and chunk.time_ms == writes[-1].wall_ms - 1
+    return Testimony(name, chunk.received_ms, bool(chunk.state_hash) and not is_unconfirmed, sorted(kept), migrations)
 
 
 def _step_ms(one: Write, following: Write) -> int:
