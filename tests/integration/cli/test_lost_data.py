@@ -6,6 +6,7 @@ import hashlib
 import json
 import re
 import shlex
+import shutil
 from pathlib import Path
 
 import httpx
@@ -176,3 +177,15 @@ def test_misspelled_variable_is_reported_without_its_value(tmp_path: Path, monke
         assert "OARLOCK_CONSOLE, which has the opposite meaning" in overview
         assert (wrong, right) in [(line.get("variable"), line.get("nearest")) for line in member.log_lines()]
         assert "a-private-value" not in overview + member.log.read_text() + shell("member", "status", "--json")
+
+
+def test_top_prefers_the_other_members_to_one_without_its_log(tmp_path: Path) -> None:
+    with running(tmp_path, 3) as members:
+        shell, lost = Shell(tmp_path, members), members[0]
+        shell(*bootstrap(*members))
+        lost.stop()
+        shutil.rmtree(lost.directory / "wal")
+        lost.start()
+        wait_for_startup(lost)
+        assert "Cluster status unknown" in Shell(tmp_path, [lost])("top", "--once")
+        assert "as seen by m2" in shell("top", "--once")

@@ -34,7 +34,7 @@ class ClusterSource:
     def overview(self, after: int | None = None) -> OverviewResponse:
         """Fetches the cluster overview. To wait for a newer one, pass the previous `time_ms` as `after`.
 
-        The overview of an Idle or removed member is returned only if no member of a cluster provides an overview.
+        The overview of a member that is Idle, is removed or has lost its configuration is only the last resort.
         """
         query = {} if after is None else {"after": after}
         overviews = []
@@ -89,7 +89,8 @@ class ClusterSource:
 
 def _is_from_member(overview: OverviewResponse) -> bool:
     is_removed = any(member.id == overview.seen_by and member.state == State.REMOVED for member in overview.members)
-    return overview.cluster_id is not None and not is_removed
+    knows_voters = any(member.voter for member in overview.members)
+    return overview.cluster_id is not None and knows_voters and not is_removed
 
 
 def _reports_lost_data(overview: OverviewResponse) -> bool:
