@@ -402,8 +402,9 @@ class Scrubber:
             try:
                 fence = await self._find_fence(environment)
             except Exception as error:
-                log.warning("scrub_failed", why=repr(error))
-                await asyncio.sleep(LOCATE_RETRY_SECONDS)
+                if environment is state.environment:  # A quick repair deletes the file before the child opens it.
+                    log.warning("scrub_failed", why=repr(error))
+                    await asyncio.sleep(LOCATE_RETRY_SECONDS)
                 continue
             if environment is state.environment and state.integrity.is_locating:
                 state.end_locating(fence)
