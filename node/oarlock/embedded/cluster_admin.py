@@ -25,7 +25,8 @@ class Peer(NamedTuple):
 
     * `id`: the node ID.
     * `url`: the peer URL, at which the other members reach it.
-    * `voter`: True for a voter, and False for a learner.
+    * `voter`: True for a voter, and False for a learner. A voter that is being removed or demoted remains a voter
+      while the cluster still counts its vote.
     * `leader`: True if the local member considers this peer to be the leader.
     """
 
@@ -40,8 +41,8 @@ def peers(node: Node) -> list[Peer]:
     if status.placed is None:
         return []
     configuration = status.placed.configuration
-    groups = ((configuration.voters, True), (configuration.learners, False))
-    return [Peer(m.id, m.peer_url, votes, m.id == status.leader) for group, votes in groups for m in group]
+    voter_ids = configuration.voter_ids
+    return [Peer(m.id, m.peer_url, m.id in voter_ids, m.id == status.leader) for m in configuration.members]
 
 
 async def transfer(node: Node, target: str) -> None:

@@ -78,10 +78,11 @@ Event: TypeAlias = StateChanged | RoleChanged | LeaderChanged | Committed | Memb
 """Any of the events that `Member.events` yields. Their classes are in `oarlock.embedded.events`."""
 
 
-def changes(before: NodeStatus | None, current: NodeStatus) -> Iterator[Event]:
+def changes(before: NodeStatus | None, current: NodeStatus, last_committed: NodeStatus | None) -> Iterator[Event]:
     """Yields an event for each difference between two statuses.
 
     If `before` is None, the events describe the whole current status, which is passed as `current`.
+    `last_committed` is the latest earlier status with a committed configuration, whose members have been reported.
     """
     if before is None or (before.state, before.reason) != (current.state, current.reason):
         yield StateChanged(current.state, current.reason)
@@ -90,14 +91,14 @@ def changes(before: NodeStatus | None, current: NodeStatus) -> Iterator[Event]:
     if before is None or (before.leader, before.term) != (current.leader, current.term):
         yield LeaderChanged(current.leader, current.term)
     if current.configuration_committed:
-        yield from _membership_events(_voter_flags(before), _voter_flags(current))
+        yield from _membership_events(_voter_flags(last_committed), _voter_flags(current))
     if before is None or before.commit_index != current.commit_index:
         yield Committed(current.commit_index)
 
 
 def _voter_flags(status: NodeStatus | None) -> dict[str, bool]:
     configuration = status.placed.configuration if status is not None and status.placed is not None else Configuration()
-    return {m.id: False for m in configuration.learners} | {m.id: True for m in configuration.voters}
+    return {m.id: False for m in configuration.learners} | {m.id: True for m in configuration.all_voters}
 
 
 def _membership_events(before: dict[str, bool], current: dict[str, bool]) -> Iterator[Event]:

@@ -375,13 +375,13 @@ class Member(Generic[M]):
         Events are computed by comparing successive statuses, so changes in quick succession may be merged. The
         iteration ends when the member stops, or when the application's server begins to shut down.
         """
-        previous = None
+        previous = last_committed = None
         while True:
             node = self._lifecycle.running_node()
             status = node.status()
-            for event in changes(previous, status):
+            for event in changes(previous, status, last_committed):
                 yield event
-            previous = status
+            previous, last_committed = status, status if status.configuration_committed else last_committed
             if node.stopping or self._lifecycle.draining:
                 return
             with contextlib.suppress(TimeoutError):
