@@ -139,6 +139,8 @@ async def test_embedded_membership_change_preserves_the_retryable_flag(error: Ca
     def fail(_: object) -> None:
         raise error
 
+    transport = SimpleNamespace(client=SimpleNamespace(tls_context=None))
+    node = SimpleNamespace(settings=SimpleNamespace(token="token"), transport=transport)
     with pytest.raises(Error) as caught:
-        await cluster_admin.run_admin_call(["http://127.0.0.1:1"], "token", fail)
+        await cluster_admin.run_admin_call(["http://127.0.0.1:1"], node, fail)
     assert caught.value.retryable is retryable

@@ -7,6 +7,7 @@ with an unknown outcome is not retried. The user can read the configuration to f
 
 from __future__ import annotations
 
+import ssl
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -47,7 +48,7 @@ NON_VOTING_STATES = (State.IDLE, State.REMOVED, State.STALE, State.CORRUPT, Stat
 """A member in one of these states takes no part in elections. The client does not wait for it to report a leader."""
 
 
-def http_client(token: str, timeout_seconds: float = 15.0) -> httpx.Client:
+def http_client(token: str, timeout_seconds: float = 15.0, tls: ssl.SSLContext | None = None) -> httpx.Client:
     """Returns an HTTP client for the admin API. Raises CallError if the CA file cannot be used.
 
     The client ignores the proxy environment variables, because members are reached directly.
@@ -56,7 +57,7 @@ def http_client(token: str, timeout_seconds: float = 15.0) -> httpx.Client:
     if token:
         headers["authorization"] = f"Bearer {token}"
     timeout = httpx.Timeout(timeout_seconds, connect=CONNECT_SECONDS)
-    return httpx.Client(headers=headers, timeout=timeout, trust_env=False, verify=trusted_context())
+    return httpx.Client(headers=headers, timeout=timeout, trust_env=False, verify=tls or trusted_context())
 
 
 class AdminClient:

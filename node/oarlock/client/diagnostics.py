@@ -30,6 +30,7 @@ OTHER_MACHINE = "this cluster runs "  # The client port starts with these words 
 
 UNKNOWN_SENTENCE = "The write may have been applied. Check the current state before you retry it."
 NOT_APPLIED_SENTENCE = "Nothing was changed."
+CA_REMEDY = "Pass the CA certificate with `oarlock --ca-file FILE COMMAND` or OARLOCK_CA_FILE"
 
 
 def trusted_context() -> ssl.SSLContext:
@@ -137,9 +138,7 @@ def no_response(url: str, error: httpx.HTTPError, *, write: bool = False) -> Cal
 def _describe_untrusted(url: str, error: ssl.SSLCertVerificationError) -> str:
     """Describes the certificate that the server presents, and how to fix the verification error."""
     address = httpx.URL(url)
-    remedy = REMEDIES.get(
-        error.verify_code, "Pass the CA certificate with `oarlock --ca-file FILE COMMAND` or OARLOCK_CA_FILE"
-    )
+    remedy = REMEDIES.get(error.verify_code, CA_REMEDY)
     try:
         pem = ssl.get_server_certificate((address.host, address.port or 443), timeout=CONNECT_SECONDS)
         return f"Its certificate is {certificate_infos(pem.encode())[0]}. {remedy}"

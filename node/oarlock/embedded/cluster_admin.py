@@ -12,7 +12,7 @@ from typing import NamedTuple
 from oarlock.admin_client.catching_up import wait_for_remaining_voters
 from oarlock.admin_client.client import AdminClient
 from oarlock.admin_client.membership_edits import remove_member
-from oarlock.embedded.discovery import administer
+from oarlock.embedded.discovery import administer, explain
 from oarlock.embedded.lifecycle import public_error
 from oarlock.errors import CallError, Error, Outcome
 from oarlock.runtime.errors import RequestError
@@ -53,7 +53,7 @@ async def transfer(node: Node, target: str) -> None:
     def call(admin: AdminClient) -> object:
         return admin.post(leader, "/admin/transfer", body, TransferResponse, what="the leadership transfer")
 
-    await run_admin_call([leader], node.settings.token, call)
+    await run_admin_call([leader], node, call)
 
 
 async def leave(node: Node) -> None:
@@ -63,7 +63,7 @@ async def leave(node: Node) -> None:
         wait_for_remaining_voters(admin, node.node_id)
         return admin.change(remove_member(node.node_id))
 
-    await run_admin_call(urls, node.settings.token, call)
+    await run_admin_call(urls, node, call)
 
 
 async def snapshot(node: Node) -> int:
@@ -73,11 +73,11 @@ async def snapshot(node: Node) -> int:
         raise public_error(error) from None
 
 
-async def run_admin_call(urls: Sequence[str], token: str, call: Callable[[AdminClient], object]) -> None:
+async def run_admin_call(urls: Sequence[str], node: Node, call: Callable[[AdminClient], object]) -> None:
     """Runs `call` with an admin client in a thread. Raises Error."""
     try:
-        await asyncio.to_thread(administer, urls, token, call)
+        await asyncio.to_thread(administer, urls, node, call)
     except CallError as error:
         outcome: Outcome = "unknown" if error.unknown else "not_applied"
         retryable = error.problem.get("retryable") is True or error.reason in ("no_leader", "unreachable")
-        raise Error(str(error), code=error.reason, outcome=outcome, retryable=retryable, status=503) from None
+        raise Error(explain(error), code=error.reason, outcome=outcome, retryable=retryable, status=503) from None

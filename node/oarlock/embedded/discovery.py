@@ -26,6 +26,7 @@ from oarlock.admin_client.client import AdminClient, http_client
 from oarlock.admin_client.first_member import check_no_known_cluster, member_to_bootstrap
 from oarlock.admin_client.membership_edits import add_learners, member_of, update_urls
 from oarlock.base.event_logging import log
+from oarlock.client.diagnostics import CA_REMEDY
 from oarlock.cluster.scope import address_of, scopes_differ
 from oarlock.errors import CallError, WrongEndpoint
 from oarlock.runtime.errors import RequestError
@@ -45,6 +46,10 @@ class Stopped(Exception):
     """The member is stopping, so the admin call in progress is abandoned."""
 
 
+class _NotServed(CallError):
+    """Nothing responds at the member's own URL. This is not an obstacle, because the port may still open."""
+
+
 def admin_of(urls: Sequence[str], client: httpx.Client, stop_event: Event | None = None) -> AdminClient:
     """Returns an admin client.
 
@@ -61,10 +66,20 @@ def admin_of(urls: Sequence[str], client: httpx.Client, stop_event: Event | None
     )
 
 
-def administer(urls: Sequence[str], token: str, call: Callable[[AdminClient], object]) -> None:
+def administer(urls: Sequence[str], node: Node, call: Callable[[AdminClient], object]) -> None:
     """Runs `call` with an admin client. This function blocks until `call` returns, so run it in a thread."""
-    with http_client(token, CHANGE_SECONDS) as client:
+    with _http_client(node, CHANGE_SECONDS) as client:
         call(admin_of(urls, client))
+
+
+def _http_client(node: Node, seconds: float) -> httpx.Client:
+    """Returns a client for the admin API that trusts the same CAs as the member's Raft connections."""
+    return http_client(node.settings.token, seconds, node.transport.client.tls_context)
+
+
+def explain(error: Exception) -> str:
+    """Returns the message of an admin call's error, with a remedy for a program instead of the `oarlock` command."""
+    return str(error).replace(CA_REMEDY, "Pass the CA certificate to `Member` as `ca_file`")
 
 
 class Discovery:
@@ -76,6 +91,7 @@ class Discovery:
     def __init__(self, urls: Sequence[str], stop_event: Event, *, bootstrap: bool) -> None:
         self._urls, self._stop_event, self._bootstrap = urls, stop_event, bootstrap
         self.obstacle = ""
+        self._error: CallError | RequestError | None = None  # of the latest attempt
         self._is_served = False
 
     @property
@@ -83,32 +99,41 @@ class Discovery:
         """Explains why the member has not joined yet."""
         if self.obstacle:
             return self.obstacle
+        if isinstance(self._error, _NotServed):
+            return str(self._error)
         if not self._bootstrap:
-            return "it has `bootstrap=False`, so it is waiting for `oarlock cluster bootstrap` or an existing cluster"
-        return "it is waiting for the other members in its `join` list"
+            reason = "it has `bootstrap=False`, so it is waiting for `oarlock cluster bootstrap` or an existing cluster"
+        else:
+            reason = "it is waiting for the other members in its `join` list" if self._urls else "it is still starting"
+        return reason if self._error is None else f"{reason}; {explain(self._error)}"
+
+    @property
+    def has_failed(self) -> bool:
+        """True if the latest attempt ended with an error."""
+        return self._error is not None
 
     async def join(self, node: Node) -> bool:
         """Keeps trying to join or bootstrap a cluster, and returns True once the member belongs to one.
 
-        Returns False if the event `stop_event` is set first. Raises CallError if the CA file cannot be used.
+        Returns False if the event `stop_event` is set first.
         """
         node.bootstrap_guard.port_opened()  # The port may be open already.
-        # Loading the CA certificates is slow.
-        client = await asyncio.to_thread(http_client, node.settings.token, JOIN_SECONDS)
-        pause, logged = PAUSE_SECONDS, ""
+        client = await asyncio.to_thread(_http_client, node, JOIN_SECONDS)  # The first client imports several modules.
+        pause, logged, port_due_at = PAUSE_SECONDS, "", node.loop.time() + MISSING_SECONDS
         with client:
             while not self._stop_event.is_set():
                 try:
                     joined = await self._step(node, client)
                 except (CallError, RequestError) as error:
-                    self.obstacle = _obstacle(node, error)
-                    if (why := self.obstacle or str(error)) != logged:
+                    self.obstacle, self._error = _obstacle(node, error), error
+                    is_expected = isinstance(error, _NotServed) and node.loop.time() < port_due_at
+                    if (why := self.obstacle or explain(error)) != logged and not is_expected:
                         logged = why
                         log.warning("join_delayed", why=logged)
                 except Stopped:
                     break
                 else:
-                    self.obstacle = _obstacle(node, None)
+                    self.obstacle, self._error = _obstacle(node, None), None
                     if joined:
                         return True
                 await asyncio.sleep(pause)
@@ -134,8 +159,11 @@ class Discovery:
             own_status = await asyncio.to_thread(admin_of([url], client, stop_event).status, url)
         except WrongEndpoint as error:
             raise WrongEndpoint(f"this member is not served at its own `url`: {error}") from None
-        except CallError:
-            return False  # The port is not open yet.
+        except CallError as error:
+            raise _NotServed(
+                f"it gets no response at its own `url`: {error}. Check that the program listens on that address and"
+                " port. In a test without a server, use `oarlock.testing.isolated`"
+            ) from None
         if own_status.node_id != node.node_id:
             raise WrongEndpoint(
                 f"a different member, {own_status.node_id}, responds at {url}; give each member its own `url`"
@@ -192,7 +220,7 @@ def _obstacle(node: Node, error: CallError | RequestError | None) -> str:
         return str(error)
     if node.bootstrap_guard.has_lost_data and not isinstance(error, WrongEndpoint):
         return node.bootstrap_guard.explanation
-    return str(error) if error is not None and _needs_administrator(error) else ""
+    return explain(error) if error is not None and _needs_administrator(error) else ""
 
 
 def _needs_administrator(error: Exception) -> bool:

@@ -12,6 +12,7 @@ import copy
 import random
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 
 from oarlock.api.http.asgi import Receive, Scope, Send
 from oarlock.base.event_logging import log
@@ -20,11 +21,13 @@ from oarlock.embedded.app import EmbeddedApp
 from oarlock.embedded.discovery import Discovery
 from oarlock.embedded.host_server import HostServer
 from oarlock.errors import Error, MachineError
+from oarlock.peers.client import PeerClient
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings
 from oarlock.storage.errors import DirectoryInUse, StorageError
+from oarlock.tls import CA_VARIABLE, TlsError, default_client_context
 from oarlock.typed import TypedMachine
 from oarlock.typed.legacy.watchdog import start_watchdog
 
@@ -49,6 +52,7 @@ class Lifecycle:
         bootstrap: bool,
         timeout: float,
         metrics: bool = False,
+        ca_file: str | None = None,
     ) -> None:
         self.machine, self.settings, self.timeout = machine, settings, timeout
         self.node: Node | None = None
@@ -57,7 +61,7 @@ class Lifecycle:
         self._on_drain: set[Callable[[], object]] = set()
         self._stop_event = threading.Event()
         self._discovery = Discovery(join, self._stop_event, bootstrap=bootstrap)
-        self._serves_metrics = metrics
+        self._serves_metrics, self._ca_file = metrics, ca_file
         self._app: EmbeddedApp | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._stopping: asyncio.Task[None] | None = None
@@ -81,7 +85,12 @@ class Lifecycle:
             self._tasks.append(asyncio.create_task(self._stop_with(node, server)))
 
     async def _open(self) -> Node:
-        host = Host(after_startup=lambda: None, rng=random.SystemRandom())
+        try:
+            tls = await asyncio.to_thread(default_client_context, self._ca_file)
+        except TlsError as error:
+            setting = CA_VARIABLE if self._ca_file is None else "`ca_file`"
+            raise Error(f"the CA certificate in {setting} cannot be used: {error}", code="member_failed") from None
+        host = Host(after_startup=lambda: None, rng=random.SystemRandom(), peer_client=partial(PeerClient, tls=tls))
         # After a fatal error, the host application keeps running without the member.
         opening = asyncio.ensure_future(Node.start(self.settings, self.machine, lambda _: None, host))
         try:

@@ -81,6 +81,8 @@ class Member(Generic[M]):
     * `url`: the URL at which the other members reach `asgi`, including the port and the mount path.
     * `token` or `token_file`: the cluster token, which must be the same on all members. It may be omitted only
       if all URLs are loopback addresses.
+    * `ca_file`: the CA certificate that signs the certificates at the members' `https` URLs. The default is
+      `OARLOCK_CA_FILE`, or else the system's CAs. The application's other connections are not affected.
     * `join`: the URLs of all members, in the same order on each member. A member with an empty data directory joins the
       cluster that it finds at these URLs. If all other members report that they have no cluster, the first member in
       the list bootstraps one, which accepts commands once all have joined. With an empty list, the member bootstraps
@@ -116,6 +118,7 @@ class Member(Generic[M]):
         url: str,
         token: str | None = None,
         token_file: str | Path | None = None,
+        ca_file: str | Path | None = None,
         join: Sequence[str] = (),
         bootstrap: bool = True,
         timeout: float = REQUEST_SECONDS,
@@ -130,7 +133,7 @@ class Member(Generic[M]):
         retain_snapshots: Literal["auto", "always", "never"] = "auto",
         auto_defragment: bool = True,
     ) -> None:
-        """Configures the member. The data directory is not opened before `start`."""
+        """Configures the member. The data directory and the CA file are not opened before `start`."""
         check_scope(scope)
         for option, seconds in (("command_timeout", command_timeout), ("query_timeout", query_timeout)):
             if not isinstance(seconds, (int, float)) or not MIN_TIMEOUT_SECONDS <= seconds <= MAX_TIMEOUT_SECONDS:
@@ -162,7 +165,10 @@ class Member(Generic[M]):
             tuning=tuning_for(memory_limit),
         )
         typed = TypedMachine(machine, _parse_skip(skip))
-        self._lifecycle = Lifecycle(typed, settings, join, bootstrap=bootstrap, timeout=timeout, metrics=metrics)
+        ca_file = None if ca_file is None else str(ca_file)
+        self._lifecycle = Lifecycle(
+            typed, settings, join, bootstrap=bootstrap, timeout=timeout, metrics=metrics, ca_file=ca_file
+        )
         self._calls = Calls(self._lifecycle)
         self._server = HostServer(url)
         self._live = LiveQueries(self._lifecycle, self._calls)
@@ -205,7 +211,8 @@ class Member(Generic[M]):
         `asgi`. To wait until it has joined, call `ready`.
 
         Raises `Error` with the code `data_directory` if the directory cannot be used, for example because another
-        process has it open. A second call raises `Error` with the code `already_started`.
+        process has it open. The code is `member_failed` if the CA file cannot be used, and `already_started` for a
+        second call.
         """
         await self._lifecycle.start(self._server)
 

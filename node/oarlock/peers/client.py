@@ -115,6 +115,10 @@ class PeerClient:
         # the previous client, which may still have requests in flight
         self._previous_http: httpx.AsyncClient | None = None
 
+    @property
+    def tls_context(self) -> ssl.SSLContext:
+        return self._tls
+
     def set_tls_context(self, tls: ssl.SSLContext) -> None:
         """Makes all new connections use the TLS context `tls`."""
         self._tls = tls
