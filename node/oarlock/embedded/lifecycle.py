@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import copy
+import math
 import random
 import threading
 from collections.abc import Callable, Iterator, Sequence
@@ -20,18 +21,21 @@ from oarlock.cluster.error_codes import http_status
 from oarlock.embedded.app import EmbeddedApp
 from oarlock.embedded.discovery import Discovery
 from oarlock.embedded.host_server import HostServer
+from oarlock.embedded.readiness import explain_unready
 from oarlock.errors import Error, MachineError
 from oarlock.peers.client import PeerClient
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.status import state_of
 from oarlock.storage.errors import DirectoryInUse, StorageError
 from oarlock.tls import CA_VARIABLE, TlsError, default_client_context
 from oarlock.typed import TypedMachine
 from oarlock.typed.legacy.watchdog import start_watchdog
 
 POLL_SECONDS = 0.05
+CONFIRM_SECONDS = 1.0  # A majority always has this long to confirm the readiness, so that `ready(0)` can succeed.
 
 
 class DirectoryBusy(Error):
@@ -186,26 +190,34 @@ class Lifecycle:
         while not self.joined:
             self._check_enabled()
             if asyncio.get_running_loop().time() >= deadline:
-                reason = f"this member cannot serve requests: {self._discovery.waiting_for}"
+                reason = f"this member cannot serve requests: {self._explain_unjoined()}"
                 raise Error(reason, code="no_cluster", retryable=True, status=503)
             await asyncio.sleep(POLL_SECONDS)
         return self.running_node()
 
-    async def ready(self) -> None:
-        """Waits until the node accepts commands.
+    async def ready(self, seconds: float | None) -> None:
+        """Waits for up to `seconds` until the node accepts commands. Any event loop may call this method.
 
-        Raises Error if the node has a problem that only an administrator can fix.
+        Raises Error at that time limit, or if the node has a problem that only an administrator can fix.
         """
         now = asyncio.get_running_loop().time
-        unobstructed_at = now()
+        started_at = unobstructed_at = now()
+        deadline = math.inf if seconds is None else started_at + seconds
+        reason = "it has not been started"
         while True:
             if self._start_error is not None:
                 raise copy.copy(self._start_error)
             if self.node is not None or self._stop_event.is_set():
                 node = self._check_enabled()
-                if self.joined and (node.ready or self.draining):  # A draining node is not ready, but still works.
-                    return
-                if self.draining:
+                if self.joined:
+                    limit = max(deadline, started_at + CONFIRM_SECONDS) - now()
+                    check = explain_unready(node, min(limit, max(self.timeout, CONFIRM_SECONDS)))
+                    if not (reason := await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(check, node.loop))):
+                        return
+                else:
+                    reason = self._explain_unjoined()
+                # The server's shutdown waits for this call, so the call gets no more time than a command.
+                if self.draining and (not self.joined or now() - started_at > self.timeout):
                     raise stopped_error()
                 obstacle = self._discovery.obstacle or node.participation.stale
                 if not obstacle:
@@ -215,15 +227,16 @@ class Lifecycle:
                     # during a deployment.
                     reason = f"this member cannot join its cluster: {obstacle}"
                     raise Error(reason, code="join_failed", retryable=True, status=503)
+            if now() + POLL_SECONDS >= deadline:
+                reason = f"this member is not ready after {seconds:g} s: {reason}"
+                raise Error(reason, code="timeout", retryable=True, status=504)
             await asyncio.sleep(POLL_SECONDS)
 
-    @property
-    def unready_reason(self) -> str:
-        """Explains what `ready` is waiting for."""
-        status = self.running_node().status()
-        if not self.joined and status.state == "Idle":
+    def _explain_unjoined(self) -> str:
+        state, reason = state_of(self.running_node().lifecycle)
+        if state == "Idle" or self._discovery.has_failed:
             return self._discovery.waiting_for
-        return status.reason or "the cluster does not accept commands yet"
+        return reason or "it is still starting"
 
     def _check_enabled(self) -> Node:
         """Returns the node. Raises Error if it has stopped or failed, or has been disabled or removed."""

@@ -224,11 +224,15 @@ class Member(Generic[M]):
         """
         await self._lifecycle.stop()
 
-    async def ready(self) -> None:
-        """Waits until this member is a voter that has caught up and accepts commands.
+    async def ready(self, timeout: float | None = None) -> None:  # noqa: ASYNC109  # The error gives the reason.
+        """Waits until this member is a voter that has caught up and accepts commands. Use it as a health check.
 
-        There is no time limit. Do not await this method during the startup phase of the lifespan. The member can join
-        only while the application serves `asgi`, and serving begins after that phase.
+        In each call, a majority of the voters confirms that this member has applied all acknowledged commands. Nothing
+        is written. After `timeout` seconds, the method raises `Error` with the code `timeout` and the reason. The
+        majority has one second to respond even if `timeout` is shorter. By default, there is no time limit.
+
+        Do not await this method during the startup phase of the lifespan. The member can join only while the
+        application serves `asgi`, and serving begins after that phase.
 
         Raises `Error` if the member cannot start, has stopped, has failed or has been removed. It also raises `Error`
         if the member is in a state in which it serves no requests, such as `Outdated` or `Corrupt`.
@@ -237,7 +241,7 @@ class Member(Generic[M]):
         than the member's `timeout`, this method raises `Error` with the code `join_failed`. The member still keeps
         trying to join.
         """
-        await self._lifecycle.ready()
+        await self._lifecycle.ready(timeout)
 
     async def leave(self) -> None:
         """Permanently removes this member from the cluster. The member's data directory can be deleted after `stop`.

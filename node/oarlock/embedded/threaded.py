@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager
 from types import TracebackType
@@ -15,7 +14,6 @@ from oarlock.embedded.lifecycle import Lifecycle
 from oarlock.embedded.live_queries import LiveQueries
 from oarlock.embedded.member_thread import MemberThread
 from oarlock.embedded.thread_view import ThreadViews
-from oarlock.errors import Error
 from oarlock.runtime.node import Node
 from oarlock.typed import Machine
 from oarlock.typed.failed_timers import FailedTimers
@@ -69,16 +67,7 @@ class ThreadedMember(Generic[M]):
 
     def ready(self, timeout: float | None = None) -> None:
         """Works like `Member.ready`. After `timeout` seconds, it raises `Error` with the code `timeout`."""
-
-        async def wait() -> None:
-            try:
-                async with asyncio.timeout(timeout):
-                    await self._lifecycle.ready()
-            except TimeoutError:
-                reason = f"this member is not ready after {timeout:g} s: {self._lifecycle.unready_reason}"
-                raise Error(reason, code="timeout", retryable=True, status=504) from None
-
-        self._thread.run(wait, seconds=timeout)
+        self._thread.run(lambda: self._lifecycle.ready(timeout), seconds=timeout)
 
     def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Replicates a command and returns its result, like `Member.do`."""
