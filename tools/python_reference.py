@@ -78,7 +78,11 @@ SECTIONS: tuple[tuple[str, str, tuple[Any, ...]], ...] = (
         (typed.Retry, failed_timers.FailedTimer, failed_timers.FailedTimers, failed_timers.AsyncFailedTimers),
     ),
     ("Member events", "Import these classes from `oarlock.embedded.events`.", events.Event.__args__),
-    ("Testing", "Import `LocalMember` from `oarlock.testing`.", (testing.LocalMember, testing.LocalWaiting)),
+    (
+        "Testing",
+        "Import `LocalMember` and `isolated` from `oarlock.testing`.",
+        (testing.LocalMember, testing.LocalWaiting, testing.isolated),
+    ),
 )
 # Users call the constructors of these classes, and those of records and exceptions.
 CONSTRUCTED = (client.Client, client.AsyncClient, embedded.Member, testing.LocalMember, typed.Value, typed.Index)

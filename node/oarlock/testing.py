@@ -12,6 +12,8 @@
 
 Commands run as they do on a real member. Each command is atomic. If a command raises an exception other than
 `Rejected`, the caller gets a `MachineError` with the original exception as its cause.
+
+To test an application that embeds a `Member`, use `isolated`.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from contextlib import contextmanager
 from datetime import timedelta
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
 import msgspec
 
@@ -45,12 +47,45 @@ from oarlock.typed.runtime_state import RuntimeState
 from oarlock.typed.user_errors import describe
 from oarlock.typed.versions.active_version import ActiveVersion
 
+if TYPE_CHECKING:
+    from oarlock.embedded import Member, ThreadedMember
+
 M = TypeVar("M", bound=Machine)
 P = ParamSpec("P")
 R = TypeVar("R")
 
 # An unlimited wait ends after this much simulated time, so that a test fails and does not hang.
 ENDLESS_SECONDS = 3600.0
+
+
+@contextmanager
+def isolated(member: Member[M] | ThreadedMember[M]) -> Iterator[ThreadedMember[M]]:
+    """Returns a context manager in which an application's member is a new cluster of one, with an empty state.
+
+        with isolated(member) as bank, TestClient(app) as client:
+            bank.do(Bank.open, "ann", 100)
+            assert client.get("/balance/ann").json() == 100
+
+    In the block, the member and the result of its `in_thread` are ready, whether or not the application's lifespan
+    runs. Any thread or asyncio event loop may use them. The block provides a `ThreadedMember` with the same state, for
+    the test's own calls. The state is in a temporary directory, which is deleted afterward.
+
+    The member opens no port and no connection. It keeps its class, name and time limits, and ignores its other
+    arguments, including `data_dir`, `url`, `join`, `bootstrap` and `ca_file`. It also differs in these ways:
+
+    * `start` and `stop` may be repeated, and keep the state. `stop` only ends live queries, events and long waits.
+    * `asgi` responds with status 503, and `leave` and `transfer` raise `Error`.
+
+    Timers run in real time. To simulate time, test the class with `LocalMember`.
+
+    Raises `RuntimeError` if the member is already running or isolated, and `Error` if its class cannot be activated.
+    """
+    from oarlock.embedded import Member, ThreadedMember  # Tests that need only `LocalMember` do not load the server.
+
+    if not isinstance(member, (Member, ThreadedMember)):
+        raise TypeError(f"pass the application's `Member`, not {member!r}; to test only a class, use `LocalMember`")
+    with member._backends.isolate() as backends:
+        yield ThreadedMember(backends, None, 0.0)
 
 
 class _ErrorRecorder(RuntimeState):

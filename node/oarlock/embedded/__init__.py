@@ -3,7 +3,8 @@
 `Member` runs a member on the event loop of an ASGI application, and `problem` converts the member's errors to HTTP
 responses. A synchronous program calls `Member.in_thread`, which returns a `ThreadedMember` with its own thread and
 port. Both classes delegate to `Lifecycle`, which starts the node and joins or bootstraps the cluster, and to `Calls`,
-which passes commands and queries to `oarlock.service` without HTTP.
+which passes commands and queries to `oarlock.service` without HTTP. A `Backend` holds these two objects, so that a test
+can replace them.
 
 Invariants:
 * The member does not change the program's signal handlers, garbage collector or logging settings.

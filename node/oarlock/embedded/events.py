@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import asyncio
+import contextlib
+from collections.abc import AsyncGenerator, Iterator
 from dataclasses import dataclass
 from typing import TypeAlias
 
+from oarlock.embedded.lifecycle import POLL_SECONDS, Lifecycle
 from oarlock.raft.types import Configuration
 from oarlock.runtime.status import NodeStatus
 
@@ -76,6 +79,22 @@ class MemberRemoved:
 
 Event: TypeAlias = StateChanged | RoleChanged | LeaderChanged | Committed | MemberAdded | MemberPromoted | MemberRemoved
 """Any of the events that `Member.events` yields. Their classes are in `oarlock.embedded.events`."""
+
+
+async def follow(lifecycle: Lifecycle) -> AsyncGenerator[Event, None]:
+    """Yields a member's events until the member or its host server stops."""
+    previous = last_committed = None
+    while True:
+        node = lifecycle.running_node()
+        status = node.status()
+        for event in changes(previous, status, last_committed):
+            yield event
+        previous, last_committed = status, status if status.configuration_committed else last_committed
+        if node.stopping or lifecycle.draining:
+            return
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(POLL_SECONDS):
+                await node.changed.wait()
 
 
 def changes(before: NodeStatus | None, current: NodeStatus, last_committed: NodeStatus | None) -> Iterator[Event]:

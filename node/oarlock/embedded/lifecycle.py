@@ -36,6 +36,7 @@ from oarlock.typed.legacy.watchdog import start_watchdog
 
 POLL_SECONDS = 0.05
 CONFIRM_SECONDS = 1.0  # A majority always has this long to confirm the readiness, so that `ready(0)` can succeed.
+_IN_TESTS = "in a test, use `oarlock.testing.isolated`"
 
 
 class DirectoryBusy(Error):
@@ -74,7 +75,8 @@ class Lifecycle:
     async def start(self, server: HostServer | None) -> None:
         """Starts the node, or raises Error. If `server` is given, the node stops when that server shuts down."""
         if self.node is not None:
-            raise Error(f"the member {self.settings.name} has already been started", code="already_started")
+            reason = f"the member {self.settings.name} has already been started; {_IN_TESTS}"
+            raise Error(reason, code="already_started")
         self._start_error = None
         try:
             node = self.node = await self._open()
@@ -130,12 +132,15 @@ class Lifecycle:
 
     async def _stop_with(self, node: Node, server: HostServer) -> None:
         await server.shutting_down()
-        self.draining = True
-        for wake in list(self._on_drain):
-            wake()
+        self.set_draining(True)
         await node.prepare_stop()  # The process may be killed before a long request has ended.
         await server.drained()
         await self.stop()
+
+    def set_draining(self, is_draining: bool) -> None:
+        self.draining = is_draining
+        for wake in list(self._on_drain):
+            wake()
 
     @contextlib.contextmanager
     def until_draining(self, wake: Callable[[], object]) -> Iterator[None]:
@@ -154,11 +159,14 @@ class Lifecycle:
 
     async def _find_cluster(self, node: Node) -> None:
         try:
-            self.joined = await self._discovery.join(node)
-            await self._discovery.report_missing_members(node)
+            await self._join(node)
         except Exception as error:
             log.exception("member_failed")
             node.lifecycle.fail(f"this member cannot join its cluster: {error}")
+
+    async def _join(self, node: Node) -> None:
+        self.joined = await self._discovery.join(node)
+        await self._discovery.report_missing_members(node)
 
     async def serve(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serves a request from another member or an administrator.
@@ -175,7 +183,7 @@ class Lifecycle:
         """Returns the member's `Node`. Raises Error if the member has not been started or has failed."""
         if self.node is None:
             raise Error(
-                "the member has not been started; use `member.lifespan` as the application's lifespan",
+                f"the member has not been started; use `member.lifespan` as the application's lifespan, or {_IN_TESTS}",
                 code="not_started",
             )
         if (failure := self.node.lifecycle.participation.failure) is not None:

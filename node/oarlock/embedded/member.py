@@ -6,8 +6,6 @@ A failed operation raises `oarlock.Error`, whose `outcome` states whether anythi
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import ipaddress
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
@@ -27,12 +25,13 @@ from oarlock.cluster.scope import check_scope
 from oarlock.cluster.token import decode_token
 from oarlock.embedded import cluster_admin
 from oarlock.embedded.app import NO_TOKEN
-from oarlock.embedded.calls import Calls, checked_key, checked_keyed_wait
+from oarlock.embedded.backend import Backend
+from oarlock.embedded.calls import checked_key, checked_keyed_wait
 from oarlock.embedded.cluster_admin import Peer
-from oarlock.embedded.events import Event, changes
+from oarlock.embedded.events import Event, follow
 from oarlock.embedded.host_server import HostServer
-from oarlock.embedded.lifecycle import POLL_SECONDS, Lifecycle
-from oarlock.embedded.live_queries import LiveQueries
+from oarlock.embedded.isolation import Backends
+from oarlock.embedded.lifecycle import Lifecycle
 from oarlock.embedded.threaded import ThreadedMember
 from oarlock.errors import Error, Rejected
 from oarlock.runtime.memory_sizes import tuning_for
@@ -66,7 +65,8 @@ class Member(Generic[M]):
         app = FastAPI(lifespan=member.lifespan)
         app.mount("/raft", member.asgi)
 
-    A synchronous program, such as a Flask or Django application, uses `in_thread` instead.
+    A synchronous program, such as a Flask or Django application, uses `in_thread` instead. Tests use
+    `oarlock.testing.isolated`.
 
     Run only one process for each data directory, and use the member only from the event loop that started it. The
     methods and properties that need a running member raise `Error` with the code `not_started` if you use them before
@@ -166,12 +166,15 @@ class Member(Generic[M]):
         )
         typed = TypedMachine(machine, _parse_skip(skip))
         ca_file = None if ca_file is None else str(ca_file)
-        self._lifecycle = Lifecycle(
+        lifecycle = Lifecycle(
             typed, settings, join, bootstrap=bootstrap, timeout=timeout, metrics=metrics, ca_file=ca_file
         )
-        self._calls = Calls(self._lifecycle)
+        self._backends = Backends(Backend(lifecycle))
         self._server = HostServer(url)
-        self._live = LiveQueries(self._lifecycle, self._calls)
+
+    @property
+    def _lifecycle(self) -> Lifecycle:
+        return self._backends.current.lifecycle
 
     # -- lifecycle ----------------------------------------------------------------------------------------------------
 
@@ -202,7 +205,7 @@ class Member(Generic[M]):
 
         Raises `ValueError` if `listen` or `url` is not valid.
         """
-        return ThreadedMember(self._lifecycle, self._calls, listen, wait_seconds)
+        return ThreadedMember(self._backends, listen, wait_seconds)
 
     async def start(self) -> None:
         """Opens the data directory and starts the member. A `Member` can be started only once.
@@ -214,7 +217,7 @@ class Member(Generic[M]):
         process has it open. The code is `member_failed` if the CA file cannot be used, and `already_started` for a
         second call.
         """
-        await self._lifecycle.start(self._server)
+        await self._backends.current.start(self._server)
 
     async def stop(self) -> None:
         """Stops the member, and closes its streams and data directory. A leader first transfers its leadership.
@@ -222,7 +225,7 @@ class Member(Generic[M]):
         The member stays in the cluster's configuration, unless you call `leave` first. Repeated or concurrent calls
         wait for the same shutdown. That shutdown continues even if the caller is cancelled.
         """
-        await self._lifecycle.stop()
+        await self._backends.current.stop()
 
     async def ready(self, timeout: float | None = None) -> None:  # noqa: ASYNC109  # The error gives the reason.
         """Waits until this member is a voter that has caught up and accepts commands. Use it as a health check.
@@ -248,7 +251,7 @@ class Member(Generic[M]):
 
         Raises `Error` if the removal is rejected or is not confirmed within 30 seconds.
         """
-        await cluster_admin.leave(self._lifecycle.running_node())
+        await cluster_admin.leave(self._backends.current.node_with_peers())
 
     # -- the peer port ------------------------------------------------------------------------------------------------
 
@@ -264,7 +267,7 @@ class Member(Generic[M]):
         if root and path.startswith(root):
             path = path[len(root) :] or "/"
         with self._server.serving(scope):
-            await self._lifecycle.serve(
+            await self._backends.own.lifecycle.serve(
                 {**scope, "path": path, "raw_path": path.encode(), "root_path": ""}, receive, send
             )
 
@@ -290,7 +293,8 @@ class Member(Generic[M]):
         * `Error` for any other failure, such as a timeout. If its `outcome` is `unknown`, the command may have been
           applied. Use `once` to make your own retries safe.
         """
-        result: R = await self._calls.do("", command, arguments, named)
+        backend = self._backends.current
+        result: R = await backend.run(backend.calls.do("", command, arguments, named))
         return result
 
     def once(self, key: str) -> Once[M]:
@@ -301,7 +305,7 @@ class Member(Generic[M]):
 
         Raises `ValueError` unless `key` is a string of 1 to 255 visible ASCII characters.
         """
-        return Once(self._calls, checked_key(key))
+        return Once(self._backends, checked_key(key))
 
     def waiting(self, seconds: float) -> Waiting[M]:
         """Returns an object whose `do` method waits for up to `seconds` while the command raises `NotYet`.
@@ -312,7 +316,7 @@ class Member(Generic[M]):
         oldest call is executed first. The wait continues during an outage, and ends if the task is cancelled. `seconds`
         may be `math.inf`. Raises `ValueError` if `seconds` is negative or not a number.
         """
-        return Waiting(self._calls, "", seconds)
+        return Waiting(self._backends, "", seconds)
 
     async def query(self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Runs a `@query` method and returns its result, as in `await member.query(Bank.balance, "ann")`.
@@ -327,7 +331,8 @@ class Member(Generic[M]):
         * `TypeError` if `query` is not a query of the class, or the arguments do not match its parameters.
         * `Error` if the member has no cluster, or if the read cannot be confirmed within the timeout.
         """
-        result: R = await self._calls.query(query, arguments, named)
+        backend = self._backends.current
+        result: R = await backend.run(backend.calls.query(query, arguments, named))
         return result
 
     def watch_query(
@@ -343,7 +348,8 @@ class Member(Generic[M]):
         Raises the same errors as `query`. If the query raises an exception when it runs again after a change, the
         iteration ends with that error. When the member stops, the iteration raises `Error` with the code `stopping`.
         """
-        return self._live.watch(query, arguments, named)
+        backend = self._backends.current
+        return backend.iterate(backend.live.watch(query, arguments, named))
 
     def read(self, *, stale: bool = False) -> AbstractAsyncContextManager[M]:
         """Returns an async context manager that provides a read-only instance of the state machine.
@@ -361,12 +367,16 @@ class Member(Generic[M]):
         a table or a value after that raises `RuntimeError`. Entering the block raises `Error` if the member has no
         cluster, or if the read cannot be confirmed within the timeout.
         """
-        return self._calls.read(stale=stale)
+        return self._backends.current.read(stale=stale)
 
     @property
     def failed_timers(self) -> AsyncFailedTimers:
         """Lists, retries and discards the cluster's failed timers, as in `await member.failed_timers.retry_all()`."""
-        return AsyncFailedTimers(self._calls.read_failed_timers, self._calls.run_timer_command)
+        backends = self._backends
+        return AsyncFailedTimers(
+            lambda start: backends.current.run(backends.current.calls.read_failed_timers(start)),
+            lambda *arguments: backends.current.run(backends.current.calls.run_timer_command(*arguments)),
+        )
 
     # -- the cluster --------------------------------------------------------------------------------------------------
 
@@ -378,7 +388,7 @@ class Member(Generic[M]):
     @property
     def members(self) -> list[Peer]:
         """The voters and learners in this member's latest configuration. Empty until the member joins a cluster."""
-        return cluster_admin.peers(self._lifecycle.running_node())
+        return self._backends.current.inspect(cluster_admin.peers)
 
     async def events(self) -> AsyncIterator[Event]:
         """Yields member events. The first events describe the current status, and each later event describes a change.
@@ -386,18 +396,8 @@ class Member(Generic[M]):
         Events are computed by comparing successive statuses, so changes in quick succession may be merged. The
         iteration ends when the member stops, or when the application's server begins to shut down.
         """
-        previous = last_committed = None
-        while True:
-            node = self._lifecycle.running_node()
-            status = node.status()
-            for event in changes(previous, status, last_committed):
-                yield event
-            previous, last_committed = status, status if status.configuration_committed else last_committed
-            if node.stopping or self._lifecycle.draining:
-                return
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(POLL_SECONDS):
-                    await node.changed.wait()
+        async for event in self._backends.current.iterate(follow(self._lifecycle)):
+            yield event
 
     async def transfer(self, target: str = "") -> None:
         """Transfers leadership to the voter with the node ID `target`. This method works on any member.
@@ -405,21 +405,21 @@ class Member(Generic[M]):
         The default target is the first voter in `members` that is not the leader. Raises `Error` if the target is not a
         suitable voter or does not become the leader in time.
         """
-        await cluster_admin.transfer(self._lifecycle.running_node(), target)
+        await cluster_admin.transfer(self._backends.current.node_with_peers(), target)
 
     async def snapshot(self) -> int:
         """Takes a snapshot of this member's state, and returns the index of the last log entry that it includes.
 
         Members also take snapshots automatically. Raises `Error` if the snapshot cannot be taken.
         """
-        return await cluster_admin.snapshot(self._lifecycle.running_node())
+        return await self._backends.current.run(cluster_admin.snapshot(self._lifecycle.running_node()))
 
 
 class Once(Generic[M]):
     """Runs a command with a given idempotency key. `Member.once` returns this object."""
 
-    def __init__(self, calls: Calls, key: str) -> None:
-        self._calls, self._key = calls, key
+    def __init__(self, backends: Backends, key: str) -> None:
+        self._backends, self._key = backends, key
 
     @accepts_command_keyword
     async def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
@@ -432,7 +432,8 @@ class Once(Generic[M]):
         arguments. The code is `idempotency_expired` if the key is a UUIDv7 that is so old that the cluster may have
         forgotten it. The command is rejected with the code `result_too_large` if its encoded result exceeds 64 KiB.
         """
-        result: R = await self._calls.do(self._key, command, arguments, named)
+        backend = self._backends.current
+        result: R = await backend.run(backend.calls.do(self._key, command, arguments, named))
         return result
 
     def waiting(self, seconds: float) -> Waiting[M]:
@@ -443,7 +444,7 @@ class Once(Generic[M]):
         Raises `ValueError` if the key is a UUIDv7 and `seconds` exceeds 120, because such a key could become too old
         during the wait.
         """
-        return Waiting(self._calls, self._key, seconds)
+        return Waiting(self._backends, self._key, seconds)
 
 
 class Waiting(Generic[M]):
@@ -452,12 +453,13 @@ class Waiting(Generic[M]):
     `Member.waiting` returns this object.
     """
 
-    def __init__(self, calls: Calls, key: str, seconds: float) -> None:
-        self._calls, self._key, self._seconds = calls, key, checked_keyed_wait(key, seconds)
+    def __init__(self, backends: Backends, key: str, seconds: float) -> None:
+        self._backends, self._key, self._seconds = backends, key, checked_keyed_wait(key, seconds)
 
     async def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Works like `Member.do`, but raises `NotYet` only after the wait time has expired."""
-        result: R = await self._calls.do(self._key, command, arguments, named, self._seconds)
+        backend = self._backends.current
+        result: R = await backend.run(backend.calls.do(self._key, command, arguments, named, self._seconds))
         return result
 
 

@@ -5,7 +5,7 @@ Invariants:
   thread, so a call there fails immediately.
 * A forked process does not keep the member's port or its data directory in use.
 * The member stops cleanly when the interpreter exits.
-* Ctrl-C can interrupt a call at any point. The caller therefore waits for its result on a `SimpleQueue`, whose
+* Ctrl-C can interrupt `run` at any point. The caller therefore waits for its result on a `SimpleQueue`, whose
   operations cannot be left half done. `run_coroutine_threadsafe` is not used, because an interruption could leave the
   future's lock held or a coroutine unawaited. That function could also cause the `__del__` method of the call's asyncio
   task to run in the caller's thread. Python discards a KeyboardInterrupt that is raised in `__del__`.
@@ -24,8 +24,8 @@ import re
 import socket
 import threading
 import time
-from collections.abc import Awaitable, Callable
-from typing import TypeAlias, TypeVar, cast
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, TypeAlias, TypeVar, cast
 from urllib.parse import urlsplit
 
 from oarlock.api.http.asgi import Receive, Scope, Send, respond_problem
@@ -35,6 +35,7 @@ from oarlock.base.event_logging import log
 from oarlock.embedded.lifecycle import DirectoryBusy, Lifecycle, stopped_error
 from oarlock.errors import Error, Outcome
 from oarlock.peers.handshake import BadHandshake, split_url
+from oarlock.runtime.node import Node
 from oarlock.runtime.queries.threads import QueryThread
 
 T = TypeVar("T")
@@ -51,11 +52,11 @@ _ADDRESS = re.compile(r"(?:\[(?P<v6>[^\]/]+)\]|(?P<host>[^\[\]:/\s]*)):(?P<port>
 
 
 class MemberThread:
-    """The background thread of one member. All public methods are thread-safe."""
+    """The background thread of one member, which listens unless `address` is None. Public methods are thread-safe."""
 
-    def __init__(self, lifecycle: Lifecycle, listen: str | None, wait_seconds: float) -> None:
+    def __init__(self, lifecycle: Lifecycle, address: tuple[str, int] | None, wait_seconds: float) -> None:
         self._lifecycle, self._wait_seconds = lifecycle, wait_seconds
-        self._address = listen_address(listen, lifecycle.settings.peer_url)
+        self._address = address
         self._path = mount_path(lifecycle.settings.peer_url)
         self._pid: int | None = None  # the process in which `start` was called
         self._starting = threading.Lock()
@@ -93,7 +94,7 @@ class MemberThread:
     def _start_once(self) -> None:
         _install_hooks()
         started: concurrent.futures.Future[None] = concurrent.futures.Future()
-        listener = self._listener = open_listener(*self._address)
+        listener = self._listener = None if self._address is None else open_listener(*self._address)
         thread = threading.Thread(target=self._main, args=(listener, started), name="oarlock-member", daemon=True)
         self._pid, self._thread = os.getpid(), thread
         _running.add(self)
@@ -102,7 +103,8 @@ class MemberThread:
             error = started.exception()
         except BaseException:  # After Ctrl-C, the caller does not expect a running member.
             self.stop()
-            listener.close()
+            if listener is not None:
+                listener.close()
             raise
         if error is not None:
             thread.join()
@@ -154,6 +156,24 @@ class MemberThread:
             raise error
         return cast(T, result)
 
+    def inspect(self, read: Callable[[Node], T]) -> T:
+        """Calls `read` on the member's event loop."""
+
+        async def on_loop() -> T:
+            return read(self._lifecycle.running_node())
+
+        return self.run(on_loop, seconds=self._lifecycle.timeout)
+
+    def submit(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
+        """Runs `work` on the member's event loop, for a caller on a different event loop. Raises Error."""
+        try:
+            self._check_process()
+            with self._lock:
+                return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._accepting_loop()))
+        except Error:
+            work.close()
+            raise
+
     def check_running(self) -> None:
         """Raises Error unless the member is running in this process."""
         self._check_process()
@@ -182,9 +202,9 @@ class MemberThread:
 
     # -- the member's thread ------------------------------------------------------------------------------------------
 
-    def _main(self, listener: socket.socket, started: concurrent.futures.Future[None]) -> None:
+    def _main(self, listener: socket.socket | None, started: concurrent.futures.Future[None]) -> None:
         try:
-            with listener, asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
+            with listener or contextlib.nullcontext(), asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
                 runner.run(self._serve(listener, started))
         except BaseException as error:
             if started.done():
@@ -193,13 +213,14 @@ class MemberThread:
         finally:
             _running.discard(self)
 
-    async def _serve(self, listener: socket.socket, started: concurrent.futures.Future[None]) -> None:
+    async def _serve(self, listener: socket.socket | None, started: concurrent.futures.Future[None]) -> None:
         await self._lifecycle.start(None)
         async with contextlib.AsyncExitStack() as stack:
             stack.push_async_callback(self._lifecycle.stop)
-            servers = await Servers.start_embedded(self._asgi, listener)
             stack.push_async_callback(self._reject_calls)
-            stack.push_async_callback(servers.stop)
+            if listener is not None:
+                servers = await Servers.start_embedded(self._asgi, listener)
+                stack.push_async_callback(servers.stop)
             stack.push_async_callback(self._lifecycle.stop)  # This runs first, because the handover needs the port.
             self._loop = asyncio.get_running_loop()
             started.set_result(None)

@@ -10,9 +10,9 @@ from typing import Concatenate, Generic, ParamSpec, Self, TypeVar, cast
 from oarlock.embedded import cluster_admin
 from oarlock.embedded.calls import Calls, checked_key, checked_keyed_wait
 from oarlock.embedded.cluster_admin import Peer
+from oarlock.embedded.isolation import Backends
 from oarlock.embedded.lifecycle import Lifecycle
-from oarlock.embedded.live_queries import LiveQueries
-from oarlock.embedded.member_thread import MemberThread
+from oarlock.embedded.member_thread import MemberThread, listen_address
 from oarlock.embedded.thread_view import ThreadViews
 from oarlock.runtime.node import Node
 from oarlock.typed import Machine
@@ -27,17 +27,32 @@ class ThreadedMember(Generic[M]):
     """A member that runs in a background thread, as returned by `Member.in_thread`.
 
     Use it in a `with` block, or call `start` and `stop`. Its methods block, and any number of threads may call them at
-    the same time. They raise the same exceptions as the methods of `Member`.
+    the same time. They raise the same exceptions as the methods of `Member`. There is no `events` method.
 
     The member belongs to the process that called `start`. In a process that was forked afterward, the methods raise
     `Error` with the code `forked`. If the program does not call `stop`, the member stops when the main thread ends.
     """
 
-    def __init__(self, lifecycle: Lifecycle, calls: Calls, listen: str | None, wait_seconds: float) -> None:
-        self._lifecycle, self._calls = lifecycle, calls
-        self._thread = MemberThread(lifecycle, listen, wait_seconds)
-        self._views = ThreadViews(calls, self._thread, lifecycle.timeout)
-        self._live = LiveQueries(lifecycle, calls)
+    def __init__(self, backends: Backends, listen: str | None, wait_seconds: float) -> None:
+        self._backends, lifecycle = backends, backends.own.lifecycle
+        self._own_thread = MemberThread(lifecycle, listen_address(listen, lifecycle.settings.peer_url), wait_seconds)
+        self._own_views = ThreadViews(backends.own.calls, self._own_thread, lifecycle.timeout)
+
+    @property
+    def _lifecycle(self) -> Lifecycle:
+        return self._backends.current.lifecycle
+
+    @property
+    def _calls(self) -> Calls:
+        return self._backends.current.calls
+
+    @property
+    def _thread(self) -> MemberThread:
+        return isolated.thread if (isolated := self._backends.isolated) else self._own_thread
+
+    @property
+    def _views(self) -> ThreadViews:
+        return isolated.views if (isolated := self._backends.isolated) else self._own_views
 
     def __enter__(self) -> Self:
         return self.start()
@@ -55,7 +70,10 @@ class ThreadedMember(Generic[M]):
         Raises `Error` with the code `cannot_listen` or `data_directory` if the port or the directory cannot be used.
         After a successful start, another call raises `Error` with the code `already_started`.
         """
-        self._thread.start()
+        if isolated := self._backends.isolated:
+            isolated.set_application_running(True)
+        else:
+            self._own_thread.start()
         return self
 
     def stop(self) -> None:
@@ -63,7 +81,10 @@ class ThreadedMember(Generic[M]):
 
         This method may be called repeatedly.
         """
-        self._thread.stop()
+        if isolated := self._backends.isolated:
+            isolated.set_application_running(False)
+        else:
+            self._own_thread.stop()
 
     def ready(self, timeout: float | None = None) -> None:
         """Works like `Member.ready`. After `timeout` seconds, it raises `Error` with the code `timeout`."""
@@ -92,7 +113,7 @@ class ThreadedMember(Generic[M]):
         self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs
     ) -> Generator[R, None, None]:
         """Yields the current result of a query, and then waits for each new result, like `Member.watch_query`."""
-        return self._live.watch_from_thread(self._thread, query, arguments, named)
+        return self._backends.current.live.watch_from_thread(self._thread, query, arguments, named)
 
     def read(self, *, stale: bool = False) -> AbstractContextManager[M]:
         """Returns a context manager that provides a read-only instance of the state machine.
@@ -113,10 +134,12 @@ class ThreadedMember(Generic[M]):
     @property
     def failed_timers(self) -> FailedTimers:
         """Lists, retries and discards the cluster's failed timers, as in `member.failed_timers.retry_all()`."""
-        calls, run, seconds = self._calls, self._thread.run, self._lifecycle.timeout
+        seconds = self._lifecycle.timeout
         return FailedTimers(
-            lambda start: run(lambda: calls.read_failed_timers(start), seconds=seconds),
-            lambda *arguments: run(lambda: calls.run_timer_command(*arguments), seconds=seconds, changes=True),
+            lambda start: self._thread.run(lambda: self._calls.read_failed_timers(start), seconds=seconds),
+            lambda *arguments: self._thread.run(
+                lambda: self._calls.run_timer_command(*arguments), seconds=seconds, changes=True
+            ),
         )
 
     @property
@@ -131,7 +154,7 @@ class ThreadedMember(Generic[M]):
 
     def transfer(self, target: str = "") -> None:
         """Transfers leadership to the voter with the node ID `target`, like `Member.transfer`."""
-        self._thread.run(lambda: cluster_admin.transfer(self._lifecycle.running_node(), target), changes=True)
+        self._thread.run(lambda: cluster_admin.transfer(self._backends.current.node_with_peers(), target), changes=True)
 
     def snapshot(self) -> int:
         """Takes a snapshot and returns the index of its last log entry, like `Member.snapshot`."""
@@ -139,13 +162,10 @@ class ThreadedMember(Generic[M]):
 
     def leave(self) -> None:
         """Permanently removes this member from the cluster, like `Member.leave`."""
-        self._thread.run(lambda: cluster_admin.leave(self._lifecycle.running_node()), changes=True)
+        self._thread.run(lambda: cluster_admin.leave(self._backends.current.node_with_peers()), changes=True)
 
     def _inspect(self, read: Callable[[Node], R]) -> R:
-        async def on_loop() -> R:
-            return read(self._lifecycle.running_node())
-
-        return self._thread.run(on_loop, seconds=self._lifecycle.timeout)
+        return self._thread.inspect(read)
 
 
 class ThreadedOnce(Generic[M]):

@@ -1,0 +1,52 @@
+"""Defines `Backend`, which holds everything that `Member` and `ThreadedMember` delegate to.
+
+An application keeps its `Member` for as long as it is imported, so a test replaces the backend instead (isolation.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager
+from typing import Any, TypeVar
+
+from oarlock.embedded.calls import Calls
+from oarlock.embedded.host_server import HostServer
+from oarlock.embedded.lifecycle import Lifecycle
+from oarlock.embedded.live_queries import LiveQueries
+from oarlock.runtime.node import Node
+
+T = TypeVar("T")
+
+
+class Backend:
+    """The backend of a member whose callers are already on its event loop."""
+
+    def __init__(self, lifecycle: Lifecycle) -> None:
+        self.lifecycle = lifecycle
+        self.calls = Calls(lifecycle)
+        self.live = LiveQueries(lifecycle, self.calls)
+
+    async def start(self, server: HostServer) -> None:
+        await self.lifecycle.start(server)
+
+    async def stop(self) -> None:
+        await self.lifecycle.stop()
+
+    def run(self, work: Coroutine[Any, Any, T]) -> Awaitable[T]:
+        """Runs `work` on the member's event loop."""
+        return work
+
+    def iterate(self, items: AsyncGenerator[T, None]) -> AsyncGenerator[T, None]:
+        """Runs the generator `items` on the member's event loop."""
+        return items
+
+    def inspect(self, read: Callable[[Node], T]) -> T:
+        """Calls `read` on the member's event loop."""
+        return read(self.lifecycle.running_node())
+
+    def read(self, *, stale: bool) -> AbstractAsyncContextManager[Any]:
+        return self.calls.read(stale=stale)
+
+    def node_with_peers(self) -> Node:
+        """Returns the node for an operation that sends requests to the members' URLs. Raises Error."""
+        return self.lifecycle.running_node()
