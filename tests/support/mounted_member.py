@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+import httpx
 import uvicorn
 from fastapi import FastAPI
 
@@ -31,3 +32,17 @@ async def mounted_member(directory: Path, cls: type[Machine], **options: Any) ->
         finally:
             server.should_exit = True
             await asyncio.wait_for(serving, 60)
+
+
+@asynccontextmanager
+async def served(member: Member[Any], url: str, **options: Any) -> AsyncIterator[None]:
+    """Serves the member at `/raft` on the port of `url`, without waiting for it. `options` are passed to uvicorn."""
+    app = FastAPI(lifespan=member.lifespan)
+    app.mount("/raft", member.asgi)
+    server = uvicorn.Server(uvicorn.Config(app, port=httpx.URL(url).port, log_config=None, **options))
+    serving = asyncio.create_task(server.serve())
+    try:
+        yield
+    finally:
+        server.should_exit = True
+        await serving

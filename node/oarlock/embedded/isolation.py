@@ -100,7 +100,7 @@ class _IsolatedLifecycle(Lifecycle):
             if self.joined and node.ready and not node.clients.is_version_pending():
                 return
             if failure := self.machine.activation_failure:
-                raise Error(f"{self.machine.name} cannot be activated: {failure}", code="member_failed")
+                raise Error(failure, code="member_failed")
             await asyncio.sleep(START_POLL_SECONDS)
 
 

@@ -24,6 +24,7 @@ from examples.bank import Bank
 from examples.counter import Counter
 from fastapi import FastAPI
 from tests.integration.support.threaded_members import Tally, configured, local_urls
+from tests.support.mounted_member import served
 from tests.support.process_cluster import OARLOCK, free_ports
 from tests.support.waiting import wait_until
 
@@ -253,20 +254,6 @@ async def test_member_stops_if_its_server_closes_right_after_startup(
         async with asyncio.timeout(PATIENCE_SECONDS):
             while not member._lifecycle.node.stopping:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
-
-
-@contextlib.asynccontextmanager
-async def served(member: Member[Any], url: str) -> AsyncIterator[None]:
-    """Runs the member under uvicorn in this event loop."""
-    app = FastAPI(lifespan=member.lifespan)
-    app.mount("/raft", member.asgi)
-    server = uvicorn.Server(uvicorn.Config(app, port=httpx.URL(url).port, log_config=None))
-    serving = asyncio.create_task(server.serve())
-    try:
-        yield
-    finally:
-        server.should_exit = True
-        await serving
 
 
 async def test_parameter_names_do_not_collide_with_the_names_of_member(tmp_path: pathlib.Path) -> None:

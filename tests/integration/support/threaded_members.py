@@ -81,11 +81,7 @@ def cluster(home: Path, count: int, **options: Any) -> Iterator[list[ThreadedMem
 
 
 def _has_formed(member: ThreadedMember[Any], count: int) -> bool:
-    """Returns True if the member knows that the final configuration is committed, and has applied the newest version.
-
-    A member is already ready in the joint configuration that promotes it. The former voters then still need their own
-    majority, so a cluster of three cannot yet replace its leader.
-    """
+    """Returns True if the member has committed the final configuration, and has applied the newest version."""
 
     def check(node: Node) -> bool:
         configuration = node.active_driver().core.committed_placed.configuration
