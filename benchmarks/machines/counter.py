@@ -27,6 +27,15 @@ from tests.support.process_cluster import free_ports
 from tools.ci import tiers
 
 SCRIPT = """wrk.method, wrk.path, wrk.body = "POST", "/v1/commands/add", '{"amount":1}'"""
+# An embedded member and the Python client add a UUIDv7 idempotency key to each command, which every member stores.
+KEYED_SCRIPT = f"""{SCRIPT}
+local n, now_ms = 0, os.time() * 1000
+local start = string.format("%08x-%04x-7000-8000-", math.floor(now_ms / 65536), now_ms % 65536)
+request = function()
+  n = n + 1
+  return wrk.format(nil, nil, {{["Idempotency-Key"] = start .. string.format("%012x", n)}})
+end
+"""
 WARM_SECONDS = 0.3
 
 Options = Mapping[str, float | bool]
@@ -45,9 +54,13 @@ async def measure(scale: Scale) -> Report:
     for options, rate in zip(CONFIGURATIONS, tried, strict=True):
         print(f"{baseline} with {_describe_options(options)}: {format_rate(rate)}", flush=True)
     async with sample_cluster("Counter") as members, processes("embedded_counter") as embedded:
-        over_http = wrk_load((await roles(members))[0], SCRIPT)
-        await over_http(1)
-        ours: dict[str, Load] = {"over HTTP": over_http, "embedded": embedded}
+        leader, _ = await roles(members)
+        await wrk_load(leader, SCRIPT)(1)
+        ours: dict[str, Load] = {
+            "over HTTP": wrk_load(leader, SCRIPT),
+            "over HTTP with idempotency keys": wrk_load(leader, KEYED_SCRIPT),
+            "embedded": embedded,
+        }
         results = await run_rounds("Counter", {**ours, baseline: functools.partial(_pysyncobj, fastest)}, scale)
     report, theirs = Report(), rates(results[baseline])
     for variant in ours:
