@@ -140,9 +140,10 @@ class IsolatedBackend(Backend):
     @asynccontextmanager
     async def read(self, *, stale: bool) -> AsyncIterator[Any]:
         with ExitStack() as stack:
-            state = await asyncio.to_thread(lambda: stack.enter_context(self.views.read(stale=stale)))
+            view = self.views.read(stale=stale, ended_reason=VIEW_CLOSED)
+            state = await asyncio.to_thread(lambda: stack.enter_context(view))
             # An `await` in the block must fail in a test, as it does in production.
-            asyncio.get_running_loop().call_soon(setattr, state._rows, "closed_reason", VIEW_CLOSED)
+            asyncio.get_running_loop().call_soon(stack.close)
             yield state
 
     def node_with_peers(self) -> Node:

@@ -31,6 +31,7 @@ from oarlock.typed import Machine
 
 VIEW_SECONDS = 2.0
 MAX_VIEWS = 64
+_ENDED = "this view of the state is closed; read it only inside `with member.read()`"
 
 
 class ThreadViews:
@@ -44,7 +45,8 @@ class ThreadViews:
         self._slots = threading.BoundedSemaphore(MAX_VIEWS)
 
     @contextmanager
-    def read(self, *, stale: bool) -> Iterator[Machine]:
+    def read(self, *, stale: bool, ended_reason: str = _ENDED) -> Iterator[Machine]:
+        """Yields a view. A read after the block raises RuntimeError with the message `ended_reason`."""
         self._thread.check_running()  # A forked process must not wait for a slot that another thread held.
         if not self._slots.acquire(timeout=min(self._timeout, threading.TIMEOUT_MAX)):
             reason = f"{MAX_VIEWS} other threads are inside `with member.read()`; keep these blocks short"
@@ -56,7 +58,7 @@ class ThreadViews:
             except DAMAGE_ERRORS as error:
                 raise transaction.report_damage(error) from error
             finally:
-                transaction.end()
+                transaction.end(ended_reason)
         finally:
             self._slots.release()
 
@@ -80,7 +82,7 @@ class _Transaction:
     def __init__(self, environment: Environment) -> None:
         self._reader = environment.thread_reader()
         self._environment, self._loop = environment, asyncio.get_running_loop()
-        self._ended = self._expired = False
+        self._ended_reason, self._expired = "", False
         self._handles: list[object] = []  # Freeing a cursor accesses LMDB, so cursors live until the transaction ends.
         txn, named = self._reader.trees
         self.trees = Trees(cast("lmdb.Transaction[bytes]", _Locked(txn, self)), named)
@@ -111,13 +113,13 @@ class _Transaction:
         self._expired = True  # This comes first, so that a long scan stops competing for the lock.
         self._reader.close()
 
-    def end(self) -> None:
-        self._ended = True
+    def end(self, reason: str = _ENDED) -> None:
+        self._ended_reason = reason
         self._reader.close()
 
     def _why_closed(self) -> Exception:
-        if self._ended:
-            return RuntimeError("this view of the state is closed; read it only inside `with member.read()`")
+        if self._ended_reason:
+            return RuntimeError(self._ended_reason)
         if self._expired:
             reason = (
                 f"the view of the state expired after {VIEW_SECONDS:g} s; move slow work out of `with member.read()`"

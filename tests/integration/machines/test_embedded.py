@@ -13,16 +13,14 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import AsyncIterator, Callable, Iterator, MutableMapping
+from collections.abc import Callable, Iterator, MutableMapping
 from typing import Any
 
 import httpx
 import pytest
 import structlog
-import uvicorn
 from examples.bank import Bank
 from examples.counter import Counter
-from fastapi import FastAPI
 from tests.integration.support.threaded_members import Tally, configured, local_urls
 from tests.support.mounted_member import served
 from tests.support.process_cluster import OARLOCK, free_ports

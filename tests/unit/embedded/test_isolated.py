@@ -32,7 +32,7 @@ class Counter(Machine):
 
     @command
     def add_soon(self) -> None:
-        self.after(0.01, self.add)
+        self.context.after(0.01, Counter.add)
 
     @command
     def expect(self, count: int) -> int:
