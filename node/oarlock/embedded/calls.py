@@ -24,7 +24,7 @@ from oarlock.base.event_logging import log
 from oarlock.base.wait_time import checked_wait
 from oarlock.client.retries import uuid7
 from oarlock.embedded.lifecycle import Lifecycle, public_error
-from oarlock.embedded.retries import KeyBudget, WriteAttempts, is_temporary
+from oarlock.embedded.retries import KeyBudget, KeySequence, WriteAttempts, is_temporary
 from oarlock.errors import Error, MachineError, NotYet, Rejected
 from oarlock.machine import Result, Status
 from oarlock.machine.environment import Environment
@@ -112,6 +112,8 @@ class Calls:
     def __init__(self, lifecycle: Lifecycle) -> None:
         self._lifecycle = lifecycle
         self._budget = KeyBudget()
+        self._keys = KeySequence(uuid7)
+        self._watchdogs = _Watchdogs()
         self._machine_calls: MachineCalls | None = None
 
     def _service(self) -> MachineCalls:
@@ -178,7 +180,7 @@ class Calls:
         records = node.driver.environment.idempotency_records if node.driver is not None else 0
         automatic = not command.key and self._budget.allows(records, timer.now())
         attempts = WriteAttempts(
-            uuid7() if automatic else command.key,
+            self._keys.next(timer.now()) if automatic else command.key,
             automatic=automatic,
             now=timer.now(),
             may_be_applied=command.undecided is not None,
@@ -224,12 +226,13 @@ class Calls:
             raise public_error(error) from None
         future = node.propose(write.payload, key, write.fingerprint)
         watchdog = _Watchdog(node, future, timer, has_key=bool(key))
+        self._watchdogs.add(watchdog, timer)
         try:
             result = await future
         except RequestError as error:
             raise public_error(error) from None
         finally:
-            watchdog.handle.cancel()
+            self._watchdogs.discard(watchdog)
         if result.status == Status.NO_VERSION:
             reason = "the state machine is still starting; retry shortly"
             raise Error(reason, code="not_ready", retryable=True, status=503)
@@ -343,12 +346,9 @@ class _Watchdog:
     def __init__(self, node: Node, future: asyncio.Future[Result], timer: _Timer, *, has_key: bool) -> None:
         self._node, self._future, self._timer, self._has_key = node, future, timer, has_key
         self._term = node.term
-        self._schedule()
+        self.handle: asyncio.TimerHandle | None = None
 
-    def _schedule(self) -> None:
-        self.handle = self._node.loop.call_later(min(CHECK_SECONDS, self._timer.remaining_seconds()), self._check)
-
-    def _check(self) -> None:
+    def check(self) -> None:
         node, timer = self._node, self._timer
         if self._future.done():
             return
@@ -359,7 +359,34 @@ class _Watchdog:
             reason = "the leader changed before the outcome was known; the command may have been applied"
             self._future.set_exception(unknown_outcome("leadership_lost", reason))
         else:
-            self._schedule()
+            self.handle = node.loop.call_later(min(CHECK_SECONDS, timer.remaining_seconds()), self.check)
+
+
+class _Watchdogs:
+    """Runs the first check of all new watchdogs from one timer, because most proposals end before that check."""
+
+    def __init__(self) -> None:
+        self._unchecked: set[_Watchdog] = set()
+        self._due_at: float | None = None
+
+    def add(self, watchdog: _Watchdog, timer: _Timer) -> None:
+        if self._due_at is None:
+            self._due_at = timer.now() + CHECK_SECONDS
+            asyncio.get_running_loop().call_at(self._due_at, self._check)
+        if timer.deadline < self._due_at:
+            watchdog.check()
+        else:
+            self._unchecked.add(watchdog)
+
+    def discard(self, watchdog: _Watchdog) -> None:
+        self._unchecked.discard(watchdog)
+        if watchdog.handle is not None:
+            watchdog.handle.cancel()
+
+    def _check(self) -> None:
+        self._due_at = None
+        while self._unchecked:
+            self._unchecked.pop().check()
 
 
 class _Timer:

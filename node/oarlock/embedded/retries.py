@@ -10,6 +10,7 @@ Invariants:
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 
 from oarlock.errors import Error, MachineError, NotYet, Rejected
 from oarlock.machine import idempotency
@@ -18,6 +19,7 @@ LIFETIME_SECONDS = idempotency.LIFETIME_MS / 1000
 SAFE_RETRY_SECONDS = LIFETIME_SECONDS / 2  # A later retry might arrive after the cluster has forgotten the key.
 RESULT_BUDGET_BYTES = idempotency.MAX_KEPT_BYTES // 8  # one member's share of the results that the cluster stores
 FULL_PAUSE_SECONDS = 5.0
+SEQUENCE_SECONDS = 0.1  # The time in a generated key is at most this much earlier than its command.
 
 _TEMPORARY_STATUSES = (429, 503, 504)
 # These errors have a retryable HTTP status, because a client can switch to a different member. An embedded member
@@ -82,6 +84,23 @@ class WriteAttempts:
             return False
         self.key, self.automatic = "", False
         return True
+
+
+class KeySequence:
+    """Derives up to 256 idempotency keys from each UUIDv7 of `generate`, by counting in the last byte.
+
+    A random key for every command would cost a system call, during which the event loop can lose the GIL.
+    """
+
+    def __init__(self, generate: Callable[[], str]) -> None:
+        self._generate = generate
+        self._prefix, self._count, self._expires_at = "", 0, float("-inf")
+
+    def next(self, now: float) -> str:
+        self._count += 1
+        if self._count > 0xFF or now >= self._expires_at:
+            self._prefix, self._count, self._expires_at = self._generate()[:-2], 0, now + SEQUENCE_SECONDS
+        return f"{self._prefix}{self._count:02x}"
 
 
 class KeyBudget:

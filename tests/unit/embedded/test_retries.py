@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from oarlock import Error, MachineError, NotYet, Rejected
+from oarlock.client import uuid7
 from oarlock.embedded.retries import (
     FULL_PAUSE_SECONDS,
     LIFETIME_SECONDS,
     RESULT_BUDGET_BYTES,
     KeyBudget,
+    KeySequence,
     WriteAttempts,
 )
+from oarlock.machine import idempotency
 
 LOST = Error("lost", code="forward_broken", outcome="unknown", status=504)
 NO_LEADER = Error("no leader", code="no_leader", retryable=True, status=503)
@@ -83,3 +88,13 @@ def test_automatic_keys_pause_after_the_table_was_full() -> None:
     budget = KeyBudget()
     budget.table_full(0.0)
     assert (budget.allows(0, 1.0), budget.allows(0, FULL_PAUSE_SECONDS)) == (False, True)
+
+
+def test_generated_keys_are_unique_and_have_a_recent_time() -> None:
+    generate = Mock(wraps=uuid7)
+    sequence = KeySequence(generate)
+    keys = [sequence.next(0.0) for _ in range(600)]
+    assert (len(set(keys)), generate.call_count) == (600, 3)
+    assert all(map(idempotency.uuid7_ms, keys))
+    assert sequence.next(1.0) not in keys
+    assert generate.call_count == 4
