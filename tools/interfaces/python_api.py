@@ -18,7 +18,7 @@ from tools.interfaces.items import Item, present
 from tools.python_reference import CONSTRUCTED, INTERNAL, SECTIONS
 
 _PACKAGES = ("oarlock", "oarlock.client", "oarlock.typed", "oarlock.embedded")  # Their `__all__` is public.
-_OTHER_NAMES = (  # The manual gives these import paths.
+_OTHER_NAMES = (  # The manual of this or an earlier release gives these import paths.
     *("oarlock:__version__", "oarlock.testing:LocalMember", "oarlock.testing:isolated", "oarlock.tls:TlsError"),
     *(f"oarlock.typed.failed_timers:{name}" for name in ("FailedTimer", "FailedTimers", "AsyncFailedTimers")),
     *("oarlock.kv:KvMachine", "oarlock.kv:list_page", "oarlock.machine:Environment"),
