@@ -1,4 +1,4 @@
-"""Runs the classes and tests that the state machine guides show."""
+"""Runs the classes and tests that the README and the state machine guides show."""
 
 import re
 import sys
@@ -29,6 +29,19 @@ def scope(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     monkeypatch.setitem(sys.modules, "seats", module)
     run_snippet("write.md", "class Seats", vars(module))
     return vars(module)
+
+
+def test_class_in_the_readme_sells_each_seat_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    module = types.ModuleType("tickets")
+    monkeypatch.setitem(sys.modules, "tickets", module)
+    run_snippet("../../README.md", "class Tickets", vars(module))
+    tickets = module.Tickets
+    with LocalMember(tickets) as member:
+        member.do(tickets.buy, "a1", "ann")
+        with pytest.raises(Rejected, match="seat a1 is sold"):
+            member.do(tickets.buy, "a1", "bob")
+        with member.read() as state:
+            assert dict(state.owners.items()) == {"a1": "ann"}
 
 
 def test_quick_start_passes_the_test_in_the_guide(scope: dict[str, Any]) -> None:

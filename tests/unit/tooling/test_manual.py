@@ -110,6 +110,11 @@ def test_every_page_of_the_site_is_in_the_navigation_once() -> None:
     assert sorted(listed) == sorted(docs_site.pages() - {"README.md"})
 
 
+def test_diagram_of_the_readme_is_a_copy_from_the_design_page() -> None:
+    (diagram,) = manual.code_blocks((ROOT / "README.md").read_text(), "mermaid")
+    assert diagram in manual.code_blocks(manual.page("concepts/design.md"), "mermaid")
+
+
 def test_public_name_without_a_docstring_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(python_reference.client.Client.put, "__doc__", None)
     with pytest.raises(ValueError, match=r"Client\.put is public"):

@@ -28,3 +28,12 @@ def test_headline_figures_of_the_readme_are_the_published_results() -> None:
     for workload, ours, theirs, _ in headlines:
         rows = [row for row in published if row.startswith(f"| {workload} | {ours} ") and f"| {theirs} " in row]
         assert rows, f"README.md has old figures for {workload!r}; copy them from the generated tables"
+
+
+def test_partial_failure_in_the_readme_is_the_published_result() -> None:
+    rows = [line.strip("| ").split(" | ") for line in page.read_table("partial-failures").splitlines()]
+    failed = {row[2]: row[3:5] for row in rows if row[:2] == ["Hung disk", "leader"]}
+    puts, reads = failed["Oarlock"]
+    theirs = " and ".join(cell.split()[0] for cell in failed["etcd 3.6"])
+    readme = " ".join((manual.DOCS.parent / "README.md").read_text().split())
+    assert f"Oarlock failed {puts} puts and {reads} reads, whereas etcd failed {theirs}." in readme

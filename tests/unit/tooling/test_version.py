@@ -34,5 +34,5 @@ def test_image_tags_are_the_version_of_the_program():
         for path in ROOT.glob(pattern)
         for tag in re.findall(r"(?:oarlock/(?:node|operator|\$target):|dist/oarlock-)(\d+\.\d+\.\d+)", path.read_text())
     }
-    assert ("README.md", __version__) in tags
+    assert ("docs/install.md", __version__) in tags
     assert [(name, tag) for name, tag in sorted(tags) if tag != __version__] == []
