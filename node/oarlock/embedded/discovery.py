@@ -79,7 +79,7 @@ def _http_client(node: Node, seconds: float) -> httpx.Client:
 
 def explain(error: Exception) -> str:
     """Returns the message of an admin call's error, with a remedy for a program instead of the `oarlock` command."""
-    return str(error).replace(CA_REMEDY, "Pass the CA certificate to `Member` as `ca_file`")
+    return str(error).replace(CA_REMEDY, "Set `ca_file` of `Member` to the certificate of the CA that signed it")
 
 
 class Discovery:
