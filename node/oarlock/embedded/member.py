@@ -228,11 +228,12 @@ class Member(Generic[M]):
         await self._backends.current.stop()
 
     async def ready(self, timeout: float | None = None) -> None:  # noqa: ASYNC109  # The error gives the reason.
-        """Waits until this member is a voter that has caught up and accepts commands. Use it as a health check.
+        """Waits until this member is a voter that has caught up and reaches a quorum. Use it as a health check.
 
         In each call, a majority of the voters confirms that this member has applied all acknowledged commands. Nothing
         is written. After `timeout` seconds, the method raises `Error` with the code `timeout` and the reason. The
-        majority has one second to respond even if `timeout` is shorter. By default, there is no time limit.
+        majority has one second to respond even if `timeout` is shorter. By default, there is no time limit. A member
+        that is low on disk space stays ready, because it still serves queries.
 
         Do not await this method during the startup phase of the lifespan. The member can join only while the
         application serves `asgi`, and serving begins after that phase.

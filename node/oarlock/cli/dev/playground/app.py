@@ -173,7 +173,7 @@ def check_host(scope: Scope, host: str, port: int) -> None:
     """
     hosts = [value.lower() for name, value in scope["headers"] if name == b"host"]
     suffix = f":{port}" if port != 80 else ""
-    if hosts not in ([f"{name}{suffix}".encode()] for name in (HOST, "localhost", host)):
+    if hosts not in ([f"{name}{suffix}".encode()] for name in (HOST, "localhost", "[::1]", host)):
         remedy = f"open http://{host}:{port}/console/ (a forwarded or published port must keep its number)"
         raise ApiError("forbidden", f"the playground rejects this Host header; {remedy}")
 
