@@ -73,7 +73,9 @@ def isolated(member: Member[M] | ThreadedMember[M]) -> Iterator[ThreadedMember[M
     The member opens no port and no connection. It keeps its class, name and time limits, and ignores its other
     arguments, including `data_dir`, `url`, `join`, `bootstrap` and `ca_file`. It also differs in these ways:
 
-    * `start` and `stop` may be repeated, and keep the state. `stop` only ends live queries, events and long waits.
+    * `start` and `stop` may be repeated, and keep the state. `stop` only ends live queries, events and long waits,
+      including new ones until the next `start`.
+    * Calls succeed during the lifespan's startup, whereas a real member can join only after it.
     * `asgi` responds with status 503, and `leave` and `transfer` raise `Error`.
 
     Timers run in real time. To simulate time, test the class with `LocalMember`.
