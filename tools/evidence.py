@@ -15,12 +15,15 @@ from dataclasses import dataclass
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 PAGE = ROOT / "docs/development/long-test-results.md"
 RESULTS = "tests/long-results"  # This directory has the result of each scenario (tools/ci/long_results.py).
-PARTS = ("tiers", "e2e", "chaos", "alerts", "etcd", "kubernetes", "large-store", "limits", "mutants", "soak")
+PARTS = (
+    *("tiers", "e2e", "chaos", "alerts", "deployment", "etcd"),
+    *("kubernetes", "large-store", "limits", "mutants", "soak"),
+)
 NOT_RUN = "not run"
 
 SOURCES = (  # The outcome of a long test can depend on these paths.
     *("node", "operator", "charts", "manifests", "Dockerfile", "requirements", "pyproject.toml"),
-    *("tests", "tools", "benchmarks", "examples"),
+    *("tests", "tools", "benchmarks", "examples", "Makefile", ".dockerignore"),
     # Some scenarios run the commands of these pages.
     *("docs/install.md", "docs/quick-start.md", "docs/use", "docs/run", "docs/etcd", "docs/machines"),
     "docs/reference/etcd.md",  # A test compares its tables with the alerts that fire.
@@ -46,6 +49,7 @@ _FOOT = """
 * **e2e** installs, scales, updates, breaks and deletes clusters under load, on a real three-Node Kubernetes.
 * **chaos** injects process, network, disk and clock faults into real members under load.
 * **alerts** causes a real fault for each alert, waits until the alert fires, and follows the runbook until it clears.
+* **deployment** runs the manual's commands with a real Docker and Compose, and on three hosts with a real systemd.
 * **etcd** runs the test suites of etcd and Kubernetes against Oarlock, compares Oarlock with a real etcd, and runs
   Patroni, CoreDNS and the client libraries for Java and Node.js.
 * **kubernetes** runs Kubernetes with Oarlock as its store. It includes Kubernetes' integration tests, fault

@@ -120,9 +120,12 @@ def scenarios(part: str, hours: float, earlier: Mapping[str, Result]) -> Scenari
         return {"three voters": large_store}
     if part == "limits":
         paths = sorted((tiers.ROOT / "tests/chaos/limits").glob("test_*.py"))
-        return {path.stem.removeprefix("test_"): partial(limits, path) for path in paths}
+        return {path.stem.removeprefix("test_"): partial(counted_file, part, path) for path in paths}
     if part == "alerts":
         return {"every alert": alerts}
+    if part == "deployment":
+        paths = [tiers.ROOT / path for path in tiers.DEPLOYMENT.paths]
+        return {path.stem: partial(counted_file, part, path) for path in paths}
     if part == "etcd":
         tested = {name: partial(etcd, name, *chosen) for name, chosen in etcd_scenarios().items()}
         installed = partial(after_build, "tests.etcd.applications.installation", tested["applications"])
@@ -201,7 +204,7 @@ def run_part(part: str, arguments: argparse.Namespace, has_time: Callable[[], bo
 
 def prepare(part: str) -> None:
     tiers.LOGS.mkdir(parents=True, exist_ok=True)
-    for tier in (*tiers.TIERS, tiers.ALERTS, tiers.KUBERNETES_STORE):
+    for tier in (*tiers.TIERS, tiers.ALERTS, tiers.DEPLOYMENT, tiers.KUBERNETES_STORE):
         if tier.name == part:
             tiers.prepare_tier(tier)
             if part == "e2e":
@@ -323,8 +326,8 @@ def large_store() -> Result:
     return {**result, "counts": {"GB of data": int(sizes["OARLOCK_TEST_STORE_GB"])}}
 
 
-def limits(path: pathlib.Path) -> Result:
-    result = pytest("limits", path.stem, str(path))
+def counted_file(part: str, path: pathlib.Path) -> Result:
+    result = pytest(part, path.stem, str(path))
     return {**result, "counts": {"tests passed": len(result["tests"])}}
 
 

@@ -168,6 +168,10 @@ def images() -> None:
         os.environ[f"OARLOCK_{target.upper()}_ARCHIVE"] = prepare(PYTHON, "tools/images/build.py", target)
 
 
+def sandbox_root() -> None:
+    prepare(PYTHON, "-m", "tests.deployment.root_filesystem")
+
+
 def next_images() -> None:
     """Builds the images to which the long scenarios upgrade."""
     for target in ("node", "operator"):
@@ -349,6 +353,14 @@ ALERTS = Tier(  # Only the long tests run it.
     requirements=(*ISOLATED, host_capabilities.go),
     preparations=(kubernetes,),
     first_time=COMPILE_NOTICE,
+)
+DEPLOYMENT = Tier(  # Only the long tests run it.
+    name="deployment",
+    minutes=15,
+    paths=("tests/deployment/docker.py", "tests/deployment/systemd.py"),
+    packages=("debootstrap", "prometheus"),
+    requirements=(*ISOLATED, host_capabilities.cgroups),
+    preparations=(sandbox_root,),
 )
 KUBERNETES_STORE = Tier(  # Only the long tests run it.
     name="kubernetes",
