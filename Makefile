@@ -35,10 +35,18 @@ venv: .venv/ready ## Install all dependencies from the lock files into .venv (re
 	@touch $@
 
 lock: ## Upgrade the dependencies and rewrite the lock files (requires uv)
-	for extra in "node.txt" "operator.txt --extra operator" "dev.txt --extra dev requirements/build.in" "build.txt"; do \
-	  set -- $$extra; out=$$1; shift; from=pyproject.toml; [ $$out != build.txt ] || from=requirements/build.in; \
+	for extra in "node.txt" "operator.txt --extra operator" "dev.txt --extra dev requirements/build.in" build.txt audit.txt; do \
+	  set -- $$extra; out=$$1; shift; from=requirements/$${out%.txt}.in; [ -e $$from ] || from=pyproject.toml; \
 	  UV_CUSTOM_COMPILE_COMMAND="make lock" uv pip compile -q $$from $$* --universal --python-version 3.11 \
 	    --generate-hashes --no-annotate --upgrade -o requirements/$$out || exit 1; done
+
+LOCKS := requirements/*.txt
+.PHONY: audit
+audit: ## Fail if PyPI has a security advisory for a locked package
+	@$(PYTHON) -m venv --clear build/audit
+	@build/audit/bin/python -m pip --quiet --disable-pip-version-check install --require-hashes -r requirements/audit.txt
+	@status=0; for lock in $(LOCKS); do echo "$$lock:"; \
+	  build/audit/bin/pip-audit --strict --disable-pip --require-hashes -r $$lock || status=1; done; exit $$status
 
 format: .venv/ready ## Format the code and apply automatic lint fixes
 	$(BIN)/ruff check --fix-only --quiet . ; $(BIN)/ruff format .

@@ -1,4 +1,4 @@
-# Runs every tier that a hosted runner permits. See docs/development/releasing.md.
+# Runs every tier that a hosted runner permits, and checks for security advisories. See docs/development/releasing.md.
 name: Scheduled tests
 
 on:
@@ -33,3 +33,15 @@ jobs:
         with:
           name: test-logs
           path: build/test-logs
+
+  advisories:
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13" # pip-audit omits packages that this Python does not need, so use that of the images.
+      - run: make audit
