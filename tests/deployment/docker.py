@@ -136,7 +136,7 @@ def test_compose_member_is_unhealthy_without_its_volume_or_a_quorum(box: Sandbox
     follow_compose_guide(box)
     lost = node_ids(box)["m1"]
     box.run(f"{COMPOSE} rm --stop --force m1; docker volume rm oarlock_m1; {COMPOSE} up --detach")
-    assert "Idle" in wait_until(lambda: box.attempt(f"curl -sS {URLS[0]}/readyz").stdout)
+    box.wait_for(f"curl -sS {URLS[0]}/readyz | grep Idle")  # The member reports Replaying for a moment.
     wait_for_health(box, m1="unhealthy", m2="healthy", m3="healthy")
     assert box.attempt(f"{COMPOSE} exec m2 oarlock health").returncode == 1
     bootstrap = box.attempt(f"{COMPOSE} run --rm bootstrap")
