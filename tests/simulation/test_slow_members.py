@@ -1,6 +1,7 @@
 """Sweeps lasting disk and network delays across the election timeout of 1 s (safety rules 57 and 58)."""
 
 import pytest
+from tests.simulation.infrastructure.network import MTU_BYTES, Pipe
 from tests.simulation.scripted import running_cluster
 
 from oarlock.raft.errors import ConfigurationRefused
@@ -237,6 +238,37 @@ def test_brief_stalls_and_pauses_impair_no_member() -> None:
         cluster.pause(follower, 10)
         use(cluster, [leader], 5)
         assert causes == {}
+
+
+def test_distant_follower_is_not_impaired_by_regular_writes() -> None:
+    """Each heartbeat reply leaves before the latest entry arrives, so the leader always sees an idle follower."""
+    with running_cluster(0) as cluster:
+        leader = cluster.leader
+        cluster.network.slow = {cluster.followers[0].name: 0.075}
+        for _ in range(60):
+            cluster.send(leader, "PUT", "/v1/kv/k", b"v")
+            cluster.sleep(0.1)
+            assert impairments(cluster) == {}
+
+
+def test_distant_follower_recovers_although_heartbeats_overtake_its_entries(monkeypatch) -> None:
+    def put_with_slow_start(pipe, item, size=0, put=Pipe.put):
+        if size > MTU_BYTES and distant.name in pipe._way:
+            pipe._last = cluster.now + 0.5
+        put(pipe, item, size)
+
+    with running_cluster(0) as cluster:
+        leader, distant = cluster.leader, cluster.followers[0]
+        cluster.network.slow = {distant.name: 0.1}
+        impair(cluster, distant, "disk_hung")
+        use(cluster, [leader], 6)
+        assert impairments(cluster) == {distant.name: "disk_hung"}
+        impair(cluster, distant, None)
+        monkeypatch.setattr(Pipe, "put", put_with_slow_start)
+        for _ in range(5):
+            cluster.send(leader, "PUT", "/v1/kv/k", bytes(2000))
+            cluster.sleep(2)
+        assert (impairments(cluster), distant.node.ready) == ({}, True)
 
 
 def test_drains_of_different_owners_do_not_cancel_each_other() -> None:

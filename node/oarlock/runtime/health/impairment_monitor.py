@@ -24,12 +24,15 @@ class ImpairmentMonitor:
         self._context, self._replica, self._log_tail, self._on_change = context, replica, log_tail, on_change
         self._unit_seconds = max(1.0, context.settings.election_timeout_seconds)
         self._judgment: Judgment | None = None
-        self._probed_at = self._spare_at = -inf
+        self._probed_at = self._spare_at = self._supplied_at = -inf
+        self._last_index = 0
         self._is_probing = self._has_passed_probe = self._lacks_space = False
 
     def check(self, now: float) -> None:
         """Call this method once per heartbeat interval."""
         core = self._replica.core
+        if core.last_index != self._last_index or not core.is_starved:
+            self._last_index, self._supplied_at = core.last_index, now
         if self._judgment is None and not (self._lacks_space or core.is_starved or core.disk_wait_seconds(now)):
             return
         if now - self._replica.pause.resumed_at < core.options.heartbeat_seconds:
@@ -55,6 +58,9 @@ class ImpairmentMonitor:
     def _observe(self, now: float) -> Observation:
         core = self._replica.core
         has_passed_probe, self._has_passed_probe = self._has_passed_probe, False
+        # The leader's flag is a round trip old, so a distant member also gets it for entries that do arrive.
+        # One new entry ends a suspicion. A single symptom prolongs an impairment, so the flag must then last a unit.
+        is_starved = now - self._supplied_at > (0.0 if self.cause is None else self._unit_seconds)
         return Observation(
             now,
             self._unit_seconds,
@@ -62,7 +68,7 @@ class ImpairmentMonitor:
             others_seconds=core.time_others(now),
             probe_seconds=now - max(self._probed_at, core.disk_progressed_at) if self._is_probing else 0.0,
             has_passed_probe=has_passed_probe,
-            is_starved=core.is_starved,
+            is_starved=is_starved,
             is_spare=core.is_spare,
         )
 
