@@ -271,6 +271,21 @@ def test_distant_follower_recovers_although_heartbeats_overtake_its_entries(monk
         assert (impairments(cluster), distant.node.ready) == ({}, True)
 
 
+@pytest.mark.parametrize(("pauses", "expected"), [(1, None), (5, "disk_hung")])
+def test_pause_during_a_sync_is_not_a_hung_disk_but_does_not_hide_one(pauses, expected) -> None:
+    """The disk of a paused virtual machine is paused too, so the sync continues after the pause."""
+    with running_cluster(0) as cluster:
+        follower = cluster.followers[0]
+        impair(cluster, follower, "disk_hung")
+        use(cluster, [cluster.leader], 0.5)
+        for _ in range(pauses):
+            cluster.pause(follower, 6)
+            cluster.sleep(0.3)
+        impair(cluster, follower, None)
+        cluster.sleep(4)
+        assert follower.node.status().impairment == expected
+
+
 def test_drains_of_different_owners_do_not_cancel_each_other() -> None:
     with running_cluster(0, 1) as cluster:
         member = cluster.leader

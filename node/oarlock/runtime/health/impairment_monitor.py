@@ -24,16 +24,19 @@ class ImpairmentMonitor:
         self._context, self._replica, self._log_tail, self._on_change = context, replica, log_tail, on_change
         self._unit_seconds = max(1.0, context.settings.election_timeout_seconds)
         self._judgment: Judgment | None = None
-        self._probed_at = self._spare_at = self._supplied_at = -inf
-        self._last_index = 0
+        self._probed_at = self._spare_at = self._supplied_at = self._checked_at = -inf
+        self._last_index, self._write_seconds = 0, 0.0
         self._is_probing = self._has_passed_probe = self._lacks_space = False
 
     def check(self, now: float) -> None:
         """Call this method once per heartbeat interval."""
         core = self._replica.core
+        # The disk may have been paused with this process, so a pause adds at most one unit to the wait of a write.
+        elapsed_seconds, self._checked_at = min(now - self._checked_at, self._unit_seconds), now
+        self._write_seconds = min(core.disk_wait_seconds(now), self._write_seconds + elapsed_seconds)
         if core.last_index != self._last_index or not core.is_starved:
             self._last_index, self._supplied_at = core.last_index, now
-        if self._judgment is None and not (self._lacks_space or core.is_starved or core.disk_wait_seconds(now)):
+        if self._judgment is None and not (self._lacks_space or core.is_starved or self._write_seconds):
             return
         if now - self._replica.pause.resumed_at < core.options.heartbeat_seconds:
             return  # The log's thread was paused too, and has had no time to report its write.
@@ -64,7 +67,7 @@ class ImpairmentMonitor:
         return Observation(
             now,
             self._unit_seconds,
-            write_seconds=core.disk_wait_seconds(now),
+            write_seconds=self._write_seconds,
             others_seconds=core.time_others(now),
             probe_seconds=now - max(self._probed_at, core.disk_progressed_at) if self._is_probing else 0.0,
             has_passed_probe=has_passed_probe,
