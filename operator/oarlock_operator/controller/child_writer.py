@@ -40,6 +40,7 @@ class _Failure:
     delay_seconds: float
     retry_at: float  # monotonic seconds
     was_slow: bool
+    is_conflict: bool
 
 
 class ChildWriter:
@@ -56,6 +57,10 @@ class ChildWriter:
     def error(self) -> str:
         """The sentences that explain the failed steps, or an empty string."""
         return " ".join(sorted({failure.message for failure in self._failures})[:MAX_REPORTED])
+
+    @property
+    def has_only_conflicts(self) -> bool:
+        return all(failure.is_conflict for failure in self._failures)
 
     @property
     def has_written(self) -> bool:
@@ -108,7 +113,8 @@ class ChildWriter:
             message = reconcile_errors.explain(describe_step(world, step), error)
             log.warning("reconcile_failed", cluster=world.cluster.name, why=message)
             now, delay = self._context.monotonic(), min(2 * last_delay, LONGEST_SECONDS)
-            self._failures.append(_Failure(step, message, delay, now + delay, now - began >= SLOW_SECONDS))
+            was_slow, is_conflict = now - began >= SLOW_SECONDS, reconcile_errors.is_conflict(error)
+            self._failures.append(_Failure(step, message, delay, now + delay, was_slow, is_conflict))
             if isinstance(error, TimeoutError):
                 raise WritesStopped from error
             return ""

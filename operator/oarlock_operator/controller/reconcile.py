@@ -84,6 +84,7 @@ class Reconciler:
         self._lost_secrets: set[str] = set()  # the warnings that were posted and still apply
         self._planned_at = context.monotonic()
         self._failing_since: float | None = None
+        self._conflicting_since: float | None = None  # set while writes fail only with conflicts
         self._reported: Exception | None = None  # the last exception that `_write` has already reported in the status
         # the last status as written, and as the API server stored it
         self._last_status: tuple[Status, Status] | None = None
@@ -192,6 +193,7 @@ class Reconciler:
         error, activity, acted, refused, is_blocked = "", "Writing the child objects", False, False, False
         completed_steps: list[str] = []
         drain_timer, self._drain_timer = self._drain_timer, DrainTimer()
+        conflicting_since, self._conflicting_since, is_conflict = self._conflicting_since, None, False
         action_deadline, writer = deadline.earlier_by(AFTER_ACTION), self._child_writer
         try:
             await writer.write(world, planned.diagnosis, steps, planned.due_steps, action_deadline)
@@ -210,13 +212,15 @@ class Reconciler:
         except ActionDeferred as later:
             planned, refused = replace(planned, decision=later.wait), True
         except (KubeError, MemberError, TimeoutError) as failed:
-            error = reconcile_errors.explain(activity, failed)
+            error, is_conflict = reconcile_errors.explain(activity, failed), reconcile_errors.is_conflict(failed)
         except Exception as failed:  # The cluster was observed, so the rest of the status is still correct.
             with suppress(Exception):  # If this fails, `_report_error` writes the original error.
                 await self._write_status(planned, reconcile_errors.explain(activity, failed), deadline)
                 self._reported = failed
             raise
         completed_steps, has_failed = [*writer.completed, *completed_steps], bool(error or writer.error)
+        if has_failed and (is_conflict or not error) and writer.has_only_conflicts:
+            self._conflicting_since = now() if conflicting_since is None else conflicting_since
         if completed_steps and not isinstance(decision, TakeSnapshot):
             applied = [step.manifest for step in steps if isinstance(step, children.Apply)]
             self._progress.wrote(", ".join(completed_steps), hash(repr((completed_steps, applied))), now())
@@ -317,10 +321,17 @@ class Reconciler:
 
     def _build_status(self, planned: _Plan, error: str) -> Status:
         stall, now = self._progress.stall(self._context.monotonic()), self._context.wall()
-        error = f"{error} {self._child_writer.error}".strip()
+        error = "" if self._is_conflict_brief(planned.world.cluster) else f"{error} {self._child_writer.error}".strip()
         return cluster_status.build_status(
             planned.world, planned.diagnosis, planned.decision, error or self._auth.error, now, stall
         )
+
+    def _is_conflict_brief(self, cluster: Cluster) -> bool:
+        """A retry normally resolves a conflict, so the status omits it at first, unless it already reports an error."""
+        since = self._conflicting_since
+        if since is None or any(condition.reason == reconcile_errors.REASON for condition in cluster.status.conditions):
+            return False
+        return self._context.monotonic() - since < reconcile_errors.LASTING_SECONDS
 
     def _find_previous_status(self, live: Status) -> Status:
         """Returns the previous status. The reconciler writes a new status only if it differs from this one.

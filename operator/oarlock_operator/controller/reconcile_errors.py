@@ -35,6 +35,11 @@ class FieldsOverridden(Exception):
     """The API server accepted a write, but stored other values. The message lists the fields."""
 
 
+def is_conflict(error: Exception) -> bool:
+    """Returns True if the API server rejected a write because another client had changed the object."""
+    return isinstance(error, KubeError) and error.status == 409
+
+
 def explain(activity: str, error: Exception) -> str:
     """Returns sentences that say what failed, why, and what to do. `activity` is the subject of the first sentence."""
     return f"{activity} failed: {describe(error)}. {_suggest_remedy(error)}"

@@ -12,6 +12,7 @@ import pytest
 from tests.operator.controller.recovery_support import ask
 from tests.operator.fake.cluster import NAME, NAMESPACE, Sim
 from tests.operator.planner.support import condition_of
+from tests.operator.status.support import outcome
 
 from oarlock_operator import names
 from oarlock_operator.api.status import OperationStatus, OperationType
@@ -135,6 +136,26 @@ async def test_a_read_that_stays_forbidden_appears_in_the_status(forbidden: str)
             await operator.reconcile(woken=True)
         assert progress(sim) == ("False", expected)
     assert f"{forbidden} is forbidden" in condition_of(sim, "Progressing").message
+
+
+@pytest.mark.parametrize("write", ["perform_action", "perform_child_step"])
+async def test_a_conflict_appears_in_the_status_only_if_it_lasts(monkeypatch: pytest.MonkeyPatch, write: str) -> None:
+    def conflict(*_: object) -> None:
+        raise KubeError(409, "the object has been modified")
+
+    sim, operator = await running()
+    for image, seconds, is_reported in (("a:2", 6, False), ("a:3", 6, False), ("a:4", 16, True)):
+        monkeypatch.undo()
+        await sim.run(12, operator)
+        assert outcome(sim) == "Current"
+        monkeypatch.setattr(act, write, conflict)
+        sim.edit(image=image)
+        await sim.run(seconds, operator)
+        assert outcome(sim).startswith("Reconciling")
+        assert (progress(sim)[1] == "ReconcileError") == is_reported
+    await operator.close()
+    await sim.run(1, sim.reconciler("successor"))
+    assert progress(sim) == ("False", "ReconcileError")
 
 
 # -- no progress -------------------------------------------------------------------------------------------------------
