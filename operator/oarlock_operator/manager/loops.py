@@ -138,8 +138,8 @@ class Loops:
         """Handles a watch event of an existing object, and returns True if a loop was started or woken.
 
         `mark` holds the parts of the object whose changes need a reconcile. For a RaftCluster, these are the
-        generation, the annotations and the deletionTimestamp. The object's loop is woken if `mark` has changed since
-        the previous event. `is_new` is True for a RaftCluster that is not bootstrapped yet.
+        generation, the annotations, the deletionTimestamp and the failing schedules. The object's loop is woken if
+        `mark` has changed since the previous event. `is_new` is True for a RaftCluster that is not bootstrapped yet.
         """
         key, has_changed = (namespace, name), True
         loop = self._loops.get(key)

@@ -1,7 +1,8 @@
 """Watches Kubernetes objects with kopf, and wakes a reconcile loop for each event. No other module imports kopf.
 
 A status update does not wake a loop, because the operator writes the status itself. To recognize status updates, the
-handlers remember the generation and the deletionTimestamp of each existing object.
+handlers remember the generation and the deletionTimestamp of each existing object. The exception is a RaftCluster's
+`status.failingSchedules`, which the backup loop writes for the cluster's loop.
 
 These features of kopf are deliberately not used:
 
@@ -168,8 +169,9 @@ def build_watch_registry(
             wake_waiting()
             return
         mark = (meta.get("generation"), dict(meta.get("annotations") or {}), meta.get("deletionTimestamp"))
-        bootstrap = (body.get("status") or {}).get("bootstrap") or {}
-        if loops.cluster_seen(namespace, name, uid, mark, is_new=not bootstrap.get("clusterID")):
+        status = body.get("status") or {}
+        is_new = not (status.get("bootstrap") or {}).get("clusterID")
+        if loops.cluster_seen(namespace, name, uid, (*mark, status.get("failingSchedules")), is_new=is_new):
             wake_waiting()
 
     for group, version, plural in CHILDREN:

@@ -9,11 +9,13 @@ from tests.operator.backups.support import CLUSTER, HOURLY, hours, kubernetes, l
 from tests.operator.controller.support import AuthSim, condition_text
 from tests.operator.fake.cluster import NAMESPACE
 from tests.operator.fake.running_operator import RunningOperator
+from tests.operator.manager.support import LoopHarness
 from tests.operator.status.support import outcome
 from tests.support.virtual_time import run_in_virtual_time
 
 from oarlock_operator import names
-from oarlock_operator.manager.watches import BackupEvents
+from oarlock_operator.manager.loops import Loop
+from oarlock_operator.manager.watches import BackupEvents, build_watch_registry
 
 
 @pytest.mark.parametrize("is_suspended", [False, True])
@@ -53,3 +55,16 @@ def test_listed_schedule_starts_the_backup_loop_even_if_it_no_longer_exists() ->
     for _ in range(2):
         events.cluster({"metadata": {"namespace": NAMESPACE, "uid": "a"}, "status": {"failingSchedules": ["hourly"]}})
     assert loops.cluster_seen.call_count == 1
+
+
+async def test_only_a_changed_list_of_schedules_wakes_the_loop_of_the_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    loops, meta = LoopHarness(60.0).loops, {"namespace": NAMESPACE, "name": "demo", "uid": "a"}
+    monkeypatch.setattr(Loop, "wake", wake := Mock())
+    handlers = build_watch_registry(loops, loops.stop, users=False)._watching.get_all_handlers()
+    handle_event = next(handler.fn for handler in handlers if handler.id == "cluster")
+    failing, wakeups = {"failingSchedules": ["hourly"]}, []
+    for status in ({}, {"term": 2}, failing, {**failing, "term": 3}, {}):
+        await handle_event(type="MODIFIED", meta=meta, body={"metadata": meta, "status": status})
+        wakeups.append(wake.call_count)
+    await loops.stop()
+    assert wakeups == [0, 0, 1, 1, 2]
