@@ -148,7 +148,11 @@ def _fingerprint_state(world: ObservedState, diagnosis: Diagnosis, reason: str) 
     copied = tuple(peers[learner].match_index for learner in learners if learner in peers and reason == "CatchingUp")
     if reason == "CatchingUp":
         copied += tuple(status.applied_index for _, status in iter_statuses(world) if status.node_id in learners)
-    answering = frozenset(status.node_id for _, status in iter_statuses(world))
+    # An updated member must not resemble its predecessor, or the end of its long start would not count as progress.
+    answering = frozenset(
+        (status.node_id, member.pod.revision, status.state is State.REPLAYING)
+        for member, status in iter_statuses(world)
+    )
     return reason, configuration.id if configuration else "", diagnosis.participating, answering, copied
 
 

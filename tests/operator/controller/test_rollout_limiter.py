@@ -9,6 +9,7 @@ import pytest
 from tests.operator.controller.support import condition_text, progressing
 from tests.operator.fake.cluster import NAME, Sim
 
+from oarlock.wire.admin_models import State
 from oarlock_operator import names
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.controller.rollout_limiter import RolloutLimiter
@@ -214,3 +215,15 @@ async def test_image_from_another_registry_counts_as_new() -> None:
     update.sim.annotate(names.PAUSED_ANNOTATION, "true")
     await update.sim.run(1, update.reconciler)
     assert (update.blocks(""), update.blocks("mirror/a:1")) == (False, True)
+
+
+@pytest.mark.parametrize("then", [State.PARTICIPATING, State.LAGGING])
+async def test_end_of_a_long_replay_neither_stalls_an_update_nor_releases_its_slot(then: State) -> None:
+    update = Update()
+    await update.start("a:2", minReadySeconds=15)
+    for state, seconds in ((State.REPLAYING, 300), (then, 0)):
+        update.sim.states["demo-2"] = state
+        for _ in range(4):
+            await update.sim.run(1, update.reconciler)
+            assert (progressing(update.sim), update.blocks("")) == (("True", "RollingUpdate"), True)
+            update.sim.now += seconds
