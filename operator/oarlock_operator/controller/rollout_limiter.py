@@ -127,7 +127,8 @@ def _has_failed_on_a_node(world: ObservedState) -> bool:
 def _has_unexplained_fault(world: ObservedState, diagnosis: Diagnosis) -> bool:
     """Returns True if the new template is in use, and a member fails although its Node works.
 
-    That member need not be updated itself, because a bad image can also harm its peers.
+    That member need not be updated itself, because a bad image can also harm its peers. Its fault counts until its Pod
+    has been Ready for `spec.minReadySeconds`.
     """
     nodes = world.surroundings.nodes if world.surroundings is not None else ()
     lost = {node.name for node in nodes if not node.is_ready}
@@ -136,6 +137,7 @@ def _has_unexplained_fault(world: ObservedState, diagnosis: Diagnosis) -> bool:
         return False
     return bool(list_diverged(diagnosis)) or any(
         not seen.pod.ready
+        or world.now - seen.pod.ready_since < world.cluster.spec.min_ready_seconds
         or seen.status is None
         or seen.status.node_id not in diagnosis.participating
         or (seen.pod.crash is not None and pod_templates.is_updated(world, seen.pod))

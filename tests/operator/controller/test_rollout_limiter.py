@@ -227,3 +227,16 @@ async def test_end_of_a_long_replay_neither_stalls_an_update_nor_releases_its_sl
             await update.sim.run(1, update.reconciler)
             assert (progressing(update.sim), update.blocks("")) == (("True", "RollingUpdate"), True)
             update.sim.now += seconds
+
+
+async def test_image_stays_held_back_when_a_slow_member_ends_the_stall() -> None:
+    update = Update()
+    await update.start("a:2", minReadySeconds=15)
+    update.sim.states["demo-2"] = State.LAGGING
+    await update.wait()
+    assert not update.blocks("")
+    update.sim.states.clear()
+    for _ in range(2):
+        await update.sim.run(1, update.reconciler)
+        assert update.blocks("a:2")
+    assert update.blocks("")
