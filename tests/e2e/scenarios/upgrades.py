@@ -7,6 +7,7 @@ import re
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -140,3 +141,38 @@ def test_a_new_operator_restarts_no_member_with_a_fixed_image(way: Way, release:
     time.sleep(30)
     assert cluster.condition("Progressing")[1].startswith("Idle")
     assert (processes(), cluster.kube.get("sts", "fixed")["spec"]["template"]) == (before, template)
+
+
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("way", ["kubectl"], indirect=True)
+@pytest.mark.parametrize("release", ["from-newest"], ids=["previous"], indirect=True)
+async def test_documented_upgrade_and_rollback_fail_no_call(
+    way: Way, release: str, found: Found, logs: LogKeeper
+) -> None:
+    """Follows docs/run/upgrade.md without the hold, which is unnecessary while the cluster version stays the same."""
+    way.install()
+    old, new = (f"{image_prefix(release)}node:{tag}" for tag in (release, NOW))
+    cluster = found("reverted", image=old, minReadySeconds=15, dnsCacheSeconds=None)
+    before = {member["nodeID"] for member in cluster.get()["status"]["members"]}
+
+    def holder() -> str:
+        return cluster.kube.get("lease", names.lease(cluster.name))["spec"].get("holderIdentity", "")
+
+    def replace_operator(install: Callable[[], object]) -> None:
+        old_holder, pods = holder(), {pod["metadata"]["uid"] for pod in cluster.pods()}
+        install()
+        until("the other operator manages the cluster", lambda: holder() not in ("", old_holder), 120)
+        time.sleep(30)
+        assert cluster.condition("Progressing")[1].startswith("Idle")
+        assert {pod["metadata"]["uid"] for pod in cluster.pods()} == pods
+
+    async with trial(cluster, logs, cluster.name) as tried:
+        for name, step, image in (
+            (f"upgrade of the operator from {release}", partial(replace_operator, way.upgrade), old),
+            (f"upgrade of the members from {release}", partial(cluster.change, image=new), new),
+            (f"rollback of the members to {release}", partial(cluster.change, image=old), old),
+            (f"rollback of the operator to {release}", partial(replace_operator, way.install), old),
+        ):
+            async with tried.planned(name, partial(rolled, cluster, image)):
+                await asyncio.to_thread(step)
+    assert {member["nodeID"] for member in cluster.get()["status"]["members"]} == before
