@@ -173,7 +173,7 @@ class Client:
 
         Raises `TypeError` unless exactly one of `key` and `prefix` is given. Without `current`, the watch raises
         `Compacted` if the history that it needs has been compacted. It raises the same error if the cluster has been
-        replaced, for example by a restore.
+        replaced, for example by a restore, or if the watch's member finds damage in its state.
 
         If no member has ever responded to this client, the watch raises `Error` after the client's timeout. Once any
         member has responded, the client keeps retrying for as long as an outage lasts.

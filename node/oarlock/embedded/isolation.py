@@ -1,7 +1,7 @@
 """Replaces the backend of a member during a test, for `oarlock.testing.isolated`.
 
-The replacement is a real node that forms a cluster by itself. It runs in its own thread, because a test client may skip
-the application's lifespan, and may create a new event loop for each request.
+The replacement is a real node that forms a one-member cluster. It runs in its own thread, because a test client may
+skip the application's lifespan, and may create a new event loop for each request.
 
 Invariants:
 * The replacement takes only the class, the name and the time limits from the member. It never sees the member's data

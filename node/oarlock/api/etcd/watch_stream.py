@@ -87,14 +87,20 @@ class WatchStream:
             self.node.scheduler.for_each(self._stream.flow, list(self._watches), self._close)
 
     def abort(self, error: Exception) -> None:
-        """Ends the stream with `error`. The watches stay open until `run` closes them, but they send nothing more."""
+        """Ends the stream with `error`. The watches stay open until `run` closes them, but they send nothing more.
+
+        After damage, `run` first cancels each watch.
+        """
         if isinstance(error, RequestError) and must_read_again(self.node, error):
             self._rpc.close_soon(error)
         else:
             self._rpc.set_exception(error)
 
     async def _prevent_resuming(self) -> None:
-        """Does not wait for a stalled client, because each response needs less memory than the watcher it ends."""
+        """Cancels every watch as compacted, so that the client reads its keys again.
+
+        This does not wait for a stalled client, because each response needs less memory than the watcher that it ends.
+        """
         for watch_id in list(self._watches):
             await self._take_turn()
             if watch := self._watches.get(watch_id):

@@ -77,6 +77,7 @@ class Position:
             self.last, self.state_hash, self.has_news = EntryId.of(page.entries[-1]), "", True
             # A migration has no wall time, so only the time of its chunk tells when it happened.
             self.is_urgent |= any(entry.kind == EntryKind.MACHINE for entry in page.entries)
+            # `testimony_of` in reading/dating.py recognizes an unconfirmed chunk by exactly this time.
             known_ms = next(filter(None, map(wall_time, reversed(page.entries))), 0) - 1
         if self.last == page.applied:
             self.revision, self.state_hash = page.revision, page.state_hash

@@ -62,7 +62,8 @@ class ImpairmentMonitor:
         core = self._replica.core
         has_passed_probe, self._has_passed_probe = self._has_passed_probe, False
         # The leader's flag is a round trip old, so a distant member also gets it for entries that do arrive.
-        # One new entry ends a suspicion. A single symptom prolongs an impairment, so the flag must then last a unit.
+        # The flag therefore counts only if no entry has arrived since the last check. An impaired member requires a
+        # whole unit without entries, because a single false symptom would delay its recovery.
         is_starved = now - self._supplied_at > (0.0 if self.cause is None else self._unit_seconds)
         return Observation(
             now,

@@ -42,7 +42,8 @@ class Sender:
 
     def fail(self, watcher: Watcher, error: RequestError) -> None:
         self._close(watcher)
-        if watcher.heartbeats and must_read_again(self._node, error):  # etcd's streams do this for all their watchers.
+        # Only the watches of /v1 have heartbeats. In etcd's API, `WatchStream` cancels all watches of the stream.
+        if watcher.heartbeats and must_read_again(self._node, error):
             error = read_again_error(watcher)
         watcher.subscriber.fail(error)
 
