@@ -274,6 +274,11 @@ class ConfigurationModel(_Response):
     min_voters: int = 0
 
     @property
+    def halves(self) -> tuple[list[MemberModel], ...]:
+        """The new voters, and in a joint configuration also the old voters. A quorum needs a majority of each half."""
+        return tuple(filter(None, (self.voters, self.outgoing)))
+
+    @property
     def all_voters(self) -> tuple[MemberModel, ...]:
         """The new voters, and then the remaining old voters. A majority of this tuple is not a joint quorum."""
         return self._with_outgoing(tuple(self.voters))

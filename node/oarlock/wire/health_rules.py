@@ -101,7 +101,7 @@ def examine_commits(leader: StatusResponse | None, statuses: Iterable[StatusResp
     hung = {status.node_id for status in statuses if status.impairment == "disk_hung"}
     stuck = {id_ for id_, peer in leader.peers.items() if id_ in hung and peer.match_index < leader.commit_index}
     unable = stuck | set(leader.peer_errors or ())
-    halves = filter(None, (leader.configuration.voters, leader.configuration.outgoing))
+    halves = leader.configuration.halves
     lacks_quorum = any(sum(voter.id not in unable for voter in half) < quorum(len(half)) for half in halves)
     if leader.commit_stall_seconds:
         unable = {id_ for id_, peer in leader.peers.items() if peer.match_index <= leader.commit_index}

@@ -75,5 +75,5 @@ def _can_others_serve(world: ObservedState, leader: StatusResponse) -> bool:
         if not member.pod.terminating and (is_only_slow or not explain_not_working(status, leader, world.timing)):
             committing.add(status.node_id)
             has_endpoint |= member.pod.ready and not status.drain_owners and status.drain in (None, Drain.NONE)
-    halves = filter(None, (leader.configuration.voters, leader.configuration.outgoing))
+    halves = leader.configuration.halves
     return has_endpoint and all(sum(voter.id in committing for voter in half) >= quorum(len(half)) for half in halves)

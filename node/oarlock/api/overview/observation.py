@@ -147,9 +147,9 @@ class Observation:
 
         A joint configuration needs a majority of both the old and the new voters.
         """
-        groups = [group for group in (self.configuration.voters, self.configuration.outgoing) if group]
+        halves = self.configuration.halves
         return min(
-            (spare_voters(len(group), available=sum(self.is_available(m.id) for m in group)) for group in groups),
+            (spare_voters(len(half), available=sum(self.is_available(m.id) for m in half)) for half in halves),
             default=-1,
         )
 
@@ -158,9 +158,8 @@ class Observation:
         """Whether so many voters have lost their data that the others can never elect a leader."""
         lost = {report.id for report in self.reports if report.empty_at is not None}
         return self.leader is None and any(
-            spare_voters(len(group), available=sum(m.id not in lost for m in group)) < 0
-            for group in (self.configuration.voters, self.configuration.outgoing)
-            if group
+            spare_voters(len(half), available=sum(m.id not in lost for m in half)) < 0
+            for half in self.configuration.halves
         )
 
 

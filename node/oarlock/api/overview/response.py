@@ -132,7 +132,7 @@ def _assess(observation: Observation, problems: Sequence[OverviewProblem]) -> tu
         since = f" for {format_duration(seconds)}" if seconds is not None and seconds >= 1 else ""
         return "critical", f"No leader{since}: {_explain_missing_leader(observation)}"
     voters, configuration = len(observation.voters), observation.configuration
-    for half in filter(None, (configuration.voters, configuration.outgoing)):
+    for half in configuration.halves:
         if spare_voters(len(half), available=sum(not observation.is_unreachable(voter.id) for voter in half)) < 0:
             return "critical", f"Losing the quorum: {_missing_voters(observation)}"
     if min_voters := configuration.min_voters:

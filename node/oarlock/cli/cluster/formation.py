@@ -143,7 +143,7 @@ def _check_quorum(members: dict[str, StatusResponse]) -> None:
         if (configuration := status.configuration) is None:
             continue
         lost = [voter.id for voter in configuration.all_voters if empty.get(voter.peer_url, voter.id) != voter.id]
-        halves = filter(None, (configuration.voters, configuration.outgoing))
+        halves = configuration.halves
         if any(spare_voters(len(half), available=sum(m.id not in lost for m in half)) < 0 for half in halves):
             raise CommandError(
                 f"{url} belongs to the cluster {status.cluster_id}, which has lost its quorum: empty members have taken"

@@ -52,7 +52,7 @@ def _working_leader(admin: AdminClient, cluster_id: str) -> str | None:
                 break
             ages = {node_id: peer.contact_age_seconds for node_id, peer in leader.peers.items()} | {leader.node_id: 0.0}
             responded = {node_id for node_id, age in ages.items() if age is not None and age <= elapsed_seconds}
-            halves = filter(None, (leader.configuration.voters, leader.configuration.outgoing))
+            halves = leader.configuration.halves
             if all(spare_voters(len(half), available=sum(m.id in responded for m in half)) >= 0 for half in halves):
                 return url
             if not admin.pause():
