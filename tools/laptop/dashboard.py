@@ -11,8 +11,10 @@ from __future__ import annotations
 import contextlib
 import http.client
 import secrets
+import stat
 import sys
 import time
+from pathlib import Path
 
 from tools.laptop import commands
 
@@ -21,11 +23,15 @@ COMPOSE = ("docker", "compose", "--project-directory", "examples/compose", "--pr
 MEMBERS = ("m1", "m2", "m3")
 DASHBOARD = "/d/oarlock-cluster?from=now-15m&to=now&refresh=5s"
 WAIT_SECONDS = 120
+MOUNTED = ("examples/compose/prometheus.yml", "examples/compose/grafana", "charts/oarlock-operator/files")
 
 NO_TOKEN = """\
 Docker has the volumes of an earlier cluster, but examples/compose/secrets/token is missing. Nothing was changed.
 Run this command in the checkout that created that cluster, or delete the cluster with all its data:
   cd examples/compose && docker compose --profile monitoring down --volumes"""
+UNREADABLE = f"""\
+Prometheus and Grafana run as other users, who have no permission to read their files in this checkout. Run:
+  chmod -R o+rX {" ".join(MOUNTED)}"""
 ALL_EMPTY = """\
 All members are empty: their volumes were lost or deleted, or the first start did not finish.
 No cluster was created, because an empty cluster would hide a loss of data. To create a new, empty cluster, run:
@@ -42,6 +48,11 @@ def create_token() -> None:
     with TOKEN.open("x") as file:
         file.write(f"{secrets.token_hex(32)}\n")
     TOKEN.chmod(0o444)
+
+
+def is_world_readable(path: Path) -> bool:
+    """Also checks the contents of a directory. A checkout is private if it was created with a umask such as 077."""
+    return all(each.stat().st_mode & stat.S_IROTH for each in (path, *path.rglob("*")))
 
 
 def get(address: str, path: str) -> tuple[int, str]:
@@ -94,6 +105,8 @@ def main() -> None:
     is_first_start = not TOKEN.exists()
     if is_first_start and any(f"oarlock_{name}" in volumes for name in MEMBERS):
         sys.exit(NO_TOKEN)
+    if not all(is_world_readable(commands.ROOT / path) for path in MOUNTED):
+        sys.exit(UNREADABLE)
     commands.build_image("node")
     if is_first_start:
         create_token()

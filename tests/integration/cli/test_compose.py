@@ -85,6 +85,7 @@ def docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Docker]:
     monkeypatch.setattr(commands, "require", lambda *_: None)
     monkeypatch.setattr(commands, "run", docker.run)
     monkeypatch.setattr(dashboard, "TOKEN", tmp_path / "secrets/token")
+    monkeypatch.setattr(dashboard, "MOUNTED", [])  # The tests must also pass in a private checkout.
     monkeypatch.setattr(
         dashboard, "get", lambda address, path: (200, "") if address in SERVICES else get(address, path)
     )
@@ -110,6 +111,17 @@ def test_make_dashboard_creates_a_cluster_only_at_the_first_start(docker: Docker
 def test_make_dashboard_leaves_the_volumes_of_another_checkout_alone(docker: Docker, tmp_path: Path) -> None:
     (tmp_path / "volumes/m2").mkdir(parents=True)
     with pytest.raises(SystemExit, match="volumes of an earlier cluster"):
+        dashboard.main()
+    assert (docker.started, dashboard.TOKEN.exists()) == ([], False)
+
+
+def test_make_dashboard_rejects_files_that_the_containers_cannot_read(docker: Docker, tmp_path: Path) -> None:
+    dashboard.MOUNTED.append(directory := tmp_path / "grafana")
+    directory.mkdir()
+    directory.chmod(0o755)
+    assert dashboard.is_world_readable(directory)
+    (directory / "oarlock.yaml").touch(0o600)
+    with pytest.raises(SystemExit, match=r"chmod -R o\+rX"):
         dashboard.main()
     assert (docker.started, dashboard.TOKEN.exists()) == ([], False)
 
