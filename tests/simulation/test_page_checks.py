@@ -312,3 +312,23 @@ def test_even_a_quick_repair_ends_the_open_watches() -> None:
         assert is_rejected(get(cluster, member))
         assert_repaired(cluster, member, damaged)
         assert watch.lines[-1].get("code") == "compacted"
+
+
+def test_check_of_a_file_that_a_repair_has_deleted_is_not_a_failure() -> None:
+    with started(1, snapshots=True) as cluster:
+        damaged, context, late = flip(member := cluster.leader), driver(member).context, []
+        host = context.host
+
+        async def verify(check: Check, *arguments: Any) -> Verdict:
+            if not check.locates:
+                return await host.verify(check, *arguments)
+            while driver(member).environment.path == damaged:  # noqa: ASYNC110
+                await asyncio.sleep(0.1)
+            late.append(check)
+            return Verdict("unchecked", "the file does not exist")
+
+        context.host = replace(host, verify=verify)
+        assert is_rejected(get(cluster, member))
+        assert_repaired(cluster, member, damaged)
+        cluster.until(lambda: late)
+        assert not logged(cluster, "scrub_failed")

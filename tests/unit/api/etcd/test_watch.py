@@ -6,6 +6,7 @@ import asyncio
 import dataclasses
 import hashlib
 
+import lmdb
 import pytest
 from tests.support.etcd_watch import WatchCall, adapter_of, iterations
 from tests.support.in_process_member import running_member, until
@@ -370,6 +371,17 @@ async def test_requests_wait_while_the_client_reads_no_responses(call):
     assert len(await call.take()) == MAX_CONTROL_BACKLOG
     call.read()
     assert len(await call.take()) == 10
+
+
+async def test_damage_cancels_all_watchers_even_if_the_client_is_not_reading(member, call):
+    count = MAX_CONTROL_BACKLOG + 10
+    for _ in range(count):
+        call.request(create_request={"key": b"a"})
+    assert len(await call.take()) == count
+    call.read(0)
+    member.node.environment.on_damage(lmdb.CorruptedError("a page has the wrong type"))
+    await until(member.node, lambda: call.ended)
+    assert [one.watch_id for one in call.responses if one.compact_revision] == list(range(count))
 
 
 async def test_watcher_beyond_the_limit_is_rejected(member, call, monkeypatch):

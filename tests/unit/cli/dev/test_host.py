@@ -33,7 +33,8 @@ def test_host_changes_neither_the_peer_port_nor_the_host_check(
     options = dict(zip(command[4::2], command[5::2], strict=True))
     hosts = [ListenAddress.parse(options[f"--listen-{port}"], "").host for port in ("client", "peer", "ops")]
     assert (hosts, options["--client-url"]) == ([bound, "127.0.0.1", bound], f"http://{printed}:2379")
-    check_host({"headers": [(b"host", f"{printed}:2388".encode())]}, host.in_url, 2388)
+    for name in (printed, "localhost", "[::1]"):
+        check_host({"headers": [(b"host", f"{name}:2388".encode())]}, host.in_url, 2388)
     for header in (b"example.com:2388", b"0.0.0.0:2388", b"127.0.0.1:1"):
         with pytest.raises(ApiError):
             check_host({"headers": [(b"host", header)]}, host.in_url, 2388)
