@@ -1,6 +1,7 @@
 """Runs the three members of each system under memory limits.
 
-Each member of this checkout has 1 GiB. The members of the other systems share a limit that only protects the host.
+Each Oarlock member has 1 GiB, also in a baseline, because the limit determines its budget for requests. etcd and
+release 0.3.0 have no such budget, so their members share a limit that only protects the host.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from benchmarks.harness.clusters import NAMES, Etcd, Oarlock, System, compile_so
 from benchmarks.harness.commits import python_at
 from benchmarks.large_store.systems import CHECKOUT, ETCD, LOOP_TIMER, TITLES
 from tests.chaos.cgroups import MemoryLimit, memory_limit
+from tests.support import releases
 from tests.support.process_cluster import MemberProcess, ProcessCluster
 
 MEMBERS = NAMES[:3]
@@ -59,7 +61,7 @@ def iterations_file(logs: pathlib.Path, member: str) -> pathlib.Path:
 async def limited_cluster(name: str, logs: pathlib.Path) -> AsyncIterator[System]:
     """Runs `CHECKOUT`, `ETCD` or the Oarlock of a commit. The members' logs and long iterations are kept in `logs`."""
     async with contextlib.AsyncExitStack() as stack:
-        if name == CHECKOUT:
+        if name != ETCD and not name.startswith(releases.V0_3_0):
             limits = {member: stack.enter_context(memory_limit(member, MEMBER_BYTES)) for member in MEMBERS}
         else:
             host_bytes = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
