@@ -148,3 +148,19 @@ def test_member_with_checkpoints_takes_no_snapshot_for_its_keys() -> None:
         write_transactions(cluster, 400, 1)
         cluster.sleep(3)
         assert taken(cluster) == 0
+
+
+@pytest.mark.parametrize(
+    ("transactions", "keys", "can_suspend", "is_early"),
+    [(12, 100, False, True), (1200, 1, False, False), (12, 100, True, False)],
+    ids=["bulk", "single keys", "small store"],
+)
+def test_bulk_keys_get_an_early_checkpoint(transactions: int, keys: int, can_suspend: bool, is_early: bool) -> None:
+    settings = {"checkpoint_bytes": 4 << 20, "busy_bytes": 3 << 20, "checkpoint_seconds": 600.0}
+    settings |= {"snapshot_wal_bytes": 1 << 30, "replay_operations": 10_000 if can_suspend else 1}
+    with running_cluster(1, 1, **SETTINGS | settings) as cluster:
+        checkpoints = driver(cluster).state.checkpoints
+        before = checkpoints.durable
+        write_transactions(cluster, transactions, keys)
+        cluster.sleep(2)
+        assert (checkpoints.durable != before) is is_early

@@ -16,6 +16,7 @@ from typing import NamedTuple
 COMMIT_BYTES = 32 << 10
 COMMAND_BYTES = 1 << 10
 CHANGE_BYTES = 256  # This is counted for each key of a transaction, and thus bounds the replay of bulk writes.
+SCATTERED_KEY_BYTES = 4 << 10  # At worst, each key of a transaction is on a different page.
 SWEEP_STEP_BYTES = 256 << 10
 
 # Scattered small writes change several times as many pages as estimated, and several intervals can be pinned at once.
@@ -30,12 +31,22 @@ class Progress(NamedTuple):
     commits: int
     file_bytes: int
     work_bytes: int  # the applied log, plus the estimates for commands, changes and sweep steps
+    bulk_keys: int = 0  # the changed keys in excess of one per command
 
 
 def backlog_bytes(durable: Progress, now: Progress) -> int:
     """Estimates the bytes that were written since the last checkpoint. The result is 0 only if nothing has changed."""
     estimate = (now.commits - durable.commits) * COMMIT_BYTES + now.work_bytes - durable.work_bytes
     return max(estimate, now.file_bytes - durable.file_bytes)
+
+
+def scattered_bytes(durable: Progress, now: Progress) -> int:
+    """Estimates the bytes that bulk writes have written since the last checkpoint, if their keys are scattered.
+
+    A checkpoint starts by this estimate, because the log's syncs wait behind a large one. Applying never waits because
+    of it, since it is far too high for adjacent keys.
+    """
+    return (now.bulk_keys - durable.bulk_keys) * SCATTERED_KEY_BYTES
 
 
 def interval_bytes(max_bytes: int, free_bytes: int) -> int:

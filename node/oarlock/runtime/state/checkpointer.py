@@ -158,10 +158,15 @@ class Checkpointer:
         context, environment = self._context, self._state.environment
         if self.is_suspended or self._tasks or context.halted or environment is None or not environment.applied.index:
             return
-        backlog, max_seconds = self.backlog_bytes, 0.0 if is_urgent else context.settings.tuning.checkpoint_seconds
-        if backlog >= context.settings.tuning.busy_bytes and self._can_suspend():
+        durable, progress, tuning = self._durable_progress, self._progress(), context.settings.tuning
+        age_seconds, max_seconds = context.now() - self._durable_at, 0.0 if is_urgent else tuning.checkpoint_seconds
+        backlog = schedule.backlog_bytes(durable, progress)
+        worst = max(backlog, schedule.scattered_bytes(durable, progress))
+        can_suspend = worst >= tuning.busy_bytes and self._can_suspend()
+        if can_suspend and backlog >= tuning.busy_bytes:
             self._spawn(self._suspend)
-        elif schedule.is_due(backlog, self._interval, context.now() - self._durable_at, max_seconds):
+        # Early checkpoints would keep the backlog below `busy_bytes`, and thus prevent the suspension.
+        elif schedule.is_due(backlog if can_suspend else worst, self._interval, age_seconds, max_seconds):
             self._start(None)
 
     def _resume_if_due(self) -> None:
@@ -178,7 +183,7 @@ class Checkpointer:
         environment = self._state.environment
         if environment is None:
             return schedule.Progress(0, 0, 0)
-        return schedule.Progress(*environment.write_position, self._work_bytes)
+        return schedule.Progress(*environment.write_position, self._work_bytes, self.operations - self.commands)
 
     # -- checkpoints ------------------------------------------------------------------------------------------------
 
