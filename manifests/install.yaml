@@ -24,9 +24,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.5.0"
+    helm.sh/chart: "oarlock-operator-0.6.0"
 automountServiceAccountToken: false
 
 ---
@@ -42,8 +42,8 @@ metadata:
     app.kubernetes.io/instance: oarlock-operator
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: oarlock-operator-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: oarlock-operator-0.6.0
   name: raftclusters.oarlock.dev
 spec:
   group: oarlock.dev
@@ -2431,8 +2431,8 @@ metadata:
     app.kubernetes.io/instance: oarlock-operator
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: oarlock-operator-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: oarlock-operator-0.6.0
   name: raftusers.oarlock.dev
 spec:
   group: oarlock.dev
@@ -2632,8 +2632,8 @@ metadata:
     app.kubernetes.io/instance: oarlock-operator
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: oarlock-operator-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: oarlock-operator-0.6.0
   name: raftbackups.oarlock.dev
 spec:
   group: oarlock.dev
@@ -3121,8 +3121,8 @@ metadata:
     app.kubernetes.io/instance: oarlock-operator
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: oarlock-operator-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: oarlock-operator-0.6.0
   name: raftbackupschedules.oarlock.dev
 spec:
   group: oarlock.dev
@@ -3608,9 +3608,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.5.0"
+    helm.sh/chart: "oarlock-operator-0.6.0"
 rules:
   - apiGroups: [oarlock.dev]
     resources: [raftclusters]
@@ -3703,9 +3703,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.5.0"
+    helm.sh/chart: "oarlock-operator-0.6.0"
 rules:
   - apiGroups: [""]
     resources: [nodes]
@@ -3723,9 +3723,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.5.0"
+    helm.sh/chart: "oarlock-operator-0.6.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -3744,9 +3744,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.5.0"
+    helm.sh/chart: "oarlock-operator-0.6.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -3766,9 +3766,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.5.0"
+    helm.sh/chart: "oarlock-operator-0.6.0"
 spec:
   selector:
     app.kubernetes.io/name: oarlock-operator
@@ -3790,9 +3790,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/version: "0.6.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.5.0"
+    helm.sh/chart: "oarlock-operator-0.6.0"
 spec:
   replicas: 1
   strategy:
@@ -3811,8 +3811,8 @@ spec:
         app.kubernetes.io/instance: oarlock-operator
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: oarlock-operator
-        app.kubernetes.io/version: 0.5.0
-        helm.sh/chart: oarlock-operator-0.5.0
+        app.kubernetes.io/version: 0.6.0
+        helm.sh/chart: oarlock-operator-0.6.0
       annotations:
         prometheus.io/path: /metrics
         prometheus.io/port: "8080"
@@ -3828,14 +3828,14 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: "localhost/oarlock/operator:0.5.0"
+          image: "localhost/oarlock/operator:0.6.0"
           imagePullPolicy: IfNotPresent
           env:
             - name: OARLOCK_OPERATOR_NODE_IMAGE
-              value: "localhost/oarlock/node:0.5.0"
+              value: "localhost/oarlock/node:0.6.0"
             # The backup and restore Jobs run this image too.
             - name: OARLOCK_OPERATOR_IMAGE
-              value: "localhost/oarlock/operator:0.5.0"
+              value: "localhost/oarlock/operator:0.6.0"
             - name: OARLOCK_OPERATOR_NAMESPACE
               valueFrom:
                 fieldRef:

@@ -84,7 +84,7 @@ def facts(lines: Iterable[str]) -> Iterator[tuple[str, ...]]:
     for line in lines:
         name, kind, *rest = line.split("; ")
         labels = dict(label.split("=") for label in rest)
-        yield name, kind, *sorted(labels.keys() - {"raft_cluster"})  # A copy of `cluster` splits no series.
+        yield name, kind, *sorted(labels)
         yield from ((name, label, value) for label, values in labels.items() for value in values.split(",") if value)
 
 

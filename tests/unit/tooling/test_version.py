@@ -13,6 +13,7 @@ ROOT = Path(__file__).resolve().parents[3]
 FILES_WITH_IMAGES = (
     "README.md",
     "docs/**/*.md",
+    "examples/compose/*.yaml",
     "manifests/*.yaml",
     "operator/**/*.py",
     "tools/**/*.py",
