@@ -204,5 +204,5 @@ def test_break_is_recorded_only_for_a_new_version_and_with_a_reason(tmp_path: Pa
 
 
 def test_list_describes_the_newest_release_in_the_changelog() -> None:
-    newest, *_ = re.findall(r"^## (\S+)\n\nReleased on ", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    newest, *_ = re.findall(r"^## (\d\S+)$", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
     assert items.parse((HERE / "released.txt").read_text())[0] == newest
