@@ -106,11 +106,16 @@ MEMBER_DOWN = f"""\
 or ({by_cluster("max", f"last_over_time(oarlock_raft_peer_in_contact[{GAP}])", "peer")} == 0
   unless on (namespace, cluster) {by_cluster("count", "oarlock_raft_voters")})"""
 
-PEER_UNREACHABLE = f"""\
+PEER_UNREACHABLE_NOW = f"""\
 {by_member("max", "oarlock_member_peer_unreachable", "peer")} > 0
 # A peer that is down has its own alert.
 and on (namespace, peer) label_replace(oarlock_build_info and on (job, instance) oarlock_member_ready == 1,
   "peer", "$1", "node_id", "(.+)")"""
+PEER_UNREACHABLE = f"""\
+{PEER_UNREACHABLE_NOW}
+# The series also disappears when the peer is reachable again, so its last value counts only for a missing member.
+or (last_over_time(({PEER_UNREACHABLE_NOW})[{GAP}:])
+  unless ignoring (peer) {by_member("max", "oarlock_member_ready")})"""
 
 SNAPSHOT_FAILING = f"""\
 {by_member("max", "increase(oarlock_snapshot_failures_total[5m])")} > 0
@@ -191,7 +196,7 @@ ALERTS = (
         problems.MEMBER_IMPAIRED,
         "warning",
         5,
-        f"{by_member('max', 'oarlock_member_impaired')} > 0",
+        f"{bridged(by_member, 'oarlock_member_impaired')} > 0",
         f"Member {MEMBER} has a slow or hung disk, or receives no entries, so it adds no fault tolerance.",
         "A member's disk hangs or is much slower than the others, or the leader's entries do not reach the member.",
     ),
@@ -207,7 +212,7 @@ ALERTS = (
         problems.CPU_THROTTLED,
         "warning",
         10,
-        f"{by_member('max', 'oarlock_member_cpu_throttled_ratio')} > {THROTTLED_RATIO}",
+        f"{bridged(by_member, 'oarlock_member_cpu_throttled_ratio')} > {THROTTLED_RATIO}",
         f"A CPU limit stops member {MEMBER} for {{{{ $value | humanizePercentage }}}} of the time.",
         "A CPU limit stops a member for more than half of the time.",
     ),

@@ -426,6 +426,10 @@ THREE_CHANGES = " ".join("_" if t % 3 else "3" if t < 30 else "6" for t in range
 BOOTSTRAPPING = {name: GONE for name in OPERATOR if name.endswith("available")}
 INTENDED = {
     "nothing happens": {},
+    "a running peer is unreachable for four minutes": {
+        1: {'oarlock_member_peer_unreachable{peer="db-2-c0ffee",cause="lookup_failed"}': f"_ 1x7 {GONE}"},
+        2: {'oarlock_build_info{node_id="db-2-c0ffee"}': APPEARS},
+    },
     "page checks need a retry": {n: {"oarlock_page_check_overdue_seconds": "1900"} for n in NUMBERS},
     "a release is held for an hour": {n: {"oarlock_machine_held_class_version": "2"} for n in NUMBERS},
     "a long operation beside an old stalled backup": {

@@ -59,7 +59,8 @@ groups:
           description: "A member is not running, or the network does not reach it. On Kubernetes: Inspect the member's Pod and its Node. On hosts: Start the member, or restart it if its process hangs. If its host is permanently lost, replace the member."
       - alert: OarlockMemberImpaired
         expr: |-
-          max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_member_impaired, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0
+          (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_member_impaired, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(label_replace(last_over_time(oarlock_member_impaired[3m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -72,6 +73,12 @@ groups:
           # A peer that is down has its own alert.
           and on (namespace, peer) label_replace(oarlock_build_info and on (job, instance) oarlock_member_ready == 1,
             "peer", "$1", "node_id", "(.+)")
+          # The series also disappears when the peer is reachable again, so its last value counts only for a missing member.
+          or (last_over_time((max by (namespace, job, pod, instance, peer) (label_replace(label_replace(oarlock_member_peer_unreachable, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0
+          # A peer that is down has its own alert.
+          and on (namespace, peer) label_replace(oarlock_build_info and on (job, instance) oarlock_member_ready == 1,
+            "peer", "$1", "node_id", "(.+)"))[3m:])
+            unless ignoring (peer) max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_member_ready, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")))
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -80,7 +87,8 @@ groups:
           description: "A member cannot connect to a peer, although that peer is running. On Kubernetes: Check the network and the NetworkPolicies for port 2380 between these Pods, and their tokens and certificates. On hosts: Check the network and the firewalls between these members' peer ports, and their tokens and certificates."
       - alert: OarlockCpuThrottled
         expr: |-
-          max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_member_cpu_throttled_ratio, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0.5
+          (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_member_cpu_throttled_ratio, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(label_replace(last_over_time(oarlock_member_cpu_throttled_ratio[3m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
