@@ -179,7 +179,7 @@ class RecordTree:
         key, data = cursor.item()
         if key <= current:
             raise damaged(self.name, key, "is out of order")
-        is_intact = self._header and data.startswith(WHOLE) and crc32c(key + data) == INTACT
+        is_intact = data[HEADER] == self._header and crc32c(key + data) == INTACT
         return key, data[CONTENT] if is_intact else self.read(trees, key, data, size)
 
     def scan(self, trees: Trees, start: bytes = b"", prefix: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
