@@ -51,7 +51,7 @@ def create_token() -> None:
 
 
 def is_world_readable(path: Path) -> bool:
-    """Also checks the contents of a directory. A checkout is private if it was created with a umask such as 077."""
+    """Returns whether other users can read the path and everything in it. A umask such as 077 prevents that."""
     return all(each.stat().st_mode & stat.S_IROTH for each in (path, *path.rglob("*")))
 
 

@@ -43,8 +43,8 @@ def backlog_bytes(durable: Progress, now: Progress) -> int:
 def scattered_bytes(durable: Progress, now: Progress) -> int:
     """Estimates the bytes that bulk writes have written since the last checkpoint, if their keys are scattered.
 
-    A checkpoint starts by this estimate, because the log's syncs wait behind a large one. Applying never waits because
-    of it, since it is far too high for adjacent keys.
+    This estimate starts checkpoints early, because a large checkpoint delays the log's syncs. It is far too high for
+    adjacent keys, so it does not decide whether applying must wait.
     """
     return (now.bulk_keys - durable.bulk_keys) * SCATTERED_KEY_BYTES
 
