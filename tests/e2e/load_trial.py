@@ -132,7 +132,9 @@ class Trial:
         recovered = self._watch.recovered(ended)
         assert recovered is not None
         disturbed.available_after = recovered
-        assert recovered <= AVAILABLE_SECONDS, f"{disturbed.name}: Available {recovered:.0f} s after its end"
+        assert recovered <= AVAILABLE_SECONDS, (
+            f"{disturbed.name}: Available {recovered:.0f} s after its end; {self._watch.outages(ended)}"
+        )
         while not load.acknowledged or load.acknowledged[-1] < ended:
             assert time.monotonic() < ended + AVAILABLE_SECONDS, (
                 f"{disturbed.name}: no write acknowledged after its end"

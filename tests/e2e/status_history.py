@@ -74,6 +74,15 @@ class Watch:
                 since = at
         return None if since is None else max(0.0, since - end)
 
+    def outages(self, since: float) -> list[str]:
+        """Describes each status after `since` (monotonic seconds) in which the condition Available was not True."""
+        return [
+            f"after {at - since:.1f} s, {condition['reason']}: {condition['message']}"
+            for at, status in self.seen
+            for condition in status.get("conditions", [])
+            if at >= since and condition["type"] == "Available" and condition["status"] != "True"
+        ]
+
     def operations(self, since: float) -> list[str]:
         """The types of `status.operation` that stood at some moment after `since` (monotonic seconds), each once."""
         stood = [status for at, status in self.seen if at < since][-1:]
