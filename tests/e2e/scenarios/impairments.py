@@ -33,13 +33,13 @@ def succeeds(client, method, url):
 
 
 @contextlib.contextmanager
-def service_calls(cluster):
+def service_calls(cluster, pause_seconds=0.25):
     """Yields a growing list with the method, the start, the end and the success of each call through the Service."""
     url, calls, stopped = f"{cluster.service()}/v1/kv/key", [], threading.Event()
 
     def keep_calling(headers):
         with httpx.Client(headers=headers, timeout=7, trust_env=False) as client:
-            while not stopped.wait(0.25):
+            while not stopped.wait(pause_seconds):
                 for method in ("PUT", "GET"):
                     started = time.monotonic()
                     is_success = succeeds(client, method, url)
@@ -146,6 +146,6 @@ def test_cpu_throttling_is_named(found, tmp_path):
     cluster = found("slow", resources={"requests": {"cpu": "50m"}, "limits": {"cpu": "1"}})
     cluster.transfer("slow-0")
     resized = {"spec": {"containers": [{"name": "oarlock", "resources": {"limits": {"cpu": "50m"}}}]}}
-    with service_calls(cluster):
+    with service_calls(cluster, pause_seconds=0):  # The load must exceed the limit on a host of any speed.
         cluster.kube.kubectl("patch", "pod", "slow-0", "--subresource=resize", "--patch", json.dumps(resized))
         check_cause_is_named(cluster, tmp_path, "slow-0 is throttled by its CPU limit")
