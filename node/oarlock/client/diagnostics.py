@@ -7,6 +7,7 @@ open another connection to find the cause. The error for a write always states w
 from __future__ import annotations
 
 import os
+import re
 import socket
 import ssl
 from typing import Any
@@ -147,7 +148,7 @@ def _describe_untrusted(url: str, error: ssl.SSLCertVerificationError) -> str:
 
 
 def _describe_error(error: httpx.HTTPError) -> str:
-    return str(error).rstrip(".") or type(error).__name__
+    return re.sub(r"^_ssl\.c:\d+: ", "", str(error)).rstrip(".") or type(error).__name__
 
 
 def speaks_tls(url: str) -> bool:

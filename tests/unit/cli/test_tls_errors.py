@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import datetime
+import socket
 import ssl
 from pathlib import Path
 
@@ -47,3 +48,11 @@ async def test_a_connection_that_closes_during_the_handshake_is_not_taken_for_pl
         error = await asyncio.to_thread(failure, server.sockets[0].getsockname()[1], client_context_from_file(None))
     assert error.reason == "unreachable"
     assert "http://" not in str(error)
+
+
+def test_a_handshake_timeout_names_no_source_file() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as paused:
+        url = f"https://127.0.0.1:{paused.getsockname()[1]}"
+        with pytest.raises(httpx.ConnectTimeout) as caught:
+            httpx.get(url, trust_env=False, timeout=0.1)
+    assert str(connect_failed(url, caught.value)) == f"{url} cannot be reached: The handshake operation timed out"
