@@ -180,7 +180,7 @@ ADMIN_ERRORS: Final = (
     ErrorCode(403, "wrong_certificate", "A peer's certificate does not match its URL."),
     ErrorCode(409, "already_bootstrapped", "A different request has already bootstrapped this member."),
     ErrorCode(409, "not_idle", "The member already belongs to a cluster."),
-    ErrorCode(409, "cluster_exists", "The member knows of an existing cluster, so it does not create an empty one."),
+    ErrorCode(409, "cluster_exists", "The member knows of an existing cluster, so it rejects a bootstrap or restore."),
     ErrorCode(409, "no_such_backup", "The backup has not been uploaded to this member."),
     ErrorCode(409, "tombstoned", "The node ID belongs to a removed member, and can never be used again."),
     ErrorCode(
