@@ -10,6 +10,8 @@ from tests.e2e.load_trial import ELECTION_TIMEOUT_SECONDS, trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
 
+from oarlock_operator.planner.rules.rolling_update import ERROR_DEADLINE_SECONDS
+
 ROLL_SECONDS = 180.0
 
 
@@ -71,7 +73,7 @@ async def test_a_bad_image_is_rolled_back_then_corrected(
             status, reason = cluster.condition("Progressing")
             return status == "False" and reason.startswith("RolledBack")
 
-        until("RolledBack", done, ROLL_SECONDS)
+        until("RolledBack", done, ERROR_DEADLINE_SECONDS + ROLL_SECONDS)
         cluster.wait_members(3, 120)
         assert images(cluster) == good
         assert cluster.get()["status"]["rollout"]["failedHash"]
