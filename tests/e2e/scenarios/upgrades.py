@@ -134,7 +134,7 @@ def test_a_new_operator_restarts_no_member_with_a_fixed_image(way: Way, release:
         return cluster.kube.get("lease", names.lease(cluster.name))["spec"].get("holderIdentity", "")
 
     way.install()
-    cluster = found("fixed", image=f"{image_prefix(release)}node:{release}")
+    cluster = found("fixed", image=f"{image_prefix(release)}node:{release}", dnsCacheSeconds=None)
     before, template, old_holder = processes(), cluster.kube.get("sts", "fixed")["spec"]["template"], holder()
     way.upgrade()
     until("the new operator manages the cluster", lambda: holder() not in ("", old_holder), 120)
