@@ -124,7 +124,10 @@ async def test_a_release_is_upgraded(
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("way", ["kubectl"], indirect=True)
+@pytest.mark.parametrize("release", [start for start in STARTS if STARTS[start] in since(V0_3_0)], indirect=True)
 def test_a_new_operator_restarts_no_member_with_a_fixed_image(way: Way, release: str, found: Found) -> None:
+    """An upgrade from 0.2.0 changes the Pod template and restarts every member, as docs/run/upgrade.md says."""
+
     def processes() -> list[tuple[str, int]]:
         return [
             (pod["metadata"]["uid"], pod["status"]["containerStatuses"][0]["restartCount"]) for pod in cluster.pods()
