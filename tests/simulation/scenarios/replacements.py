@@ -123,12 +123,14 @@ def divergence(run: Replacement) -> None:
 
 def stop(run: Replacement) -> None:
     """A stop cancels a repair or a defragmentation, and waits for an installation."""
-    member = run.member
+    member, checkpoints = run.member, driver(run.member).state.checkpoints
     stopping = member.loop.create_task(member.node.stop())
 
     def finish() -> None:
         run.cluster.until(lambda: all(task.done() for task in (stopping, *run.requests)))
         stopping.result()
+        if record := checkpoints.durable:  # The next start would recover from a missing file, and thus hide the loss.
+            assert (member.disk.root / "state" / record.file).exists(), "the recorded state file was deleted"
         member.gone(power=True)
 
     run.faults.callback(finish)
