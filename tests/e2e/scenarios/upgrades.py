@@ -126,7 +126,7 @@ async def test_a_release_is_upgraded(
 @pytest.mark.parametrize("way", ["kubectl"], indirect=True)
 @pytest.mark.parametrize("release", [start for start in STARTS if STARTS[start] in since(V0_3_0)], indirect=True)
 def test_a_new_operator_restarts_no_member_with_a_fixed_image(way: Way, release: str, found: Found) -> None:
-    """An upgrade from 0.2.0 changes the Pod template and restarts every member, as docs/run/upgrade.md says."""
+    """Release 0.2.0 is excluded, because an upgrade from it restarts every member (see docs/run/upgrade.md)."""
 
     def processes() -> list[tuple[str, int]]:
         return [
