@@ -13,12 +13,17 @@ from tests.etcd.suites.catalog import GoTest
 PACKAGES = (*programs.KUBERNETES_PACKAGES, *programs.ETCD_PACKAGES)
 
 
+def has_tight_time_limit(test: GoTest) -> bool:
+    if test.package == "common":
+        return "Auth" in test.name  # They allow 10 s for starting a cluster and for many logins, which compute hashes.
+    return test.name == "TestV3LockLockWaiter"  # It allows 200 ms for the handover of a lock.
+
+
 def go_tests() -> Iterator[Any]:
     """CI runs the tests that the lists name as quick."""
     for test in (test for package in PACKAGES for test in catalog.read(package).tests):
         marks = [] if test.quick else [pytest.mark.long]
-        # These tests allow ten seconds for starting a cluster and for many logins, each of which computes a hash.
-        if test.package == "common" and "Auth" in test.name:
+        if has_tight_time_limit(test):
             marks.append(pytest.mark.alone)
         yield pytest.param(test, id=str(test), marks=marks)
 
