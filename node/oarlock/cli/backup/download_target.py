@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import io
 import os
 import signal
 import stat
@@ -16,14 +17,18 @@ import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import BinaryIO
+from typing import TYPE_CHECKING, BinaryIO
 
 from oarlock.base import system
 from oarlock.cli.output import USAGE, CommandError
 
+if TYPE_CHECKING:
+    from _typeshed import ReadableBuffer
+
 STDOUT = 1
 READER_SECONDS = 20.0
 POLL_SECONDS = 0.1
+WRITEBACK_BYTES = 1 << 20
 
 
 @contextlib.contextmanager
@@ -103,6 +108,23 @@ def _open_pipe(name: str) -> int:
         return descriptor
 
 
+class _WritebackFile(io.FileIO):
+    """A file whose data goes to disk while it is being written.
+
+    Otherwise, the final sync could write gigabytes at once, which stalls a member on the same disk for seconds.
+    """
+
+    _dirty_bytes = 0
+
+    def write(self, data: ReadableBuffer, /) -> int:
+        written = super().write(data)
+        self._dirty_bytes += written
+        if self._dirty_bytes >= WRITEBACK_BYTES:
+            system.start_writeback(self.fileno(), length=0, offset=0)  # A length of 0 means the whole file.
+            self._dirty_bytes = 0
+        return written
+
+
 @contextlib.contextmanager
 def _replace_atomically(path: Path, before: os.stat_result | None) -> Iterator[BinaryIO]:
     """Yields a temporary file next to `path`. The file is renamed to `path` on success, and deleted on failure."""
@@ -114,7 +136,7 @@ def _replace_atomically(path: Path, before: os.stat_result | None) -> Iterator[B
                 f"a file cannot be created in {path.parent}: {e.strerror}", reason="file_error"
             ) from None
         try:
-            with open(partial, "wb", opener=lambda *_: descriptor) as out:
+            with io.BufferedWriter(_WritebackFile(partial, "wb", opener=lambda *_: descriptor)) as out:
                 yield out
                 out.flush()
                 if before is not None:

@@ -17,6 +17,7 @@ import pytest
 from tests.support.backup_files import damaged_backup, intact_backup, newer_backup
 from typer.testing import CliRunner, Result
 
+from oarlock.base import system
 from oarlock.cli.app import build_app
 from oarlock.cli.backup import download_target
 from oarlock.cli.output import FAILED, USAGE
@@ -82,6 +83,25 @@ def test_replaced_backup_file_keeps_its_mode(members: Members, tmp_path: Path) -
     path.chmod(0o640)
     assert save(path).exit_code == 0
     assert (path.read_bytes(), mode(path)) == (intact_backup(), 0o640)
+
+
+def test_large_file_goes_to_disk_in_steps_before_its_final_sync(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    step, start_writeback, sizes = download_target.WRITEBACK_BYTES, system.start_writeback, []
+
+    def record(handle: int, length: int, offset: int) -> None:
+        sizes.append(os.fstat(handle).st_size)
+        start_writeback(handle, length, offset)
+
+    monkeypatch.setattr(system, "start_writeback", record)
+    chunks = [os.urandom(step // 2) for _ in range(7)]
+    with download_target.open_target(str(tmp_path / "backup")) as out:
+        for chunk in chunks:
+            out.write(chunk)
+            out.flush()
+    assert sizes == [step, 2 * step, 3 * step]
+    assert (tmp_path / "backup").read_bytes() == b"".join(chunks)
 
 
 @pytest.mark.parametrize("there", [True, False])
