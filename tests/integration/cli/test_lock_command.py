@@ -266,6 +266,8 @@ def test_a_daemon_that_leaves_the_process_group_does_not_hold_the_lock(bench: Be
         assert is_running(bench.pid("daemon"))
     finally:
         bench.let_exit("daemon")
+        pid = bench.pid("daemon")
+        until(lambda: not is_running(pid))  # The daemon would miss the request if the directory were removed first.
 
 
 def test_zombies_do_not_hold_the_lock_where_init_reaps_nothing(bench: Bench) -> None:
