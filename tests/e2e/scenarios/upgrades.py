@@ -27,7 +27,13 @@ from oarlock_operator import names
 
 NOW = IMAGES["node"].rpartition(":")[2]
 RELEASE = "oarlock-operator"  # Helm's, and the Deployment's name either way
-STARTS = {"from-0.2.0": V0_2_0, "from-0.3.0": V0_3_0, "from-0.4.0": V0_4_0, "from-newest": NEWEST}
+STARTS = {
+    "from-0.2.0": V0_2_0,
+    "from-0.3.0": V0_3_0,
+    "from-0.4.0": V0_4_0,
+    "from-0.5.0": V0_5_0,
+    "from-newest": NEWEST,
+}
 
 
 @pytest.fixture(scope="module", params=list(STARTS))

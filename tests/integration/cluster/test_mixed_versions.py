@@ -14,7 +14,7 @@ import pytest
 from tests.support.etcd_client import EtcdClient
 from tests.support.load.generator import Load
 from tests.support.process_cluster import OARLOCK, ProcessCluster, cluster
-from tests.support.releases import NEWEST, RELEASED, V0_2_0, V0_3_0, V0_4_0, V0_5_0, python
+from tests.support.releases import NEWEST, RELEASED, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, python
 from tests.support.waiting import async_wait_until
 
 from oarlock.kv import KvMachine
@@ -22,7 +22,7 @@ from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.wal import Wal
 
 LEASES_SINCE, ETCD_SINCE = 2, 4
-HIGHEST_CLUSTER_VERSION = {RELEASED[0]: 1, V0_2_0: 2, V0_3_0: 4, V0_4_0: 5, V0_5_0: 5}
+HIGHEST_CLUSTER_VERSION = {RELEASED[0]: 1, V0_2_0: 2, V0_3_0: 4, V0_4_0: 5, V0_5_0: 5, V0_6_0: 5}
 
 
 @pytest.fixture(scope="module", params=RELEASED)

@@ -60,6 +60,7 @@ SPECS_SINCE = {
         {"auth": {}, "tls": {"userCertificates": True}, "pod": {"extraContainers": [{"name": "a", "image": "a:1"}]}},
     ],
     releases.V0_5_0: [{"autoDefragment": False}],
+    releases.V0_6_0: [{"commonLabels": {"team": "a"}, "commonAnnotations": {"example.com/owner": "a"}}],
 }
 DEFAULTS = [{}, {"requests": [["cpu", "100m"]], "assigned_ids": True}]
 
@@ -68,7 +69,8 @@ DEFAULTS = [{}, {"requests": [["cpu", "100m"]], "assigned_ids": True}]
 @pytest.mark.parametrize("release", releases.since(releases.V0_3_0))
 def test_existing_specs_keep_their_pod_templates(tmp_path: Path, release: str) -> None:
     specs = [spec for first, added in SPECS_SINCE.items() if release in releases.since(first) for spec in added]
-    cases = list(itertools.product(specs, [stage.value for stage in TlsStage], DEFAULTS))
+    defaults_of_release = [*DEFAULTS, *[{"spread_over_zones": True}] * (release in releases.since(releases.V0_6_0))]
+    cases = list(itertools.product(specs, [stage.value for stage in TlsStage], defaults_of_release))
     command = [*releases.python(release, tmp_path), "-c", RENDER_WITH_RELEASE]
     output = subprocess.check_output(command, input=json.dumps(cases), text=True)
     for (spec, stage, defaults), line in zip(cases, output.splitlines(), strict=True):
