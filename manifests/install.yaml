@@ -2302,6 +2302,12 @@ spec:
                 description: 'Rollback information for rolling updates: the last working
                   Pod template and the last template that failed.'
                 properties:
+                  earlierFaults:
+                    additionalProperties:
+                      type: string
+                    description: Faults that the current rolling update has not caused,
+                      by Pod name.
+                    type: object
                   failedHash:
                     default: ""
                     description: Hash of the Pod template that was rolled back because

@@ -11,7 +11,8 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from functools import cached_property
 
-from oarlock.wire.admin_models import ConfigurationModel, Role, State, StatusResponse
+from oarlock.wire.admin_models import ConfigurationModel, Role, StatusResponse
+from oarlock.wire.voters import Voters, assess_voters
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.status import Condition, Status
@@ -143,12 +144,11 @@ class ObservedCluster:
             return tuple(member.id for member in self.configuration.voters)
         return tuple(member.node_id for member in self.status.members if member.suffrage == "Voter")
 
-    def is_participating(self, node_id: str) -> bool:
-        """Returns True if the member responds with this node ID, is not impaired, and can reach a leader."""
-        status = self.statuses.get(names.member_name(node_id))
-        if status is None or status.impairment:
-            return False
-        return status.node_id == node_id and status.state in (State.PARTICIPATING, State.LAGGING)
+    @cached_property
+    def standings(self) -> Voters:
+        statuses = {status.node_id: status for status in self.statuses.values()}
+        leader_id = self.leader.node_id if self.leader is not None else None
+        return assess_voters(self.configuration, statuses, leader_id, self.timing.election_seconds)
 
     def list_pod_names(self) -> Iterator[str]:
         """Yields the cluster's Pod names, sorted by ordinal.

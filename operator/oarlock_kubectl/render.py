@@ -10,7 +10,6 @@ from rich.text import Text
 from rich.tree import Tree
 
 from oarlock.base.stdio import printable
-from oarlock.cluster.quorum_size import spare_voters
 from oarlock.wire.admin_models import Role
 from oarlock.wire.machine_summary import MachineSummary, describe_machine, summarize_machine
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, count_lag, explain_pod_absence
@@ -137,10 +136,7 @@ def _format_size(count: int) -> str:
 
 def count_tolerated_failures(observed: ObservedCluster) -> int | None:
     """Returns how many more voters can fail without losing the quorum, or None if there is no leader."""
-    if observed.leader is None:
-        return None
-    voters = observed.voters()
-    return spare_voters(len(voters), available=sum(map(observed.is_participating, voters)))
+    return None if observed.leader is None else observed.standings.spare
 
 
 def describe_blocker(observed: ObservedCluster) -> str:

@@ -12,11 +12,12 @@ in `caught_by`. A checker uses one or both of these sources:
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from itertools import combinations
 from typing import TYPE_CHECKING
 
 from tests.operator import status_oracles
 from tests.operator.fake import tls
-from tests.operator.fake.controllers import OUT_OF_SERVICE, PROTECTION, host_of, ready, refusal
+from tests.operator.fake.controllers import OUT_OF_SERVICE, PROTECTION, host_of, list_counted, ready, refusal
 from tests.operator.fake.raft import Disk, Group, InvariantViolation
 
 from oarlock.cluster.quorum_size import quorum
@@ -24,6 +25,7 @@ from oarlock.wire import admin_models as admin
 from oarlock.wire.admin_models import Drain, State
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
+from oarlock_operator.label_selectors import selects
 from oarlock_operator.resources.admin_secret import TOKEN, tokens_in
 from oarlock_operator.resources.services import POD_NAME
 
@@ -32,6 +34,7 @@ if TYPE_CHECKING:
 
 NAME = "demo"
 CLAIM = "PersistentVolumeClaim"
+SILENT_SECONDS = 20.0  # twice the longest election timeout
 DRAIN_SECONDS = 30.0  # An operator must give a drain at least this much time.
 
 
@@ -95,10 +98,12 @@ class OperatorView:
         leader = self.leader
         if leader is None:
             return set()
+        ages = {id_: peer.contact_age_seconds for id_, peer in leader.peers.items()} | {leader.node_id: 0.0}
+        heard = {id_ for id_, age in ages.items() if age is not None and age <= SILENT_SECONDS}
         return {
             status.node_id
             for status in self.statuses.values()
-            if status.state is State.PARTICIPATING and status.leader == leader.node_id
+            if status.state is State.PARTICIPATING and status.leader == leader.node_id and status.node_id in heard
         }
 
 
@@ -152,13 +157,16 @@ def check_membership_change(
             raise InvariantViolation(f"N3: the operator removes {member.id}, which it does not manage")
         # A user who withdraws the annotation cannot recall a request that is already in flight.
         given_up = operator_view.cluster.get("metadata", {}).get("annotations", {}).get(names.REPLACE_ANNOTATION)
-        if ordinal < spec and member.id != given_up and not lost(sim, member.id):
+        is_withdrawn = member in group.learners and _may_withdraw(operator_view, group, ordinal)
+        if ordinal < spec and member.id != given_up and not lost(sim, member.id) and not is_withdrawn:
             if not _other_class(sim, operator_view, ordinal):
                 raise InvariantViolation(
                     f"N12: the operator removes {member.id}, whose data is intact and which is one of the {spec} "
                     "desired members"
                 )
-            if len(staying) < spec:
+            # A learner that the change has not reached yet would not be a voter without the change either.
+            unreached = [names.ordinal_of_member(NAME, learner.id) or 0 for learner in group.learners]
+            if len(staying) + sum(_other_class(sim, operator_view, n) for n in unreached if n < spec) < spec:
                 raise InvariantViolation(
                     f"N26: the operator removes {member.id} before an additional member is a voter, which leaves "
                     f"{len(staying)} of {spec} voters"
@@ -166,6 +174,14 @@ def check_membership_change(
     if group.leader not in staying and group.leader in {m.id for m in group.voters}:
         raise InvariantViolation(f"N18: the operator removes the leader {group.leader} without a leadership transfer")
     _check_drained(sim, operator_view, {m.id for m in group.voters} - staying)
+
+
+def _may_withdraw(operator_view: OperatorView, group: Group, ordinal: int) -> bool:
+    """A learner above all voters may have to make room for an update, or for a voter that has no Pod."""
+    voters = [names.member_name(voter.id) for voter in group.voters]
+    is_updating = bool((operator_view.cluster["status"].get("rollout") or {}).get("earlierFaults"))
+    is_displacing = any(("Pod", name) not in operator_view.objects for name in voters)
+    return (is_updating or is_displacing) and all((names.ordinal_of_pod(NAME, name) or 0) < ordinal for name in voters)
 
 
 def _check_drained(sim: Sim, operator_view: OperatorView, removed: set[str]) -> None:
@@ -546,9 +562,11 @@ def _check_pod_removal(sim: Sim, operator_view: OperatorView, live: Manifest) ->
         raise InvariantViolation(f"N24: the operator removes the Pod {name}, which cannot be recreated: {why}")
     status = next((a for a in operator_view.statuses.values() if a.name == name), None)
     there, leader = operator_view.participating(), operator_view.leader
-    if status is None or status.node_id not in there or leader is None or leader.configuration is None:
+    if status is None or leader is None or leader.configuration is None:
         return
     voters = {m.id for m in leader.configuration.voters}
+    if status.node_id not in (there if not status.impairment else voters):
+        return
     left = there - {status.node_id}
     needed = 1 if len(voters) == 2 else quorum(len(voters))
     if len(voters) > 1 and len(left & voters) < needed:
@@ -560,6 +578,8 @@ def _check_pod_removal(sim: Sim, operator_view: OperatorView, live: Manifest) ->
         raise InvariantViolation(
             f"I16: the operator removes the leader's Pod {name} without requesting a leadership transfer"
         )
+    if status.impairment:
+        return
     if away := (sim.disrupted & voters) - there - {status.node_id}:
         raise InvariantViolation(
             f"I17: the operator removes the Pod {name} before the restarted voters {sorted(away)} are back"
@@ -622,8 +642,9 @@ def check_state(sim: Sim) -> None:
     sim.bootstrapped[cluster["metadata"]["uid"]] = cluster_id
     pods = {name: pod for (kind, name), pod in sim.objects.items() if kind == "Pod"}
     _clear_disruptions(sim, group, pods)
-    _check_tokens(sim, pods)
-    _check_connectivity(sim, group, pods)
+    synced = {name: pod for name, pod in pods.items() if pod["metadata"]["uid"] not in sim.unsynced}
+    _check_tokens(sim, synced)
+    _check_connectivity(sim, group, synced)
     _check_budget(sim, group, pods)
 
 
@@ -663,11 +684,25 @@ def _check_budget(sim: Sim, group: Group, pods: dict[str, Manifest]) -> None:
     budget = sim.objects.get(("PodDisruptionBudget", NAME))
     if budget is None or len(group.voters) < 3 or sim.stale_reconciles_left:
         return  # A stale read may lower the budget temporarily, and the next reconcile corrects it.
-    there = {name for name, pod in pods.items() if ready(pod) and "deletionTimestamp" not in pod["metadata"]}
-    allowed = max(0, len(there) - int(budget["spec"]["minAvailable"]))
+    counted = list_counted(budget, pods)
+    kept = min(len(counted), int(budget["spec"]["minAvailable"]))
     needed = max(quorum(len(half)) for half in group.halves())
-    if len(there) >= needed > len(there) - allowed:
+    if len(counted) >= needed > kept:
         raise InvariantViolation(
-            f"I18: the PodDisruptionBudget allows evicting {allowed} of {len(there)} Ready Pods, but a quorum needs "
-            f"{needed}"
+            f"I18: the PodDisruptionBudget keeps only {kept} of {len(counted)} Ready Pods, but a quorum needs {needed}"
         )
+
+
+def check_permitted_evictions(sim: Sim) -> None:
+    """Checks the budget against the actual state. Call it only after a reconcile that has observed that state."""
+    group, budget, pods = sim.group(), sim.objects["PodDisruptionBudget", NAME], sim.pods()
+    counted = list_counted(budget, pods)
+    spare = len(counted) - int(budget["spec"]["minAvailable"])
+    free = {name for name, pod in pods.items() if not selects(budget["spec"]["selector"], pod["metadata"]["labels"])}
+    if spare >= 0:
+        free |= {name for name, pod in pods.items() if not ready(pod)}
+    for evicted in combinations(sorted(counted), max(0, spare)):
+        gone = {*evicted, *free}
+        remaining = {id_ for id_ in sim.working_voters() if names.member_name(id_) not in gone}
+        if gone & set(map(names.member_name, sim.up(group))) and not group.has_quorum(remaining):
+            raise InvariantViolation(f"I18: the PodDisruptionBudget permits the eviction of {sorted(gone)}")

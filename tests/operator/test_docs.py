@@ -42,6 +42,8 @@ def reasons() -> set[str]:
                     if node.func.id in ("Wait", "Pending", "make_condition", "Verdict")
                     else set()
                 )
+            elif isinstance(node, ast.Call) and getattr(node.func, "attr", "") == "as_wait":
+                found |= set(first_words(node, 0))
     return found
 
 

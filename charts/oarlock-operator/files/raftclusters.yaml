@@ -1840,6 +1840,11 @@ spec:
                     default: ''
                     description: Why the first updated member failed.
                     type: string
+                  earlierFaults:
+                    additionalProperties:
+                      type: string
+                    type: object
+                    description: Faults that the current rolling update has not caused, by Pod name.
                 type: object
               recovery:
                 description: Progress and result of the quorum recovery that was requested with the oarlock.dev/recover annotation.

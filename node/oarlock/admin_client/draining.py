@@ -12,9 +12,9 @@ from typing import Final
 
 from oarlock.admin_client.client import SEARCH_SECONDS, AdminClient
 from oarlock.cluster.transfer_reasons import TransferReason
-from oarlock.cluster.transfer_target import choose_transfer_target
 from oarlock.errors import CallError
-from oarlock.wire.admin_models import Drain, DrainResponse, StatusResponse, TransferResponse
+from oarlock.wire.admin_models import Drain, DrainResponse, TransferResponse
+from oarlock.wire.voters import choose_successor
 
 DRAIN_SECONDS: Final = 10.0  # The removal waits at most this long for the member's clients to leave.
 TTL_SECONDS: Final = 60.0  # If this process is killed, the member accepts clients again after this time.
@@ -32,7 +32,7 @@ def drained(admin: AdminClient, node_id: str) -> Iterator[None]:
         return
     try:
         with contextlib.suppress(CallError):
-            if leader.node_id == node_id and (target := _choose_next_leader(leader)) is not None:
+            if leader.node_id == node_id and (target := choose_successor(leader, RECENT_CONTACT_SECONDS)) is not None:
                 body = leader.transfer_request(target, TransferReason.REMOVAL).model_dump(exclude_none=True)
                 admin.post(url, "/admin/transfer", body, TransferResponse, what="the leadership transfer")
         with contextlib.suppress(CallError):
@@ -49,12 +49,3 @@ def drained(admin: AdminClient, node_id: str) -> Iterator[None]:
 
 def _request_drain(admin: AdminClient, url: str, node_id: str, ttl_seconds: float) -> None:
     admin.post(url, "/admin/drain", {"node_id": node_id, "ttl_seconds": ttl_seconds}, DrainResponse, what="the drain")
-
-
-def _choose_next_leader(leader: StatusResponse) -> str | None:
-    """Returns the most up-to-date of the other voters that respond to the leader."""
-    voters = {member.id for member in leader.configuration.voters} if leader.configuration else set()
-    peers = [
-        (node_id, peer.match_index, peer.contact_age_seconds, peer.impaired) for node_id, peer in leader.peers.items()
-    ]
-    return choose_transfer_target(peers, voters, RECENT_CONTACT_SECONDS)

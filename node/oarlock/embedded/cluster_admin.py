@@ -17,7 +17,8 @@ from oarlock.embedded.lifecycle import public_error
 from oarlock.errors import CallError, Error, Outcome
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
-from oarlock.wire.admin_models import TransferResponse
+from oarlock.wire.admin_models import StatusResponse, TransferResponse
+from oarlock.wire.voters import choose_successor
 
 
 class Peer(NamedTuple):
@@ -48,9 +49,14 @@ def peers(node: Node) -> list[Peer]:
 async def transfer(node: Node, target: str) -> None:
     members = peers(node)
     leader = next((peer.url for peer in members if peer.leader), node.settings.peer_url)
-    body = {"target": target or next((peer.id for peer in members if peer.voter and not peer.leader), "")}
+    first = next((peer.id for peer in members if peer.voter and not peer.leader), "")
+
+    def choose_default(status: StatusResponse) -> str:
+        seconds = 2 * node.settings.election_timeout_seconds
+        return choose_successor(status, seconds, [first]) or choose_successor(status, seconds) or first
 
     def call(admin: AdminClient) -> object:
+        body = {"target": target or choose_default(admin.status(leader))}
         return admin.post(leader, "/admin/transfer", body, TransferResponse, what="the leadership transfer")
 
     await run_admin_call([leader], node, call)

@@ -403,8 +403,8 @@ class Member(Generic[M]):
     async def transfer(self, target: str = "") -> None:
         """Transfers leadership to the voter with the node ID `target`. This method works on any member.
 
-        The default target is the first voter in `members` that is not the leader. Raises `Error` if the target is not a
-        suitable voter or does not become the leader in time.
+        The default target is the first voter in `members` that is not the leader, or another voter if that one is
+        silent or impaired. Raises `Error` if the target is not a suitable voter or does not become the leader in time.
         """
         await cluster_admin.transfer(self._backends.current.node_with_peers(), target)
 

@@ -31,7 +31,8 @@ class PeerReplicationStatus:
     contact_age_seconds: float | None
     progress: str
     diverged: bool  # The peer's state differs from the leader's at the same index. See rule 26 (state hash comparison).
-    impaired: bool = False
+    impaired: bool
+    tracked_seconds: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -253,6 +254,7 @@ def _peers(driver: Driver, now: float) -> dict[NodeId, PeerReplicationStatus]:
             progress=str(p.state),
             diverged=peer in differing,
             impaired=p.is_impaired,
+            tracked_seconds=now - p.created_at,
         )
         for peer, p in driver.core.peers.items()
     }

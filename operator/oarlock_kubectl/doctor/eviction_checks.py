@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from oarlock.wire.voters import Standing
 from oarlock_kubectl.doctor.finding import Finding, format_kubectl, format_kubectl_raft
 from oarlock_kubectl.observed_state import ObservedCluster, explain_pod_absence, is_ready
+from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.label_selectors import selects
-from oarlock_operator.state.working_voters import explain_not_working
 
 SECTION = "docs/run/kubernetes-tasks.md#drain-a-node"
 
@@ -32,7 +33,7 @@ def check_drains(observed: ObservedCluster) -> Iterator[Finding]:
     cordoned = {node["metadata"]["name"] for node in observed.surroundings.nodes if node["spec"].get("unschedulable")}
     for pod in observed.pods:
         name, node = pod["metadata"]["name"], pod["spec"].get("nodeName")
-        if node in cordoned and covering and _protects(covering[0], pod):
+        if node in cordoned and covering and _covers(covering[0], pod) and _protects(covering[0], pod):
             what = f"{name} cannot be evicted from Node {node}, which is being drained."
             yield Finding("EvictionBlocked", what, *_explain_protection(observed, name), SECTION)
 
@@ -94,6 +95,9 @@ def _explain_not_counted(observed: ObservedCluster, name: str) -> str:
     pod = observed.pod(name)
     if absence := explain_pod_absence(pod):
         return absence
-    if why := explain_not_working(observed.statuses.get(name), observed.leader, observed.timing):
-        return f"it is Ready, but {why}" if is_ready(pod) else why
+    # Without a leader, a missing response may mean that only this command is cut off.
+    unknown = (Standing.SILENT, Standing.UNCONFIRMED) if observed.leader is None else ()
+    for node_id, member in observed.standings.members.items():
+        if names.member_name(node_id) == name and member.reason and member.standing not in unknown:
+            return f"its Pod is Ready, but {member.reason}" if is_ready(pod) else member.reason
     return "" if is_ready(pod) else "it is not Ready"

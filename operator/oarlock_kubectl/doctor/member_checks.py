@@ -16,6 +16,7 @@ from oarlock.wire.health_rules import (
     examine_storage,
     rejects_puts,
 )
+from oarlock.wire.voters import Standing
 from oarlock_kubectl.doctor.finding import Finding, finding_for, finding_of, format_kubectl, format_kubectl_raft
 from oarlock_kubectl.doctor.object_checks import explain_deeper_cause
 from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
@@ -174,8 +175,7 @@ def check_contact(observed: ObservedCluster) -> Iterator[Finding]:
         return
     for voter in observed.voters():
         pod = names.member_name(voter)
-        status, peer = observed.statuses.get(pod), observed.leader.peers.get(voter)
-        age = peer.contact_age_seconds if peer is not None else None
+        status, assessment = observed.statuses.get(pod), observed.standings.members.get(voter)
         loss = find_disk_loss(observed, voter)
         if loss is not None and loss is not RESTORED_VOLUME:  # A member on a restored volume keeps voting.
             why = loss.why
@@ -189,15 +189,8 @@ def check_contact(observed: ObservedCluster) -> Iterator[Finding]:
             why = "it has no contact with a leader"
             if "no contact with a leader" not in status.reason:
                 why = f"{why}. {status.reason}".rstrip(". ")
-        elif (
-            voter != observed.leader.node_id
-            and age is not None
-            and age > max(CONTACT_SECONDS, observed.timing.election_seconds)
-        ):
-            why = (
-                f"it is running, but the leader has received nothing from it for {age:.0f} s: check the network "
-                "between them"
-            )
+        elif assessment and assessment.standing is Standing.CUT_OFF and assessment.silent_seconds > CONTACT_SECONDS:
+            why = f"it is running, but {assessment.reason}: check the network between it and the leader"
         else:
             continue
         yield finding_for(

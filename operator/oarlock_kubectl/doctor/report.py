@@ -17,7 +17,7 @@ from oarlock_kubectl.doctor.finding import Finding
 from oarlock_kubectl.doctor.remedies import suggest_remedies
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator.api.archive import ARCHIVING
-from oarlock_operator.api.status import PLANNED_RESTART, Condition
+from oarlock_operator.api.status import PLANNED_RESTART, WAIT_ENDS, Condition
 
 Check = Callable[[ObservedCluster], Iterator[Finding]]
 
@@ -121,11 +121,9 @@ def _check_conditions(observed: ObservedCluster, reported_codes: set[str]) -> It
             continue
         # The operator can report this without the Lease.
         current = observed.managed or condition.reason == "ReconcileError"
-        if (
-            current
-            and _reports_problem(condition)
-            and reported_codes.isdisjoint(FINDINGS_BY_REASON.get(condition.reason, ()))
-        ):
+        is_new = _reports_problem(condition) and reported_codes.isdisjoint(FINDINGS_BY_REASON.get(condition.reason, ()))
+        # No other finding names the request that waits for a fault.
+        if current and (is_new or (condition.type == "Progressing" and WAIT_ENDS in condition.message)):
             section = "reconciling-and-stalled" if condition.type == "Stalled" else condition.type.lower()
             what = f"{condition.type} is {condition.status}: {condition.reason}"
             yield Finding(

@@ -14,7 +14,6 @@ from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.label_selectors import selects
 from oarlock_operator.resources.placement import PREFERRED, ZONE, build_spreading_terms
-from oarlock_operator.state.working_voters import explain_not_working
 
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 
@@ -83,7 +82,6 @@ def _suggest_move(observed: ObservedCluster, pods: list[str], spec: ReadOnlyMani
 def _is_settled(observed: ObservedCluster) -> bool:
     """Returns True if the cluster can spare one member's data, and the operator would replace that member now."""
     progressing = observed.condition("Progressing")
-    statuses = [observed.statuses.get(pod) for pod in observed.list_pod_names()]
     nodes = {node["metadata"]["name"] for node in observed.surroundings.nodes if _is_schedulable(node)}
     return (
         observed.managed
@@ -94,7 +92,7 @@ def _is_settled(observed: ObservedCluster) -> bool:
         and progressing.reason == "Idle"
         and progressing.observed_generation >= observed.cluster["metadata"].get("generation", 0)
         and not any("deletionTimestamp" in item["metadata"] for item in (*observed.claims, *observed.pods))
-        and not any(explain_not_working(status, observed.leader, observed.timing) for status in statuses)
+        and len(observed.standings.working) == len(observed.pods)
     )
 
 

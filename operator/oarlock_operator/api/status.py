@@ -23,6 +23,7 @@ from .base import Model
 from .spec import Resources
 
 # `kubectl raft doctor` recognizes a repeated step by this phrase in a message, also from older operators.
+WAIT_ENDS = "the wait ends when"  # Progressing contains this text if a request waits for a lasting fault.
 NO_LASTING_EFFECT = "no lasting effect"
 
 
@@ -207,6 +208,9 @@ class RolloutStatus(Model):
         default="", description="Hash of the Pod template that was rolled back because the first updated member failed."
     )
     failed_reason: str = Field(default="", description="Why the first updated member failed.")
+    earlier_faults: dict[str, str] | None = Field(
+        default=None, description="Faults that the current rolling update has not caused, by Pod name."
+    )
 
 
 class RecoveryStatus(Model):

@@ -335,9 +335,8 @@ def _may_replace_volume(world: ObservedState) -> bool:
     if any(volume.terminating for volume in world.volumes):
         return True
     diagnosis = diagnose(world)
-    if diagnosis.leader is None:
-        return any(list_displacements(world, diagnosis))
-    return any(disk_loss.explain_replacement(world, volume.ordinal) for volume in world.volumes)
+    is_due = any(disk_loss.explain_replacement(world, volume.ordinal) for volume in world.volumes)
+    return (is_due and diagnosis.leader is not None) or any(list_displacements(world, diagnosis))
 
 
 async def _read_mounts(kube: Kube, world: ObservedState) -> dict[str, tuple[str, ...]]:
@@ -468,7 +467,9 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
     ordinal = names.ordinal_of_pod(cluster_name, meta["name"])
     if ordinal is None:
         return None
-    readiness: Manifest = next((c for c in status.get("conditions", []) if c["type"] == "Ready"), {})
+    conditions = {condition["type"]: condition for condition in status.get("conditions", [])}
+    readiness, scheduling = conditions.get("Ready", {}), conditions.get("PodScheduled", {})
+    is_scheduled = scheduling.get("status") == "True"
     is_ready, created = readiness.get("status") == "True", parse_timestamp(meta.get("creationTimestamp"))
     changed = parse_timestamp(readiness.get("lastTransitionTime"))
     member, sidecars = split_status(status)
@@ -491,6 +492,8 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
         created=created,
         resource_version=meta.get("resourceVersion", ""),
         labels=meta.get("labels", {}),
+        is_unschedulable=bool(scheduling) and not is_scheduled,
+        scheduled_since=parse_timestamp(scheduling.get("lastTransitionTime")) if is_scheduled else 0.0,
         running_since=find_start_time(member),
         ready_since=changed if is_ready else 0.0,
         unready_since=0.0 if is_ready else changed or created,

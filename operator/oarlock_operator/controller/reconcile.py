@@ -218,6 +218,8 @@ class Reconciler:
                 await self._write_status(planned, reconcile_errors.explain(activity, failed), deadline)
                 self._reported = failed
             raise
+        if (refused or error or is_blocked) and not acted and not writer.has_outdated_plan:
+            planned = await self._act_instead(decision, planned, deadline)
         completed_steps, has_failed = [*writer.completed, *completed_steps], bool(error or writer.error)
         if has_failed and (is_conflict or not error) and writer.has_only_conflicts:
             self._conflicting_since = now() if conflicting_since is None else conflicting_since
@@ -264,6 +266,26 @@ class Reconciler:
             if isinstance(action, Recover | Unfreeze):
                 raise ActionDeferred(quorum_recovery.explain_timeout(action, world)) from None
             raise
+
+    async def _act_instead(self, failed: Decision, planned: _Plan, deadline: Deadline) -> _Plan:
+        """Continues a token rotation or takes a snapshot, because the action `failed` may be blocked indefinitely."""
+        world, diagnosis = planned.world, planned.diagnosis
+        step = plan.plan_instead(world, diagnosis) if planned.freshness is Freshness.DIRECT else None
+        if (
+            step is None
+            or type(step) is type(failed)
+            or prerequisites.blocks_action(world, diagnosis, planned.steps, step)
+        ):
+            return planned
+        try:
+            self._check_lease()
+            self._observer.forget()
+            planned, description = await self._act(step, planned, deadline.earlier_by(AFTER_ACTION))
+            await self._record_action(world, step, description, deadline)
+        except (KubeError, MemberError, TimeoutError) as error:
+            why = reconcile_errors.explain(action_descriptions.describe_activity(step), error)
+            log.warning("reconcile_failed", cluster=self._cluster.name, why=why)
+        return planned
 
     async def _revoke_tokens(self, planned: _Plan, deadline: Deadline) -> None:
         """Revokes tokens in place of an action that could not run, because that action may be blocked indefinitely."""

@@ -3,8 +3,8 @@
 * A configuration is **confirmed** if it is committed, is not joint, and was reported by the leader. That leader must
   have completed a barrier (a linearizable read) in this reconcile. The operator changes the membership or lowers the
   number of replicas only if the configuration is confirmed.
-* A voter of this cluster is **participating** if it reports the state Participating, follows the current leader, and
-  has a healthy disk. An impaired voter is not participating. Safety checks count only participating voters.
+* A voter is **participating** if it works according to `oarlock.wire.voters`, its disk is not proven lost, and its Pod
+  is not terminating. Safety checks count only participating voters.
 * A member is **lost** if there is proof that its disk is lost. `disk_evidence.py` lists what counts as proof. Being
   unreachable is never proof. A member also counts as lost if it is *given up*, which means that it is marked for
   replacement. Such a member can be lost and participating at the same time.
@@ -13,16 +13,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Set
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from functools import cached_property
 
 from oarlock.wire.admin_models import ConfigurationModel, Role, State, StatusResponse
-from oarlock.wire.serving import explain_unable_to_serve, is_intact
+from oarlock.wire.voters import Assessment, Standing, Voters, assess_voters, choose_successor
 
+from .. import names
 from ..state.disk_evidence import DiskLoss, is_quorum_lost
-from ..state.observed import MemberObservation, ObservedState, voters_of
+from ..state.observed import MemberObservation, ObservedState, Pod, voters_of
 from .copies import find_original, find_restored_voters
 from .disk_loss import find_disk_loss
+from .faults import Fault, find_faults, is_creation_rejected
 from .hibernation import is_hibernated, replicas_before
 from .storage_class import is_changing_class
 from .tls_migration import parse_log_position
@@ -40,20 +43,38 @@ class ClusterHealth(StrEnum):
     QUORUM_LOST = "QuorumLost"  # Too many disks are proven lost for the remaining members to form a quorum.
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Diagnosis:
     verdict: ClusterHealth
     cluster_id: str  # the recorded ID, or else the ID that the members agree on; empty if unknown
     leader: MemberObservation | None  # set only if the leader completed the barrier
     configuration: ConfigurationModel | None  # the leader's, or else the newest that any member reported
     confirmed: bool
-    participating: frozenset[str]
+    voters: Voters
     lost: frozenset[str]
-    target: int  # the number of voters that the planner works toward
+    target: int  # the number of voters that the planner works toward; it is lower while a scale-out is withdrawn
     replicas: int  # the number of replicas that the StatefulSet should have at the moment
     losses: Mapping[str, DiskLoss] = field(default_factory=dict)  # the evidence for each lost member, by node ID
     copied_from: str = ""  # the scope of the original, if this cluster is a copy; a copy never has a leader
     restored: frozenset[str] = frozenset()  # voters on restored volumes, if only a quorum recovery can replace them
+    faults: Mapping[int, Fault] = field(default_factory=dict)  # the lasting faults, by ordinal
+    voter_ordinals: frozenset[int] = frozenset()
+
+    @cached_property
+    def participating(self) -> frozenset[str]:
+        return self.voters.working
+
+    @property
+    def voter_pods(self) -> int:
+        """The number of Pods up to the highest voter."""
+        return max(self.voter_ordinals, default=-1) + 1
+
+    def is_working(self, pod: Pod) -> bool:
+        return any(names.member_name(id_) == pod.name for id_ in self.participating)
+
+    def is_gone(self, node_id: str) -> bool:
+        """Returns True if the member's disk is lost, and the member is not merely marked for replacement."""
+        return node_id in self.losses and not self.losses[node_id].given_up
 
     @property
     def initialised(self) -> bool:
@@ -77,28 +98,44 @@ def diagnose(world: ObservedState) -> Diagnosis:
     )
     losses = _find_losses(world, configuration) if configuration else {}
     gone = frozenset(id_ for id_, disk_loss in losses.items() if not disk_loss.given_up)
-    participating = (
-        frozenset(_find_participating(world, configuration, leader, cluster_id, gone)) if configuration else frozenset()
-    )
+    voters = _assess_voters(world, configuration, leader, cluster_id, gone)
+    ordinals = frozenset(ordinal for ordinal in map(world.ordinal, voters.ids) if ordinal is not None)
     # A new cluster accepts no writes until it first reaches `min_voters` voters. A lower `spec.replicas` therefore
     # takes effect only after that.
     target = max(world.cluster.spec.replicas, configuration.min_voters if configuration and cluster_id else 0)
     # During a storage class change, an extra voter joins before an old voter leaves.
     target += is_changing_class(world)
+    if ordinals and configuration is not None and not configuration.min_voters and _is_withdrawn(world, ordinals):
+        target = min(target, max(ordinals) + 1)
     return Diagnosis(
-        verdict=_assess_health(world, recorded_id, claims, configuration, leader, participating, gone),
+        verdict=_assess_health(world, recorded_id, claims, configuration, leader, voters.working, gone),
         cluster_id=cluster_id,
         leader=leader,
         configuration=configuration,
         confirmed=confirmed,
-        participating=participating,
+        voters=voters,
         lost=frozenset(losses),
         losses=losses,
         target=target,
         replicas=_compute_replicas(world, configuration, confirmed, target, adopted=bool(recorded_id)),
         copied_from=original,
         restored=find_restored_voters(world, configuration, frozenset(losses)),
+        faults=find_faults(world, voters, has_leader=leader is not None),
+        voter_ordinals=ordinals,
     )
+
+
+def _is_withdrawn(world: ObservedState, voter_ordinals: frozenset[int]) -> bool:
+    """Returns True if the Pods above the highest voter must go, because they could take a voter's Node or quota.
+
+    Both conditions outlast the withdrawal, so the operator does not alternate between adding and removing Pods.
+    """
+    rollout, size = world.cluster.status.rollout, max(voter_ordinals) + 1
+    recorded = (rollout and rollout.earlier_faults) or ()
+    if any((names.ordinal_of_pod(world.cluster.name, pod) or 0) >= size for pod in recorded):
+        return True
+    lacks_pod = any(world.member_at(ordinal) is None for ordinal in voter_ordinals)
+    return lacks_pod and (is_creation_rejected(world) or world.live_replicas == size)
 
 
 def _list_cluster_ids(world: ObservedState, recorded_id: str) -> list[str]:
@@ -123,7 +160,7 @@ def _diagnose_hibernated(world: ObservedState, cluster_id: str, configuration: C
         leader=None,
         configuration=configuration,
         confirmed=False,
-        participating=frozenset(),
+        voters=Voters(),
         lost=frozenset(),
         target=world.cluster.spec.replicas,
         replicas=0,
@@ -147,41 +184,21 @@ def list_diverged(diagnosis: Diagnosis) -> list[str]:
     return sorted(id_ for id_ in member_ids if id_ in peers and peers[id_].diverged)
 
 
-def choose_transfer_target(diagnosis: Diagnosis, leaving: Set[str]) -> str:
-    """Returns the node ID of the voter that should become the leader, or an empty string.
+def choose_transfer_target(world: ObservedState, diagnosis: Diagnosis, among: Set[str]) -> str:
+    """Returns the participating voter in `among` that should succeed the leader, or an empty string.
 
-    The voter must be participating and must not be in `leaving`. A voter that is marked for replacement is chosen only
-    as a last resort. As a second criterion, the function prefers a voter whose state differs from the leader's, because
-    a user may be replacing the leader to get rid of the leader's incorrect state. Ties are broken by match index, then
-    by node ID.
+    A voter that is marked for replacement is the last resort. A voter whose state differs from the leader's is
+    preferred, because a user may be replacing the leader to get rid of the leader's incorrect state.
     """
     assert diagnosis.leader is not None
     assert diagnosis.leader.status is not None
-    match = {id_: peer.match_index for id_, peer in diagnosis.leader.status.peers.items()}
-    others = list_diverged(diagnosis)
-    candidates = sorted(diagnosis.participating - leaving)
-    return max(candidates, key=lambda id_: (id_ not in diagnosis.lost, id_ in others, match.get(id_, -1)), default="")
-
-
-def explain_early_removal(world: ObservedState, diagnosis: Diagnosis, leaving: Set[str]) -> str:
-    """Returns why the participating voters that stay cannot take over from `leaving` yet, or an empty string.
-
-    They must have applied the current configuration, which includes their own promotion. Unlike the commit index, that
-    target does not move under load. They must also be intact, unless only damaged members leave. A member that is not
-    participating can always leave. See safety rule 13 (unique peer URLs and promotion).
-    """
-    assert diagnosis.configuration is not None
-    statuses = [status for _, status in iter_statuses(world) if status.node_id in diagnosis.participating]
-    working = [status for status in statuses if status.node_id in leaving]
-    if not working:
-        return ""
-    _, target_index = parse_log_position(diagnosis.configuration)
-    problems = (
-        explain_unable_to_serve(status, target_index, may_be_damaged=not any(map(is_intact, working)))
-        for status in statuses
-        if status.node_id not in leaving
+    working = diagnosis.participating & among
+    staying = working - diagnosis.lost
+    choices = (
+        choose_successor(diagnosis.leader.status, world.timing.election_seconds, candidates)
+        for candidates in (staying & set(list_diverged(diagnosis)), staying, working)
     )
-    return "; ".join(filter(None, problems))
+    return next(filter(None, choices), "")
 
 
 def list_blocked_claims(world: ObservedState, diagnosis: Diagnosis) -> list[str]:
@@ -221,28 +238,21 @@ def _find_losses(world: ObservedState, configuration: ConfigurationModel) -> dic
     return {id_: disk_loss for id_, disk_loss in disk_losses.items() if disk_loss is not None}
 
 
-def _find_participating(
+def _assess_voters(
     world: ObservedState,
-    configuration: ConfigurationModel,
+    configuration: ConfigurationModel | None,
     leader: MemberObservation | None,
     cluster_id: str,
-    lost: frozenset[str],
-) -> Iterator[str]:
-    if leader is None or leader.status is None:
-        return
-    # The leader's response may be newer than the member's own.
-    voters = voters_of(configuration) - {id_ for id_, peer in leader.status.peers.items() if peer.impaired}
-    for observation, status in iter_statuses(world):
-        if (
-            status.state is State.PARTICIPATING
-            and status.node_id in voters
-            and status.node_id not in lost
-            and status.cluster_id == cluster_id
-            and status.leader == leader.status.node_id
-            and status.storage.healthy
-            and not observation.pod.terminating
-        ):
-            yield status.node_id
+    gone: frozenset[str],
+) -> Voters:
+    own = [(seen.pod, status) for seen, status in iter_statuses(world) if status.cluster_id in (cluster_id, None)]
+    leader_id = leader.status.node_id if leader is not None and leader.status is not None else None
+    statuses = {status.node_id: status for _, status in own}
+    voters = assess_voters(configuration, statuses, leader_id, world.timing.election_seconds)
+    stopping = {status.node_id for pod, status in own if pod.terminating}
+    corrections = dict.fromkeys(voters.working & stopping, Assessment(Standing.STARTING, "its Pod is terminating"))
+    corrections |= dict.fromkeys(voters.working & gone, Assessment(Standing.FAILING, "its disk is lost"))
+    return replace(voters, members={**voters.members, **corrections})
 
 
 def _assess_health(
@@ -300,9 +310,8 @@ def _compute_replicas(
     if any committed configuration marks it as removed with a tombstone. Otherwise the StatefulSet would scale up and
     down for as long as that member's Pod is terminating.
     """
-    spec = max(world.cluster.spec.replicas, target)
     if confirmed and adopted and configuration is not None:
-        return max(spec, _count_needed_pods(world, configuration, frozenset()))
+        return max(target, _count_needed_pods(world, configuration, frozenset()))
     configurations = [status.configuration for _, status in iter_statuses(world) if status.configuration is not None]
     dead = frozenset(
         id_ for configuration in configurations if configuration.committed for id_ in configuration.tombstones
@@ -320,8 +329,8 @@ def _compute_replicas(
     if not adopted and not configurations:  # A Pod without a bound volume holds no data, so it may be deleted.
         # A scheduled Pod has a bound volume, even if a stale read shows its PVC as pending.
         scheduled = max((pod.ordinal + 1 for pod in world.pods if pod.node), default=0)
-        return max(spec, needed, disks, min(before, scheduled))
-    return max(spec, before, needed, disks)
+        return max(target, needed, disks, min(before, scheduled))
+    return max(target, before, needed, disks)
 
 
 def _count_needed_pods(world: ObservedState, configuration: ConfigurationModel, dead: frozenset[str]) -> int:

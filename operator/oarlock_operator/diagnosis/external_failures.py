@@ -7,7 +7,7 @@ does not spread. That includes a failed probe and an out-of-memory kill, which e
 from __future__ import annotations
 
 from ..state.observed import ObservedState, Pod
-from .pod_diagnostics import list_nodes
+from .pod_diagnostics import find_unready_node, list_nodes
 
 MAX_CLEAN_EXITS = 2  # A container that exits more often, for example with a wrong entrypoint, gets no new deadline.
 
@@ -18,7 +18,7 @@ def is_crash_external(world: ObservedState, pod: Pod) -> bool:
     if crash is None:
         return False
     is_disk_hung = member is not None and member.status is not None and member.status.impairment == "disk_hung"
-    is_killed_by_fault = crash.is_from_signal and (is_disk_hung or _is_node_unready(world, pod))
+    is_killed_by_fault = crash.is_from_signal and (is_disk_hung or bool(find_unready_node(world, pod.ordinal)))
     return crash.is_clean or crash.has_disk_failed or is_killed_by_fault
 
 
@@ -26,9 +26,9 @@ def count_starting_seconds(world: ObservedState, pod: Pod) -> float:
     """Returns for how long the Pod has been able to start, which is 0 while its Node or its data volume is failing."""
     volume, crash = world.volume(pod.ordinal), pod.crash
     warning = world.surroundings.warnings.get(pod.name, "") if world.surroundings is not None else ""
-    if _is_node_unready(world, pod) or (volume is not None and volume.disk and f'"{volume.disk}"' in warning):
+    if find_unready_node(world, pod.ordinal) or (volume is not None and volume.disk and f'"{volume.disk}"' in warning):
         return 0.0
-    starts = [pod.created, *(node.ready_since for node in list_nodes(world, pod.ordinal))]
+    starts = [pod.created, pod.scheduled_since, *(node.ready_since for node in list_nodes(world, pod.ordinal))]
     if crash is None:
         starts.append(pod.running_since)  # The container may have waited for its volume.
     elif crash.has_disk_failed:
@@ -36,7 +36,3 @@ def count_starting_seconds(world: ObservedState, pod: Pod) -> float:
     elif crash.is_clean and crash.restarts <= MAX_CLEAN_EXITS:
         starts.append(crash.at)
     return world.now - max(starts)
-
-
-def _is_node_unready(world: ObservedState, pod: Pod) -> bool:
-    return any(not node.is_ready for node in list_nodes(world, pod.ordinal))

@@ -28,7 +28,7 @@ def explain_unreachable(world: ObservedState, ordinal: int) -> str:
     claim_warning = f"{claim}: {warnings[claim]}" if claim in warnings else ""
     if observation is None:
         return ": ".join(filter(None, ("its Pod does not exist yet", claim_warning or warnings.get(cluster, ""))))
-    if node := _find_unready_node(world, ordinal):
+    if node := find_unready_node(world, ordinal):
         return f"its Node {node} is not ready"
     pod, why = observation.pod, observation.why
     if pod.terminating and pod.is_overdue(world.now):
@@ -82,7 +82,7 @@ def describe_unready(world: ObservedState, pods: Sequence[Pod]) -> str:
     """Explains why these Pods serve no clients although their members respond, and then gives the remedies."""
     sentences = []
     for pod in pods:
-        node = _find_unready_node(world, pod.ordinal)
+        node = find_unready_node(world, pod.ordinal)
         why = pod.deletion or pod.unready_sidecar or pod.unready_message.rstrip(".") or "its readiness probe fails"
         sentences.append(f"{pod.name} is not Ready: {f'its Node {node} is not ready' if node else why}.")
     return _join_with_remedies(world, sentences, (pod.ordinal for pod in pods))
@@ -118,7 +118,7 @@ def _join_with_remedies(world: ObservedState, sentences: Iterable[str], ordinals
 
 def _list_remedies(world: ObservedState, ordinal: int) -> Iterator[str]:
     observation = world.member_at(ordinal)
-    if _find_unready_node(world, ordinal):
+    if find_unready_node(world, ordinal):
         yield problems.NODE_NOT_READY.on_kubernetes
     elif observation is not None and observation.pod.pull_error is not None:
         yield problems.IMAGE_NOT_PULLED.on_kubernetes
@@ -130,7 +130,7 @@ def _find_recent_crash(world: ObservedState, pod: Pod) -> Crash | None:
     return pod.crash if pod.crash is not None and pod.crash.is_recent(world.now) else None
 
 
-def _find_unready_node(world: ObservedState, ordinal: int) -> str:
+def find_unready_node(world: ObservedState, ordinal: int) -> str:
     return next((node.name for node in list_nodes(world, ordinal) if not node.is_ready), "")
 
 

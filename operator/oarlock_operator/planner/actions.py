@@ -201,6 +201,7 @@ class Wait:
     reason: str  # a condition reason, in CamelCase
     message: str  # one or more complete sentences
     blocked: bool = False
+    ordinals: frozenset[int] = frozenset()  # the members that it waits for; `plan` describes their lasting faults
 
 
 Action: TypeAlias = (

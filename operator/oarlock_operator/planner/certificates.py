@@ -29,9 +29,10 @@ from oarlock.tls.checks import chain_rejection, missing_usages
 
 from .. import names
 from ..api.base import Manifest
+from ..diagnosis.faults import can_skip_in_rotation
 from ..diagnosis.tls_migration import find_target_stage, needs_certificate
 from ..resources.statefulset import CERTIFICATE_DIRECTORY
-from ..state.observed import Cluster, ObservedState, read_key_pair
+from ..state.observed import Cluster, MemberObservation, ObservedState, read_key_pair
 from ..state.tls_stage import TlsStage
 
 CA_DAYS, CA_RENEW_BEFORE = 3 * 365, timedelta(days=365)
@@ -499,13 +500,8 @@ def _is_trusted(world: ObservedState, issuer: _Issuer, now: datetime) -> bool:
     to trust it. A user can skip that delay with the annotation `oarlock.dev/ca-trusted`, which confirms that the
     applications trust the CA.
     """
-    ids = set(issuer.id.split(","))
-    for observation in world.observations:
-        if observation.pod.tls_stage is TlsStage.PLAIN:
-            continue
-        presented = observation.status.certificate if observation.status is not None else None
-        if presented is None or not ids <= set(presented.authorities):
-            return False
+    if list_distrusting(world, issuer.id):
+        return False
     is_confirmed_by_user = world.cluster.annotations.get(names.TRUSTED_ANNOTATION) == issuer.id
     return (
         issuer.given is not None
@@ -513,6 +509,17 @@ def _is_trusted(world: ObservedState, issuer: _Issuer, now: datetime) -> bool:
         or issuer.since is None
         or now - issuer.since >= CA_PUBLICATION_PERIOD
     )
+
+
+def list_distrusting(world: ObservedState, ca_id: str) -> list[MemberObservation]:
+    """Returns the members that must still report that they trust this CA."""
+    lagging = []
+    for seen in world.observations:
+        presented = seen.status.certificate if seen.status is not None else None
+        is_trusting = presented is not None and set(ca_id.split(",")) <= set(presented.authorities)
+        if not is_trusting and seen.pod.tls_stage is not TlsStage.PLAIN and not can_skip_in_rotation(world, seen):
+            lagging.append(seen)
+    return lagging
 
 
 def merge_bundles(new: bytes, old: bytes, now: datetime) -> bytes:

@@ -26,6 +26,7 @@ from .. import names
 from ..api.base import Manifest
 from ..diagnosis import copies
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis
+from ..diagnosis.faults import can_skip_in_rotation
 from ..diagnosis.hibernation import is_resuming, list_ordinals, replicas_before
 from ..diagnosis.storage_class import has_different_class, has_unrecorded_substitute
 from ..resources import admin_secret, mutations, network_policy, pdb, pvc, recorded_defaults, services, statefulset
@@ -34,10 +35,10 @@ from ..resources.common import build_merge_patch, covers, explain_foreign, is_or
 from ..state.observed import ObservedState, Pod, Volume
 from . import pod_templates, secret_lifecycle
 from .certificates import MakeCa, WriteCertificate, plan_step
-from .disruption_budget import compute_min_available
+from .disruption_budget import compute_budget
 from .restored_field_ownership import TakeFields, take_over
-from .rules.rolling_update import find_exempt_pod
 from .rules.scale_up import find_joining_pods
+from .rules.storage_class import find_start_obstacle
 from .saved_field_managers import build_managers_patch
 from .secret_lifecycle import ReplaceSecret, ReplaceToken
 from .user_certificates import WriteUserCa, plan_ca
@@ -389,7 +390,7 @@ def _plan_secrets(world: ObservedState) -> Iterator[ChildStep]:
     if not is_owned(live, cluster):
         yield Apply(pin_uid(admin_secret.build_secret(cluster, tokens, admin_secret.request_of(live)), live))
     # The copy may hold the correct token, so it is overwritten only after every running member has responded.
-    proven = all(observation.status is not None for observation in world.observations if observation.pod.started)
+    proven = all(seen.status or can_skip_in_rotation(world, seen) for seen in world.observations if seen.pod.started)
     if (
         proven
         and (live_copy is None or admin_secret.is_copy(live_copy))
@@ -443,7 +444,7 @@ def _recreate_statefulset(world: ObservedState, diagnosis: Diagnosis) -> Iterato
         yield from records
         return
     is_urgent = has_old_metadata and _lacks_claim(world, diagnosis)
-    if is_urgent or (_is_at_rest(world, diagnosis) and statefulset.is_claim_template_outdated(cluster, live)):
+    if is_urgent or (statefulset.is_claim_template_outdated(cluster, live) and _is_at_rest(world, diagnosis)):
         defaults = recorded_defaults.read_defaults(world)
         replacement = statefulset.build_statefulset(cluster, diagnosis.replicas, template, None, defaults=defaults)
         yield DeleteChild(live, orphan=True, replacement=replacement)
@@ -467,17 +468,10 @@ def _lacks_claim(world: ObservedState, diagnosis: Diagnosis) -> bool:
 
 
 def _is_at_rest(world: ObservedState, diagnosis: Diagnosis) -> bool:
-    """Returns True if every PVC has been expanded, no operation is in progress, and all voters are participating."""
-    if diagnosis.verdict is not ClusterHealth.HEALTHY:
+    """Returns True if every PVC has been expanded, and no Pod is about to change."""
+    if not diagnosis.confirmed or find_start_obstacle(world, diagnosis) is not None:
         return False
     cluster = world.cluster
-    operation = cluster.status.operation
-    # A storage class change in progress does not block this step, because a user may request a third class meanwhile.
-    under_way = operation is not None and operation.type != "ChangeStorageClass"
-    busy = under_way or not diagnosis.confirmed or diagnosis.losses
-    pods = [pod for pod in world.pods if not pod.terminating]
-    if busy or len(world.pods) != len(pods) or len(pods) != diagnosis.replicas or len(pods) != world.live_replicas:
-        return False
     needed = [volume for volume in world.volumes if _needs_expansion(world, diagnosis, volume)]
     growing = any(pvc.needs_expansion(cluster, volume) and not has_different_class(world, volume) for volume in needed)
     return not growing
@@ -496,14 +490,14 @@ def _plan_budget(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildSt
     if diagnosis.configuration is None and not is_hibernated:
         return
     current = pdb.read_min_available(live)
-    available = 0 if is_hibernated else compute_min_available(world, diagnosis, current)
+    available, exempt = (0, []) if is_hibernated else compute_budget(world, diagnosis, current + pdb.count_exempt(live))
     if available == 0:
         if live is not None:
             yield DeleteChild(live)
         return
-    manifest = pdb.build_budget(world.cluster, available, find_exempt_pod(world, diagnosis))
+    manifest = pdb.build_budget(world.cluster, available, exempt)
     if not mutations.matches(live, manifest):
-        if live is not None and available < current:  # A delayed write must not undo a newer, stricter budget.
+        if live is not None and (available < current or exempt):  # A delayed write must not undo a stricter budget.
             manifest["metadata"]["resourceVersion"] = live["metadata"]["resourceVersion"]
         is_growing = diagnosis.confirmed and bool(find_joining_pods(world, diagnosis)[1])
         yield from _apply_if_changed(manifest, live, optional=0 < current < available and not is_growing)

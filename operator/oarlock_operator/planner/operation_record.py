@@ -2,8 +2,8 @@
 
 If an operation takes several steps or is destructive, the operator records it and reads the record back before the
 first action. The record does not determine the next action, because each reconcile plans again from the observed state.
-The record is cleared once the cluster matches its spec, even if the operation was abandoned. A more urgent operation
-overwrites the record, and the displaced operation is planned again later.
+The record is cleared once its operation has nothing left to do, even if it was abandoned. The next operation that can
+take a step overwrites the record, and the displaced operation is planned again later.
 """
 
 from __future__ import annotations
@@ -32,7 +32,11 @@ from .rules.rolling_update import format_timestamp
 Goal = tuple[OperationType, str]
 
 CLASS_CHANGE_STEPS = ("ScaleOut", "ScaleIn", "ResetMember", "DeleteVolume")  # the steps of a storage class change
-DONE = ("Idle", "RolledBack", "TemplateRefused", "CertificateMissing")
+# If a `Wait` has one of these reasons, no change of the membership or the volumes is left.
+DONE = (
+    *("Idle", "RolledBack", "TemplateRefused", "CertificateMissing", "StorageClassDiffers"),
+    *("RotatingToken", "WaitingForOtherClusters", "RollingUpdate"),
+)
 
 
 def with_operation_record(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Decision:
@@ -42,11 +46,13 @@ def with_operation_record(world: ObservedState, diagnosis: Diagnosis, decision: 
     """
     current, version = world.cluster.status.operation, world.cluster.resource_version
     if isinstance(decision, Wait) and decision.reason in DONE:
-        if current is None or not _is_settled(world, diagnosis):
+        if current is None or current.type == decision.reason or not _is_settled(world, diagnosis):
             return decision
         return WriteOperation(None, current, version, f"operation {current.type} has finished")
     goal = _find_goal(world, diagnosis, decision)
-    if goal is None or (current is not None and (isinstance(decision, Wait) or _is_part_of(current, goal))):
+    if goal is None or (current is not None and isinstance(decision, Wait)):
+        return decision
+    if current is not None and _is_part_of(current, goal, is_withdrawal=diagnosis.target < world.cluster.spec.replicas):
         return decision
     why = decision.message if isinstance(decision, Wait) else getattr(decision, "why", "")
     # a phrase, like an action's `why`
@@ -88,6 +94,8 @@ def _find_direct_goal(world: ObservedState, diagnosis: Diagnosis, decision: Deci
             return "DeleteVolume", volume.name
         case RemovePod(pod=pod) if (volume_ := world.volume(pod.ordinal)) is not None and volume_.terminating:
             return "DeleteVolume", volume_.name
+        case RemovePod() if world.cluster.status.operation is None:  # The Pod has displaced a voter.
+            return "ScaleOut", voters
         case _:
             return None
 
@@ -117,7 +125,7 @@ def _find_change_goal(diagnosis: Diagnosis, change: Configure) -> Goal:
     return ("ScaleIn" if gone else "ScaleOut"), str(diagnosis.target)
 
 
-def _is_part_of(current: OperationStatus, goal: Goal) -> bool:
+def _is_part_of(current: OperationStatus, goal: Goal, *, is_withdrawal: bool) -> bool:
     """Returns True if an action for the operation `goal` may run while `status.operation` records `current`."""
     type_, target = goal
     if (current.type, current.target) == goal:
@@ -125,6 +133,8 @@ def _is_part_of(current: OperationStatus, goal: Goal) -> bool:
     match current.type:
         case "ChangeStorageClass":
             return type_ in CLASS_CHANGE_STEPS  # The last steps of the change run after every volume has the new class.
+        case "RollingUpdate":
+            return is_withdrawal and type_ == "ScaleIn"
         case "Bootstrap":
             return type_ in ("Bootstrap", "ScaleOut")
         case "ScaleOut":
@@ -140,6 +150,6 @@ def _is_part_of(current: OperationStatus, goal: Goal) -> bool:
 
 
 def _is_settled(world: ObservedState, diagnosis: Diagnosis) -> bool:
-    """Returns True if the desired number of Pods exists and none of them is terminating."""
-    ending = any(pod.terminating for pod in world.pods)
+    """Returns True if the desired number of Pods exists and none of them is terminating without a fault."""
+    ending = any(pod.terminating and pod.ordinal not in diagnosis.faults for pod in world.pods)
     return not ending and world.live_replicas == diagnosis.replicas == len(world.pods)

@@ -1,47 +1,42 @@
 """Chooses at most one action for a cluster by evaluating a fixed list of rules. This module is pure.
 
-The rules run in this order:
+A gate stops all later rules while it waits. The gates and the repairs that need no quorum come first:
 
 1. If a cluster is being deleted, it is left to garbage collection. The operator also leaves a cluster alone if it is
    paused or hibernated, or if its cluster token is missing. If a user has requested a quorum recovery, nothing else
    happens until the cluster has a leader again.
 2. If the members report different cluster IDs, a user must choose which cluster to keep. If the IDs agree, the operator
-   removes a Pod that has displaced a voter, and recreates the outdated Pods of members that are not
-   participating. These steps need no quorum, and may bring the quorum back.
+   removes a Pod that has displaced a voter, and recreates the outdated Pods of members that are not running.
 3. If the cluster is a copy or runs on restored volumes, the operator waits until a user requests a recovery. If the
    cluster does not exist yet, the operator bootstraps it or adopts the cluster on the volumes.
-4. The remaining rules require a leader that has proven its quorum by completing a barrier (a linearizable read).
-5. The remaining rules also wait while a membership change is uncommitted. The Raft log allows only one change at a
-   time, so the leader would reject a second change anyway.
-6. The operator removes lost members and resets members with leftover data. These repairs come before any member is
-   added, because the quorum may depend on them.
-7. While members have diverged and the correct state is unknown, no action may copy or remove a member's state.
-8. Missing members are added before surplus members are removed. When several participating members are replaced, each
-   replacement joins before the next member leaves.
-9. The volumes of removed members are deleted.
-10. During a storage class change, the next member gets a new volume.
-11. During a migration to or from TLS, the members' URLs are changed.
-12. If none of the rules above has work to do, the rolling update restarts the participating members.
-13. The cluster token is rotated.
+4. The remaining rules require a leader that has proven its quorum with a barrier, and a committed configuration.
+
+An operation that has to wait yields to the next one, and the status reports all waits. `safety.py` keeps operations
+from taking voters away at the same time. Their order is:
+
+5. The operator removes lost members and resets members with leftover data, because the quorum may depend on that.
+6. While members have diverged and the correct state is unknown, a further gate protects their states.
+7. Missing members are added before surplus members are removed, and their volumes are deleted.
+8. During a storage class change, the next member gets a new volume. During a TLS migration, the URLs are changed.
+9. The rolling update restarts the members, and the cluster token is rotated.
 
 If a rule removes a member that may have clients, that member is drained first (see `drain.py`). Cut-off members
-are drained independently of these rules (see `health_drain.py`).
-
-Authentication is reconciled whenever these rules return a `Wait`. A client token can therefore be revoked without
-delay, even while the rules are waiting for a Pod that cannot start. If an action fails or is refused, the reconciler
-performs the pending revocations instead.
+are drained independently of these rules (see `health_drain.py`). Authentication is reconciled whenever these rules
+return a `Wait`, even at a gate, so that a client token is revoked without delay.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import TypeAlias
 
 from .. import names
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis
+from ..diagnosis.faults import describe_endings
 from ..diagnosis.hibernation import is_resuming
 from ..state.observed import ObservedState
-from .actions import IDLE, Decision, Wait
+from .actions import IDLE, Decision, TakeSnapshot, Wait, WriteTokens
 from .drain import with_drain
 from .rules.admin_token import rotate_token, wait_for_token
 from .rules.auth import reconcile_auth
@@ -50,42 +45,52 @@ from .rules.displaced_voter import make_room_for_voter
 from .rules.divergence import wait_while_diverged
 from .rules.quorum_recovery import recover_quorum
 from .rules.remove_lost_members import remove_lost, reset_leftover
-from .rules.rolling_update import repair_pods, report_refusal, report_rollback, roll_pods
+from .rules.rolling_update import repair_pods, report_outdated_pods, report_refusal, report_rollback, roll_pods
 from .rules.scale_down import remove_members
-from .rules.scale_up import add_members, wait_for_learners
+from .rules.scale_up import add_members, report_withdrawal, wait_for_learners
 from .rules.snapshots import plan_snapshot
-from .rules.storage_class import change_storage_class
-from .rules.tls import update_member_urls, wait_for_certificate
+from .rules.storage_class import change_storage_class, report_class_change
+from .rules.tls import report_ca_rotation, update_member_urls, wait_for_certificate
 from .rules.volume_replacement import drop_volumes, replace_volumes
 from .rules.wait_for_detach import await_request
-
-# If a `Wait` has one of these reasons, no member is being changed, so snapshots may be taken.
-STEADY_REASONS = (
-    "Idle",
-    "RolledBack",
-    "TemplateRefused",
-    "RotatingToken",
-    "CertificateMissing",
-)
 
 Rule: TypeAlias = Callable[[ObservedState, Diagnosis], Decision | None]
 
 
 def plan(world: ObservedState, diagnosis: Diagnosis) -> Decision:
-    """Returns the decision of the first rule that applies."""
+    """Returns the first action that a rule chooses, or a `Wait` with the reason of the first rule that waits."""
+    waits: list[Wait] = []
     for rule in RULES:
         decision = rule(world, diagnosis)
-        if decision is not None:
+        if decision is not None and not isinstance(decision, Wait):
             break
-    else:
-        decision = IDLE
+        waits += [decision] if decision is not None else []
+        if decision is not None and rule in GATES:
+            break
+    is_at_rest = rule is RULES[-1]
+    if decision is None or isinstance(decision, Wait):
+        decision = _join_waits(world, diagnosis, waits)
     decision = with_drain(world, diagnosis, decision)
     if not isinstance(decision, Wait):
         return decision
-    auth_decision = reconcile_auth(world, diagnosis, decision) or decision
-    if isinstance(auth_decision, Wait) and decision.reason in STEADY_REASONS:
-        return plan_snapshot(world, diagnosis, auth_decision) or auth_decision
-    return auth_decision
+    decision = reconcile_auth(world, diagnosis, decision) or decision
+    return (isinstance(decision, Wait) and is_at_rest and plan_snapshot(world, diagnosis, decision)) or decision
+
+
+def plan_instead(world: ObservedState, diagnosis: Diagnosis) -> WriteTokens | TakeSnapshot | None:
+    """Returns a step that takes no voter away, for a reconcile whose action has failed or was refused."""
+    if any(isinstance(gate(world, diagnosis), Wait) for gate in GATES):
+        return None
+    step = rotate_token(world, diagnosis)
+    return step if isinstance(step, WriteTokens) else plan_snapshot(world, diagnosis, IDLE)
+
+
+def _join_waits(world: ObservedState, diagnosis: Diagnosis, waits: list[Wait]) -> Wait:
+    if not waits:
+        return IDLE
+    text, ordinals = " ".join(wait.message for wait in waits), {n for wait in waits for n in wait.ordinals}
+    endings = describe_endings(world, diagnosis.voters, diagnosis.faults, ordinals, text)
+    return replace(waits[0], message=" ".join((text, *endings)))
 
 
 def _wait_while_deleting(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
@@ -139,7 +144,7 @@ def _wait_while_uncommitted(world: ObservedState, diagnosis: Diagnosis) -> Decis
     return Wait("ChangeInProgress", "Waiting for a membership change to be committed.")
 
 
-RULES: tuple[Rule, ...] = (
+_FIRST_RULES: tuple[Rule, ...] = (
     _wait_while_deleting,
     _wait_while_paused,
     _wait_while_hibernated,
@@ -152,6 +157,10 @@ RULES: tuple[Rule, ...] = (
     bootstrap_cluster,
     _wait_while_leaderless,
     _wait_while_uncommitted,
+)
+GATES = (*_FIRST_RULES, wait_while_diverged)
+RULES: tuple[Rule, ...] = (
+    *_FIRST_RULES,
     remove_lost,
     reset_leftover,
     wait_while_diverged,
@@ -167,4 +176,8 @@ RULES: tuple[Rule, ...] = (
     report_rollback,
     report_refusal,
     wait_for_certificate,
+    report_withdrawal,
+    report_class_change,
+    report_outdated_pods,
+    report_ca_rotation,
 )

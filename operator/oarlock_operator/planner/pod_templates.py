@@ -119,7 +119,14 @@ def _is_update_postponed(world: ObservedState) -> bool:
 def is_recorded(world: ObservedState) -> bool:
     """Returns True if `status.operation` records a rolling update to the desired template."""
     operation = world.cluster.status.operation
-    return operation is not None and (operation.type, operation.target) == ("RollingUpdate", choose_desired(world).hash)
+    return (
+        operation is not None and operation.type == "RollingUpdate" and operation.target == choose_desired(world).hash
+    )
+
+
+def is_written(world: ObservedState) -> bool:
+    """Returns True if the StatefulSet has the desired template."""
+    return read_live_hash(world) == choose_desired(world).hash
 
 
 def read_live_hash(world: ObservedState) -> str:
@@ -156,14 +163,18 @@ def _read_revision(live: Manifest) -> str:
 
 def is_updated(world: ObservedState, pod: Pod) -> bool | None:
     """Returns whether the Pod was created from the desired template, or None if that is not known yet."""
-    if read_live_hash(world) != choose_desired(world).hash:
+    if not is_written(world):
         return False
     revisions = list_revisions(world.statefulset)
     return pod.revision in revisions if revisions else None
 
 
 def list_outdated(world: ObservedState) -> list[Pod]:
-    return [pod for pod in world.pods if is_updated(world, pod) is False]
+    """Returns the Pods for which `is_updated` is False."""
+    if not is_written(world):
+        return list(world.pods)
+    revisions = list_revisions(world.statefulset)
+    return [pod for pod in world.pods if revisions and pod.revision not in revisions]
 
 
 def find_obstacle(world: ObservedState) -> str:

@@ -7,6 +7,8 @@ StatefulSet's size. While the StatefulSet is being resized, `maxUnavailable` cou
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from .. import names
 from ..api.base import Manifest
 from ..state.observed import Cluster
@@ -20,11 +22,16 @@ def read_min_available(live: Manifest | None) -> int:
     return value if isinstance(value, int) else 0
 
 
-def build_budget(cluster: Cluster, available: int, exempt_pod: str = "") -> Manifest:
-    """Returns the budget. It neither counts nor protects the Pod with the name `exempt_pod`."""
+def count_exempt(live: Manifest | None) -> int:
+    expressions = (live["spec"].get("selector") or {}).get("matchExpressions", ()) if live is not None else ()
+    return sum(len(expression.get("values", ())) for expression in expressions)
+
+
+def build_budget(cluster: Cluster, available: int, exempt_pods: Sequence[str] = ()) -> Manifest:
+    """Returns the budget. It neither counts nor protects the Pods with the names in `exempt_pods`."""
     selector: Manifest = {"matchLabels": names.selector(cluster.name)}
-    if exempt_pod:
-        selector["matchExpressions"] = [{"key": POD_NAME, "operator": "NotIn", "values": [exempt_pod]}]
+    if exempt_pods:
+        selector["matchExpressions"] = [{"key": POD_NAME, "operator": "NotIn", "values": list(exempt_pods)}]
     spec = {
         "minAvailable": available,
         "selector": selector,

@@ -102,6 +102,8 @@ class Pod:
     created: float = 0.0  # Unix seconds, from the API server's clock
     resource_version: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)
+    is_unschedulable: bool = False  # whether the scheduler has tried the Pod, and has found no Node
+    scheduled_since: float = 0.0  # Unix seconds; 0 until the Pod has a Node
     running_since: float = 0.0  # when the member's container started, in Unix seconds; 0 unless it is running
     ready_since: float = 0.0  # Unix seconds; meaningful only while the Pod is Ready
     unready_since: float = 0.0  # Unix seconds; meaningful only while the Pod is not Ready

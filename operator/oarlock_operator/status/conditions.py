@@ -10,13 +10,15 @@ from functools import partial
 
 from .. import names
 from ..diagnosis.diagnose import Diagnosis
+from ..diagnosis.faults import describe_endings
 from ..diagnosis.pod_diagnostics import explain_unreachable
 from ..planner import action_descriptions, pod_templates
-from ..planner.actions import Decision, ReconcileAuth, TakeSnapshot, Wait
+from ..planner.actions import IDLE, Decision, ReconcileAuth, TakeSnapshot, Wait
 from ..planner.children import list_live_children
 from ..resources.mutations import describe_accepted
 from ..state.observed import ObservedState
 from . import available, degraded
+from .verdicts import describe_expansions, join
 
 MIGRATION_FAILED = "MigrationFailed"
 
@@ -58,20 +60,22 @@ def report_progressing(world: ObservedState, diagnosis: Diagnosis, decision: Dec
             action_descriptions.describe_action(decision),
         )
     if decision.reason != "Idle":
-        refused = "" if decision.reason == "TemplateRefused" else pod_templates.explain_refusal(world)
-        return make_condition(not decision.blocked, decision.reason, f"{decision.message} {refused}".strip())
-    live = world.live_replicas
+        refused = pod_templates.explain_refusal(world)
+        message = join(decision.message, "" if refused in decision.message else refused)
+        return make_condition(not decision.blocked, decision.reason, message)
+    live, waits = (
+        world.live_replicas,
+        join(decision.message * (decision != IDLE), describe_expansions(world, diagnosis)),
+    )
     if live != diagnosis.replicas or len(world.pods) != diagnosis.replicas:
-        pod_ordinals = {pod.ordinal for pod in world.pods}
-        missing = [ordinal for ordinal in range(diagnosis.replicas) if ordinal not in pod_ordinals]
-        why = (
-            f" {names.pod(world.cluster.name, missing[0])}: {explain_unreachable(world, missing[0])}."
-            if missing
-            else ""
-        )
-        return make_condition(
-            True, "ScalingPods", f"The cluster has {len(world.pods)} Pods and needs {diagnosis.replicas}.{why}"
-        )
+        ordinals = sorted({pod.ordinal for pod in world.pods} ^ set(range(diagnosis.replicas)))
+        why = f"The cluster has {len(world.pods)} Pods and needs {diagnosis.replicas}."
+        if ordinals and ordinals[0] < diagnosis.replicas:
+            why += f" {names.pod(world.cluster.name, ordinals[0])}: {explain_unreachable(world, ordinals[0])}."
+        elif ordinals:
+            why += " The scale-in finishes when the surplus Pods have terminated."
+        endings = describe_endings(world, diagnosis.voters, diagnosis.faults, ordinals, why + decision.message)
+        return make_condition(True, "ScalingPods", join(why, waits, *endings))
     # A member that is about to be replaced must not report the failure of an earlier spec.
     if (failure := degraded.migration_failed(world, diagnosis)) and pod_templates.read_revision(world):
         return make_condition(False, MIGRATION_FAILED, failure.message)
@@ -80,8 +84,8 @@ def report_progressing(world: ObservedState, diagnosis: Diagnosis, decision: Dec
         return make_condition(True, "Migrating", f"The leader is activating version {version} of the state machine.")
     if leading is not None and (version := leading.held_class_version):
         held = f"Version {version} of the state machine is held. To activate it, remove spec.holdClassVersion."
-        return make_condition(False, "Idle", f"{decision.message} {held}")
-    return make_condition(False, "Idle", decision.message + _describe_mutations(world))
+        return make_condition(False, "Idle", join(waits, held))
+    return make_condition(False, "Idle", (waits or IDLE.message) + _describe_mutations(world))
 
 
 def _describe_mutations(world: ObservedState) -> str:

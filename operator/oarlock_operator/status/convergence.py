@@ -12,7 +12,6 @@ from collections.abc import Iterator
 
 from ..diagnosis import client_ca
 from ..diagnosis.diagnose import Diagnosis, iter_statuses
-from ..diagnosis.storage_class import describe_progress, has_different_class
 from ..diagnosis.tls_migration import find_target_stage
 from ..planner import certificates, pod_templates
 from ..planner.actions import Decision, ReconcileAuth
@@ -81,9 +80,8 @@ def _list_remaining_work(world: ObservedState, diagnosis: Diagnosis, decision: D
         yield Pending("UpdatingAuth", why, SETTLING_SECONDS)
     if why := describe_expansions(world, diagnosis):
         yield Pending("VolumesGrowing", why, SETTLING_SECONDS)
-    if any(has_different_class(world, volume) for volume in world.volumes if volume.ordinal < diagnosis.target):
-        why = f"{describe_progress(world)}. The change starts when all voters are healthy and participating."
-        yield Pending("StorageClassDiffers", why, SETTLING_SECONDS)
+    if outdated := ", ".join(pod.name for pod in pod_templates.list_outdated(world)):
+        yield Pending("PodsNotReady", f"These Pods are updated when their members work again: {outdated}.")
 
 
 def _is_tls_pending(world: ObservedState) -> bool:

@@ -11,7 +11,9 @@ from collections.abc import Callable
 from oarlock.cluster import problems
 from oarlock.cluster.problems import Problem
 from oarlock.cluster.quorum_size import quorum, spare_voters
+from oarlock.wire.admin_models import State
 from oarlock.wire.health_rules import examine_duplicates, examine_machine
+from oarlock.wire.voters import Standing
 
 from .. import names
 from ..api.archive import HARMLESS_REASONS
@@ -129,18 +131,25 @@ def _commit_stalled(world: ObservedState, diagnosis: Diagnosis) -> Verdict | Non
 
 
 def _members_unhealthy(world: ObservedState, diagnosis: Diagnosis) -> Verdict | None:
-    """A voter that is absent only because of a full disk or a planned restart is left to the rule for that cause."""
+    """A voter that is absent only because of a full disk or a planned restart is left to the rule for that cause.
+
+    A new leader gets two election timeouts to hear from the voters.
+    """
     if _find_planned_restart(world, diagnosis):
         return None
     voters = _voters(diagnosis)
     absent = sorted(voters - diagnosis.participating)
-    if not set(absent) - {symptom.member for symptom in list_storage_symptoms(world, problems.DISK_FULL)}:
+    full = {symptom.member for symptom in list_storage_symptoms(world, problems.DISK_FULL)}
+    if not set(absent) - full - diagnosis.voters.having(Standing.UNCONFIRMED):
         return None
+    following = {status.node_id for _, status in iter_statuses(world) if status.state is State.PARTICIPATING}
+    unheard = sorted(following & diagnosis.voters.having(Standing.CUT_OFF))
     verb = "is" if len(absent) == 1 else "are"
     sentences = (
         f"{', '.join(absent)} {verb} not participating.",
-        _describe_tolerance(voters, diagnosis),
-        explain_absence(world, [ordinal for ordinal in map(world.ordinal, absent) if ordinal is not None]),
+        _describe_tolerance(diagnosis),
+        *(f"The leader receives nothing from {names.member_name(id_)}." for id_ in unheard),
+        explain_absence(world, [n for n in map(world.ordinal, sorted(set(absent) - {*unheard})) if n is not None]),
         describe_partial_failures(world),
         describe_full_disks(world, diagnosis) or describe_expansions(world, diagnosis),
         world.surroundings.hidden if world.surroundings is not None else "",
@@ -178,7 +187,7 @@ def _voters_missing(world: ObservedState, diagnosis: Diagnosis) -> Verdict | Non
     return report(
         problems.VOTERS_MISSING,
         summary,
-        _describe_tolerance(voters, diagnosis),
+        _describe_tolerance(diagnosis),
         *(f"{names.pod(cluster.name, ordinal)} is a learner until a further Pod can join." for ordinal in learners),
         explain_absence(world, (ordinal for ordinal in vacant if ordinal not in learners)),
     )
@@ -302,17 +311,18 @@ def _planned_restart(world: ObservedState, diagnosis: Diagnosis) -> Verdict | No
     if not (name := _find_planned_restart(world, diagnosis)):
         return None
     summary = f"{name} is restarting for a rolling update."
-    return Verdict(False, PLANNED_RESTART, join(summary, _describe_tolerance(_voters(diagnosis), diagnosis)))
+    return Verdict(False, PLANNED_RESTART, join(summary, _describe_tolerance(diagnosis)))
 
 
 def _find_planned_restart(world: ObservedState, diagnosis: Diagnosis) -> str:
     """Returns the Pod of the only absent voter, if a rolling update is replacing it without an error or a delay."""
     operation, absent = world.cluster.status.operation, sorted(_voters(diagnosis) - diagnosis.participating)
-    leading = diagnosis.leader.status if diagnosis.leader is not None else None
-    if operation is None or operation.type != "RollingUpdate" or len(absent) != 1 or leading is None:
+    if operation is None or operation.type != "RollingUpdate" or len(absent) != 1 or diagnosis.leader is None:
         return ""
-    peer = leading.peers.get(absent[0])
-    if peer is None or peer.contact_age_seconds is None or peer.contact_age_seconds > RESTART_SECONDS:
+    if (
+        diagnosis.voters.members[absent[0]].silent_seconds > RESTART_SECONDS
+        or world.ordinal(absent[0]) in diagnosis.faults
+    ):
         return ""
     name = names.member_name(absent[0])
     pod = next((pod for pod in world.pods if pod.name == name), None)
@@ -383,8 +393,8 @@ def _voters(diagnosis: Diagnosis) -> frozenset[str]:
     return voters_of(diagnosis.configuration) if diagnosis.configuration is not None else frozenset()
 
 
-def _describe_tolerance(voters: frozenset[str], diagnosis: Diagnosis) -> str:
-    spare = spare_voters(len(voters), available=len(diagnosis.participating))
+def _describe_tolerance(diagnosis: Diagnosis) -> str:
+    spare = diagnosis.voters.spare
     rest = f"{spare} more failure{'s' if spare > 1 else ''}" if spare > 0 else "no further failure"
     return f"The cluster can tolerate {rest}."
 
@@ -403,9 +413,7 @@ def _explain_terminating_claims(world: ObservedState, diagnosis: Diagnosis, name
     """Explains what a terminating PVC is waiting for."""
     volume = next(volume for volume in world.volumes if volume.name == name)
     member = names.pod(world.cluster.name, volume.ordinal)
-    why = find_obstacle(
-        world, diagnosis, volume, next((id_ for id_ in diagnosis.lost if id_.startswith(f"{member}-")), "")
-    )
+    why = find_obstacle(world, diagnosis, volume, next((i for i in diagnosis.lost if i.startswith(f"{member}-")), ""))
     return f"PVC {name} is being deleted. {why or f'{member} gets a new volume afterward.'}"
 
 

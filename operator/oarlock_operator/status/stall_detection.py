@@ -17,9 +17,10 @@ from oarlock.cluster.copy_time import copy_seconds
 from oarlock.wire.admin_models import State
 
 from .. import names
-from ..api.status import NO_LASTING_EFFECT
+from ..api.status import NO_LASTING_EFFECT, WAIT_ENDS
 from ..backoff import LONGEST_SECONDS
 from ..diagnosis.diagnose import Diagnosis, iter_statuses
+from ..diagnosis.faults import ROTATION_PATIENCE_SECONDS
 from ..planner import action_descriptions
 from ..planner.actions import Decision, Wait
 from ..state.observed import ObservedState
@@ -121,7 +122,8 @@ def mark_if_stalled(
     if not _is_busy(world, condition):
         return condition
     if stall.seconds >= REFUSED_SECONDS and (refused := _explain_pod_rejection(world)):
-        return replace(condition, status=False, reason=PODS_REFUSED, message=refused)
+        waits = f" {condition.message}" if WAIT_ENDS in condition.message else ""
+        return replace(condition, status=False, reason=PODS_REFUSED, message=refused + waits)
     patience = _choose_deadline_seconds(world, diagnosis, condition)
     if stall.seconds < patience:
         return condition
@@ -179,7 +181,7 @@ def _choose_deadline_seconds(world: ObservedState, diagnosis: Diagnosis, conditi
     pause_seconds = max(
         spec.min_ready_seconds if condition.reason == "RollingUpdate" else 0, spec.dns_cache_seconds or 0
     )
-    return STUCK_SECONDS + pause_seconds
+    return STUCK_SECONDS + (ROTATION_PATIENCE_SECONDS if condition.reason == "RotatingToken" else pause_seconds)
 
 
 def _round_to_hours(seconds: float) -> float:

@@ -11,11 +11,9 @@ import copy
 import functools
 import random
 from contextlib import suppress
-from itertools import combinations
 
 import pytest
 from tests.operator import oracles
-from tests.operator.fake.api_server import allowed_disruptions
 from tests.operator.fake.cluster import NAME, Crash, Sim
 from tests.operator.fake.controllers import ready
 from tests.operator.fake.faults import READS
@@ -125,17 +123,6 @@ EVENTS = (
 )
 
 
-def check_budget(sim):
-    group = sim.group()
-    pods = [
-        pod for (kind, _), pod in sim.objects.items() if kind == "Pod" and "deletionTimestamp" not in pod["metadata"]
-    ]
-    allowed = allowed_disruptions(sim.objects["PodDisruptionBudget", NAME], pods)
-    for evicted in combinations([pod["metadata"]["name"] for pod in pods if ready(pod)], allowed) if allowed else ():
-        remaining = {id_ for id_ in sim.up(group) if names.member_name(id_) not in (*evicted, *sim.impaired)}
-        assert group.has_quorum(remaining), f"the budget permits the eviction of {evicted}"
-
-
 @functools.cache
 def running(size):
     async def start():
@@ -159,7 +146,7 @@ async def finish(sim):
         except Crash:
             operator = sim.reconciler()
         if is_undisturbed and not before < sim.position <= sim.count:
-            check_budget(sim)
+            oracles.check_permitted_evictions(sim)
         disturbed_reconciles += sim.count >= sim.position
         if disturbed_reconciles == FAULT_RECONCILES:
             sim.down.clear()

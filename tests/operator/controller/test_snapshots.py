@@ -150,14 +150,14 @@ def test_snapshot_that_a_member_took_automatically_restarts_the_interval() -> No
     assert {m.last_snapshot.index for m in status_of(found).members if m.last_snapshot} == {90}
 
 
-def test_no_snapshot_is_requested_during_an_operation_or_without_a_leader() -> None:
+def test_snapshot_waits_only_for_the_next_step_of_an_operation_and_for_a_leader() -> None:
     operation = OperationStatus(type="ScaleOut", target="5", step="x", started_time="2026-01-01T00:00:00Z")
     found = asked(request="a")
     busy = replace(
         found,
         cluster=replace(found.cluster, status=found.cluster.status.model_copy(update={"operation": operation})),
     )
-    assert not isinstance(plan(busy, diagnose(busy)), TakeSnapshot)
+    assert isinstance(plan(busy, diagnose(busy)), TakeSnapshot)
     growing = asked(request="a", spec=4, idle=[3])
     assert not isinstance(plan(growing, diagnose(growing)), TakeSnapshot)
     leaderless = asked(request="a", barrier=False)

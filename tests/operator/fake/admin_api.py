@@ -25,6 +25,7 @@ from oarlock_operator.state.tls_stage import stage_of_template
 if TYPE_CHECKING:
     from tests.operator.fake.cluster import Sim
 
+LAST_HEARTBEAT_SECONDS = 1.5  # A fault is already this old when a test injects it, so the next reconcile can see it.
 QUARANTINE = admin_models.QuarantineModel(name="quarantine-1", size_bytes=1)
 STORAGE = admin_models.StorageModel(healthy=True, free_bytes=1, wal_bytes=1, cut_bytes=0, low_on_space=False)
 
@@ -217,7 +218,7 @@ class FakeMembers(AccessCalls):
 
     def _at(self, endpoint: Endpoint) -> tuple[Manifest, Disk]:
         for pod, disk in self.sim.running():
-            if pod["status"].get("podIP") == endpoint.ip:
+            if pod["status"].get("podIP") == endpoint.ip and pod["metadata"]["name"] not in self.sim.hidden:
                 if endpoint.token not in self.sim.tokens[pod["metadata"]["uid"]]:
                     raise MemberError("wrong token", "unauthorized", 401)
                 tls.check_handshake(self.sim, pod, endpoint)
@@ -227,7 +228,11 @@ class FakeMembers(AccessCalls):
     def _leader(self, endpoint: Endpoint) -> tuple[Group, Disk]:
         pod, disk = self._at(endpoint)
         group = self.sim.groups.get(disk.cluster_id)
-        if group is None or group.leader != disk.node_id or pod["metadata"]["name"] in self.sim.cut_off:
+        if (
+            group is None
+            or group.leader != disk.node_id
+            or pod["metadata"]["name"] in self.sim.cut_off | self.sim.unheard
+        ):
             raise MemberError("is not the leader", "not_leader", 421)
         return group, disk
 
@@ -262,20 +267,7 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
     if group is not None:
         if group.leader == disk.node_id and not disk.corrupt:
             role, configuration = Role.LEADER, group.model()
-            peers = {
-                other.node_id: admin_models.PeerModel(
-                    match_index=other.log,
-                    contact_age_seconds=0.1,
-                    progress="replicate",
-                    impaired=names.member_name(other.node_id) in sim.impaired,
-                )
-                for _, other in sim.running()
-                if other.node_id in group.ids() and other.node_id != disk.node_id
-            }
-            sim.heard_at |= dict.fromkeys((*peers, disk.node_id), sim.now)
-            for silent in sorted(set(group.ids()) - {*peers, disk.node_id}):
-                age = sim.now - sim.heard_at[silent] if silent in sim.heard_at else None
-                peers[silent] = admin_models.PeerModel(match_index=0, contact_age_seconds=age, progress="probe")
+            peers = {id_: _view_of_leader(sim, group, id_) for id_ in sorted(group.ids() - {disk.node_id})}
         else:
             configuration = group.model_at(disk.log)
     impairment = sim.impaired.get(name) if state in (State.PARTICIPATING, State.ISOLATED) else None
@@ -317,6 +309,23 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
         client_authorities=tls.client_authorities(sim, pod),
         token_ca=tls.token_ca(sim, pod),
         tokens=[token_id(token) for token in sim.tokens[pod["metadata"]["uid"]]],
+    )
+
+
+def _view_of_leader(sim: Sim, group: Group, node_id: str) -> admin_models.PeerModel:
+    """Like a real leader, this one knows nothing about the contact in earlier terms."""
+    key, up = (group.term, node_id), sim.up(group)
+    tracked = {"tracked_seconds": sim.now - sim.tracked_at.setdefault(key, sim.now)}
+    if node_id not in up or group.leader not in up:
+        age = sim.now - sim.heard_at[key] if key in sim.heard_at else None
+        return admin_models.PeerModel(match_index=0, contact_age_seconds=age, progress="probe", **tracked)
+    sim.heard_at[key] = sim.now - LAST_HEARTBEAT_SECONDS
+    return admin_models.PeerModel(
+        match_index=sim.disk_of(names.member_name(node_id)).log,
+        contact_age_seconds=0.1 + (names.ordinal_of_member(oracles.NAME, node_id) or 0) / 1000,
+        progress="replicate",
+        impaired=names.member_name(node_id) in sim.impaired,
+        **tracked,
     )
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from tests.operator import oracles
-from tests.operator.fake.controllers import copied, ready, refusal
+from tests.operator.fake.controllers import copied, refusal
 from tests.operator.oracles import NAME
 
 from oarlock_operator import names
@@ -247,9 +247,3 @@ def token_of(sim: Sim) -> str:
     from tests.operator.fake.cluster import NAME
 
     return tokens_in(sim.objects.get(("Secret", names.admin_secret(NAME)))).get(TOKEN, "")
-
-
-def allowed_disruptions(budget: Manifest, pods: list[Manifest]) -> int:
-    """Returns the number of Ready Pods above minAvailable, as the disruption controller computes it."""
-    healthy = sum(ready(pod) and "deletionTimestamp" not in pod["metadata"] for pod in pods)
-    return max(0, healthy - int(budget["spec"]["minAvailable"]))

@@ -19,7 +19,7 @@ from datetime import UTC, datetime, timedelta
 from tests.operator import oracles
 from tests.operator.fake import controllers, raft
 from tests.operator.fake.admin_api import FakeMembers, state_of
-from tests.operator.fake.api_server import FakeKube, allowed_disruptions
+from tests.operator.fake.api_server import FakeKube
 from tests.operator.fake.archiver import READY_POD, archiver_observer
 from tests.operator.fake.auth import AuthState
 from tests.operator.fake.controllers import OUT_OF_SERVICE, copied
@@ -64,9 +64,15 @@ class Sim:
         self.groups: dict[str, Group] = {}
         self.down: set[str] = set()  # Pods whose member is not running
         self.cut_off: set[str] = set()  # Pods whose member responds to the operator, but cannot reach its peers
+        self.unheard: set[str] = set()  # Pods whose member receives the leader's messages, but reaches no peer
+        self.hidden: set[str] = set()  # Pods whose member works, but cannot be reached by the operator
+        self.unable_to_pull: set[str] = set()  # Pods that can pull no image
+        self.failing_volumes: dict[str, str] = {}  # the UID of the PVC that makes a Pod `impaired` or `stuck`
+        self.unsynced: set[str] = set()  # UIDs of Pods on a powered-off Node, until its kubelet updates their files
         self.full: dict[str, str] = {}  # Pods that are low on space while their PVC has this size
         self.out_of_memory: set[str] = set()  # Pods whose member is killed as soon as it starts
-        self.heard_at: dict[str, float] = {}  # when the leader last had contact with each member
+        self.heard_at: dict[tuple[int, str], float] = {}  # when the leader of a term last heard each member
+        self.tracked_at: dict[tuple[int, str], float] = {}  # when the leader of a term first reported each member
         self.isolated_at: dict[str, float] = {}  # when each isolated member first reported that state
         self.one_pod_per_node = False  # as with a required anti-affinity
         self.stuck: set[str] = set()  # Pods that never finish terminating
@@ -245,6 +251,11 @@ class Sim:
     def settle(self) -> None:
         """Runs the Kubernetes controllers and Raft until nothing changes, for at most 12 rounds."""
         self.past = copied(self.objects) if self.stale else {}
+        for name, uid in list(self.failing_volumes.items()):
+            if uid != self.objects.get(("PersistentVolumeClaim", f"data-{name}"), {}).get("metadata", {}).get("uid"):
+                del self.failing_volumes[name]
+                self.impaired.pop(name, None)
+                self.stuck.discard(name)
         for _ in range(12):
             moved = controllers.nodes(self)
             moved |= controllers.statefulset(self, NAME)
@@ -276,7 +287,7 @@ class Sim:
             for pod, disk in self.running()
             if disk.cluster_id == group.cluster_id
             and not (disk.corrupt or disk.frozen or disk.copied_from)
-            and pod["metadata"]["name"] not in self.cut_off
+            and pod["metadata"]["name"] not in self.cut_off | self.unheard
         }
 
     def logs(self, group: Group) -> dict[str, Disk]:
@@ -296,7 +307,22 @@ class Sim:
             return False  # Its token file is at the path of another namespace.
         if self.rejects_arguments(pod) or name in self.out_of_memory or "broken" in image:
             return False
-        return bool(pod["status"].get("podIP")) and not self.bad_image(image) and not self.crashing(image)
+        return bool(pod["status"].get("podIP")) and not self.fails_to_pull(pod) and not self.crashing(image)
+
+    def fails_to_pull(self, pod: Manifest) -> bool:
+        return self.bad_image(pod["spec"]["containers"][0]["image"]) or pod["metadata"]["name"] in self.unable_to_pull
+
+    def pods(self) -> dict[str, Manifest]:
+        return {name: pod for (kind, name), pod in self.objects.items() if kind == "Pod"}
+
+    def working_voters(self) -> set[str]:
+        """Returns the node IDs of the voters that the leader hears, and that are neither impaired nor stopping."""
+        group, pods = self.group(), self.pods()
+        if group is None or not group.leader:
+            return set()
+        stopping = {name for name, pod in pods.items() if "deletionTimestamp" in pod["metadata"]}
+        voters = {member.id for half in group.halves() for member in half}
+        return {id_ for id_ in self.up(group) & voters if names.member_name(id_) not in (*self.impaired, *stopping)}
 
     def is_full(self, pod: Manifest) -> bool:
         name = pod["metadata"]["name"]
@@ -428,12 +454,8 @@ class Sim:
         if counts and len(budgets) > 1:
             raise KubeError(500, "This pod has more than one PodDisruptionBudget, which is not supported.")
         if counts and budgets and "minAvailable" in (budget := budgets[0])["spec"]:
-            pods = [pod for (kind, _), pod in self.objects.items() if kind == "Pod"]
-            pods = [pod for pod in pods if selects(budget["spec"]["selector"], pod["metadata"]["labels"])]
-            spare = allowed_disruptions(budget, pods)
-            healthy = sum(controllers.ready(p) and "deletionTimestamp" not in p["metadata"] for p in pods)
-            enough = healthy >= int(budget["spec"]["minAvailable"])
-            if not (spare > 0 if controllers.ready(pod) else enough):
+            spare = len(controllers.list_counted(budget, self.pods())) - int(budget["spec"]["minAvailable"])
+            if spare < controllers.ready(pod):
                 raise KubeError(429, "Cannot evict pod as it would violate the pod's disruption budget.")
         if "deletionTimestamp" not in pod["metadata"]:
             self.mark_deleted(pod)

@@ -5,6 +5,7 @@ behaviors, which were observed on Kubernetes 1.36:
 
 * A terminating PVC keeps the StatefulSet controller from creating the Pods at its ordinal and at all higher ordinals.
 * With the OnDelete strategy, a recreated Pod runs the update revision.
+* A StatefulSet adopts no terminating Pod. It fails to create a Pod of that name, and may then create no later Pod.
 * A PVC is not deleted while a Pod refers to it.
 """
 
@@ -13,7 +14,6 @@ from __future__ import annotations
 import hashlib
 import json
 import marshal
-from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
@@ -23,6 +23,7 @@ from tests.operator.fake.raft import InvariantViolation
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.label_selectors import selects
 from oarlock_operator.resources.admin_secret import tokens_in
 from oarlock_operator.state.tls_stage import stage_of_template
 
@@ -65,7 +66,7 @@ def statefulset(sim: Sim, name: str) -> bool:
         _keep_revision(sim, sts, update)
         moved = True
     for pod in pods.values():  # orphans are adopted by their labels
-        if not pod["metadata"].get("ownerReferences"):
+        if not pod["metadata"].get("ownerReferences") and "deletionTimestamp" not in pod["metadata"]:
             pod["metadata"]["ownerReferences"] = [_owner(sts)]
             sim.touch(pod)
             moved = True
@@ -73,15 +74,19 @@ def statefulset(sim: Sim, name: str) -> bool:
         claim = sim.objects.get(("PersistentVolumeClaim", names.claim(name, ordinal)))
         pod_name = names.pod(name, ordinal)
         if pod_name in pods:
+            if not pods[pod_name]["metadata"].get("ownerReferences"):
+                break
             continue
         if claim is not None and "deletionTimestamp" in claim["metadata"]:
             break
-        with suppress(KubeError):  # A policy rejects the PVC or the Pod.
+        try:
             if claim is None:
                 _make_claim(sim, sts, ordinal)
             if not refusal(sts["spec"]["template"]["spec"]):
                 _make_pod(sim, sts, pod_name, ordinal, update)
                 moved = True
+        except KubeError as error:  # A policy rejects the PVC or the Pod.
+            _warn(sim, sts, f"create Pod {pod_name} in StatefulSet {name} failed error: {error.why}")
     for pod_name, pod in pods.items():
         ordinal_ = names.ordinal_of_pod(name, pod_name)
         surplus = ordinal_ is not None and ordinal_ >= sts["spec"]["replicas"]
@@ -90,6 +95,13 @@ def statefulset(sim: Sim, name: str) -> bool:
             _scaled_in(sim, sts, pod_name)
             moved = True
     return _sts_status(sim, sts, update) or moved
+
+
+def _warn(sim: Sim, sts: Manifest, message: str) -> None:
+    meta = {"name": f"{sts['metadata']['name']}.failed", "namespace": sts["metadata"]["namespace"]}
+    subject = {"kind": "StatefulSet", **{key: sts["metadata"][key] for key in ("name", "uid")}}
+    event = {"type": "Warning", "reason": "FailedCreate", "involvedObject": subject, "message": message}
+    sim.put({"apiVersion": "v1", "kind": "Event", "metadata": {**meta, "uid": meta["name"]}, **event})
 
 
 def _scaled_in(sim: Sim, sts: Manifest, pod: str) -> None:
@@ -173,6 +185,17 @@ def ready(pod: Manifest) -> bool:
     return any(c["type"] == "Ready" and c["status"] == "True" for c in pod["status"].get("conditions", []))
 
 
+def list_counted(budget: Manifest, pods: dict[str, Manifest]) -> set[str]:
+    """Returns the names of the Pods that the disruption controller counts as healthy for this budget."""
+    return {
+        name
+        for name, pod in pods.items()
+        if ready(pod)
+        and "deletionTimestamp" not in pod["metadata"]
+        and selects(budget["spec"]["selector"], pod["metadata"]["labels"])
+    }
+
+
 def kubelet(sim: Sim, pod: Manifest) -> bool:
     """Advances a Pod by one step: schedules it, starts it, updates its status or completes its deletion."""
     meta, name = pod["metadata"], pod["metadata"]["name"]
@@ -193,6 +216,7 @@ def kubelet(sim: Sim, pod: Manifest) -> bool:
     if tokens := tokens_in(sim.objects.get(("Secret", secret))):
         # The mounted files follow the Secret, and outlive its deletion.
         sim.tokens[meta["uid"]] = tuple(tokens.values())
+    sim.unsynced.discard(meta["uid"])
     late = name in sim.old_files and meta["uid"] in sim.certificates
     if stage_of_template(pod) and not late and (files := tls.files_of(sim, meta["labels"][names.CLUSTER_LABEL])):
         loaded = sim.certificates.get(meta["uid"], files)  # A member keeps its CAs if their file is missing or empty.
@@ -279,7 +303,7 @@ def _running(sim: Sim, pod: Manifest) -> Manifest:
     name, image = pod["metadata"]["name"], pod["spec"]["containers"][0]["image"]
     scheduled = {"type": "PodScheduled", "status": "True"}
     address = {"podIP": pod["status"].get("podIP") or sim.address(name)}
-    if sim.bad_image(image):
+    if sim.fails_to_pull(pod):
         return _pending([scheduled], containerStatuses=_waiting("ImagePullBackOff"), **address)
     if ended := _immediate_exit(sim, pod):
         containers = [{**_waiting("CrashLoopBackOff")[0], "restartCount": 1, "lastState": {"terminated": ended}}]
@@ -366,6 +390,7 @@ def nodes(sim: Sim) -> bool:
             del sim.objects[key]  # pod garbage collection
             moved = True
         elif node in sim.nodes_off:
+            sim.unsynced.add(pod["metadata"]["uid"])
             keys = {taint["key"] for taint in manifest["spec"].get("taints", [])}
             if OUT_OF_SERVICE in keys:
                 del sim.objects[key]

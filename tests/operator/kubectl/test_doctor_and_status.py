@@ -335,7 +335,7 @@ def test_doctor_advises_a_recovery_if_the_only_old_voter_is_lost_but_has_a_copy(
 def test_doctor_allows_for_the_election_timeout(timeout: str, codes: list[str]) -> None:
     container = {"name": "oarlock", "env": [{"name": "OARLOCK_ELECTION_TIMEOUT_MS", "value": timeout}]}
     pods = tuple({**one, "spec": {**one["spec"], "containers": [container]}} for one in HEALTHY.pods)
-    peers = {node_id(2): PeerModel(match_index=1, contact_age_seconds=15, progress="")}
+    peers = {node_id(n): PeerModel(match_index=1, contact_age_seconds=age, progress="") for n, age in ((1, 0), (2, 15))}
     assert [finding.code for finding in examine(replace(HEALTHY, pods=pods, statuses=away(peers=peers)))] == codes
 
 
@@ -384,7 +384,7 @@ def test_status_shows_the_leader_member_lag_and_blocking_reason() -> None:
     behind = {**HEALTHY.statuses, f"{NAME}-2": member_status(2, THREE, 0, applied_index=40, state=State.LAGGING)}
     seen = replace(changed(status={"conditions": [condition("Progressing", "True", "CatchingUp")]}), statuses=behind)
     summary = summarize_cluster(seen)
-    assert (summary["leader"], summary["failures_tolerated"], summary["members"][2]["lag"]) == (f"{NAME}-0", 1, 60)
+    assert (summary["leader"], summary["failures_tolerated"], summary["members"][2]["lag"]) == (f"{NAME}-0", 0, 60)
     assert summary["blocked_by"] == "CatchingUp: CatchingUp it is."
     text = drawn(seen)
     assert f"{NAME}-0 is the leader in term 1, can lose 1 more of its voters" in text

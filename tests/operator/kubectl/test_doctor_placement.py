@@ -29,7 +29,7 @@ def drain(number, **changes):
 
 
 def test_blocked_drain_names_the_ready_pod_that_does_not_count():
-    assert "demo-2 (it is Ready, but its member is Isolated)" in drain(1, statuses=ISOLATED).why
+    assert "demo-2 (its Pod is Ready, but it is Isolated)" in drain(1, statuses=ISOLATED).why
 
 
 def test_blocked_drain_names_the_missing_voter():

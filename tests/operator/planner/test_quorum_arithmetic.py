@@ -17,8 +17,8 @@ from oarlock.wire.admin_models import State
 from oarlock_operator.api.status import OperationStatus
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner import pod_templates
-from oarlock_operator.planner.actions import Configure, RemovePod
-from oarlock_operator.planner.disruption_budget import compute_min_available
+from oarlock_operator.planner.actions import Configure, RemovePod, WriteRollout
+from oarlock_operator.planner.disruption_budget import compute_budget
 from oarlock_operator.planner.health_drain import plan_health_drains
 from oarlock_operator.planner.plan import plan
 from oarlock_operator.status.cluster_status import build_status
@@ -83,7 +83,7 @@ class Case:
         statuses |= {n: member_status(n, config, leader, state=State.LAGGING) for n in self.learners}
         heard = statuses[0].peers[node_id(0)]
         for ordinal in statuses:
-            age = 0.1 if ordinal in self.having(WORKING, UNREADY, SLOW, HUNG) else 9.0
+            age = 0.1 if ordinal in self.having(WORKING, UNREADY, SLOW, HUNG) else 90.0
             statuses[0].peers[node_id(ordinal)] = heard.model_copy(update={"contact_age_seconds": age})
         pods = {n: {"ready": n in self.ready, "running_since": NOW * (n in self.having(STARTING))} for n in statuses}
         return world(spec=self.requested, config=config, leader=leader, statuses=statuses, pods=pods)
@@ -109,12 +109,14 @@ def list_memberships(conditions):
 
 def budget_of(case):
     observed = case.observe()
-    return compute_min_available(observed, diagnose(observed), 0)
+    min_available, exempt = compute_budget(observed, diagnose(observed), 0)
+    return min_available, {int(name.rpartition("-")[2]) for name in exempt}
 
 
-def list_permitted_evictions(case, min_available):
+def list_permitted_evictions(case, min_available, exempt):
     """Yields the largest sets of Pods that Kubernetes would evict, even if starting or drained Pods turn Ready."""
-    for ready in (case.ready, case.ready | case.having(STARTING, DRAINED)):
+    yield exempt
+    for ready in (case.ready - exempt, (case.ready | case.having(STARTING, DRAINED)) - exempt):
         if len(ready) >= min_available:
             unready = set(range(len(case.conditions))) - ready
             yield from ({*evicted, *unready} for evicted in combinations(ready, len(ready) - min_available))
@@ -127,36 +129,38 @@ def test_no_permitted_eviction_ends_the_quorum(size):
     assert cases
     for case in cases:
         if max(case.requested, size) >= 3:
-            for evicted in list_permitted_evictions(case, budget_of(case)):
+            for evicted in list_permitted_evictions(case, *budget_of(case)):
                 assert case.has_quorum(without=evicted), (case, evicted)
 
 
 @pytest.mark.parametrize("size", SIZES)
 def test_budget_permits_every_eviction_that_the_quorum_can_spare(size):
-    for conditions in list_conditions(size, (WORKING, ISOLATED, UNHEARD, DOWN, LOST, SLOW, HUNG)):
+    for conditions in list_conditions(size, (WORKING, ISOLATED, UNHEARD, DOWN, LOST, SLOW, HUNG, DRAINED)):
         case = Case(max(3, size), conditions, range(size))
+        min_available, exempt = budget_of(case)
         if case.has_quorum():
-            assert len(case.ready) - budget_of(case) == len(case.having(WORKING)) - size // 2 - 1, case
+            assert len(case.ready - exempt) - min_available == len(case.having(WORKING)) - size // 2 - 1, case
+            assert exempt == case.having(ISOLATED, UNHEARD, SLOW, DRAINED), case
         else:
-            assert len(case.ready) <= budget_of(case), case
+            assert (len(case.ready) <= min_available, exempt) == (True, set()), case
 
 
 def test_cluster_keeps_the_quorum_of_its_requested_size_while_it_has_fewer_voters():
     for requested in range(3, 10):
         for size in range(1, requested):
             case = Case(requested, (WORKING,) * size, range(size))
-            assert budget_of(case) == min(size, requested // 2 + 1), case
+            assert budget_of(case) == (min(size, requested // 2 + 1), set()), case
 
 
 def test_clusters_that_request_one_or_two_members_stay_drainable():
     for requested, size in product((1, 2), (1, 2)):
         for conditions in list_conditions(size):
-            assert budget_of(Case(requested, conditions, range(size))) == size - 1
+            assert budget_of(Case(requested, conditions, range(size)))[0] == size - 1
 
 
 def test_budget_is_neither_raised_nor_lowered_if_only_the_operator_cannot_reach_the_leader():
     observed = world(statuses={0: None}, barrier=False)
-    assert [compute_min_available(observed, diagnose(observed), current) for current in (0, 2, 3)] == [2, 2, 3]
+    assert [compute_budget(observed, diagnose(observed), current)[0] for current in (0, 2, 3)] == [2, 2, 3]
 
 
 @pytest.mark.parametrize("size", SIZES)
@@ -167,7 +171,9 @@ def test_members_are_removed_exactly_when_the_others_can_continue(size):
         case = Case(requested, conditions, range(size))
         observed, working, lost = case.observe(), case.having(WORKING), case.having(LOST)
         decision = plan(observed, diagnose(observed))
-        can_shrink = requested < size and working >= set(range(requested))
+        kept, sick = set(range(requested)), case.having(ISOLATED, DOWN, HUNG)
+        loses_only_sick = sick >= set(range(requested, size)) and is_majority(working, kept)
+        can_shrink = requested < size and (working >= kept or loses_only_sick)
         assert isinstance(decision, Configure) == (case.has_quorum() and bool(lost or can_shrink)), (case, decision)
         if isinstance(decision, Configure):
             staying = {observed.ordinal(voter.id) for voter in decision.voters}
@@ -191,9 +197,12 @@ def test_working_member_is_restarted_exactly_when_the_quorum_can_spare_it(size):
             ),
             pods=tuple(replace(pod, revision="outdated") for pod in observed.pods),
         )
-        decision = plan(observed, diagnose(observed))
-        if impaired := case.having(SLOW, HUNG):
-            assert decision.pod.ordinal in impaired, (case, decision)
+        if isinstance(decision := plan(observed, diagnose(observed)), WriteRollout):
+            status = observed.cluster.status.model_copy(update={"rollout": decision.rollout})
+            observed = replace(observed, cluster=replace(observed.cluster, status=status))
+            decision = plan(observed, diagnose(observed))
+        if sick := case.having(ISOLATED, SLOW, HUNG):
+            assert decision.pod.ordinal in sick, (case, decision)
         else:
             assert isinstance(decision, RemovePod) == case.has_quorum(without=[0]), (case, decision)
 
@@ -218,7 +227,7 @@ def conditions_of(observed):
 
 @pytest.mark.parametrize("size", SIZES)
 def test_status_reports_the_true_quorum_and_fault_tolerance(size):
-    for conditions, learners in product(list_conditions(size, (WORKING, ISOLATED, DOWN, LOST)), (0, 2)):
+    for conditions, learners in product(list_conditions(size, (WORKING, ISOLATED, UNHEARD, DOWN, LOST)), (0, 2)):
         case = Case(size, conditions, range(size), learners=range(size, size + learners))
         reported, working = conditions_of(case.observe()), sorted(case.having(WORKING))
         assert (reported["Degraded"].status == "True") == (len(working) < size), case

@@ -30,6 +30,7 @@ from oarlock_operator.status import conditions
 
 OLD = "demo-older-revision"
 PULL = {"ready": False, "why": "its container waits: ImagePullBackOff", "waiting": "ImagePullBackOff"}
+ENDING = {"terminating": True, "deletion_due": NOW}
 
 
 def decide(found: ObservedState) -> Decision:
@@ -270,7 +271,7 @@ def test_crash_of_a_later_member_pauses_the_update_without_a_rollback() -> None:
 @pytest.mark.parametrize("broken", ["ending", "missing", "claim"])
 def test_no_pod_is_removed_while_a_pod_or_volume_is_terminating_or_missing(broken: str) -> None:
     if broken == "ending":
-        found = rolling(size=5, pods={4: {"terminating": True}})
+        found = rolling(size=5, pods={4: ENDING})
     elif broken == "missing":
         found = rolling(size=5, gone=[4])
     else:
@@ -310,7 +311,7 @@ def test_a_corrected_template_reaches_a_cluster_that_a_bad_one_broke() -> None:
     assert isinstance(started, WriteOperation)
     going = rolling(leader=None, statuses=down, pods=dict.fromkeys(range(3), PULL), status={"rollout": None})
     assert removed(decide(going)) == 2
-    ending = rolling(leader=None, statuses=down, pods={0: PULL, 1: PULL, 2: {**PULL, "terminating": True}})
+    ending = rolling(leader=None, statuses=down, pods={0: PULL, 1: PULL, 2: {**PULL, **ENDING}})
     assert not isinstance(decide(ending), RemovePod)
 
 
@@ -346,7 +347,7 @@ def test_busy_member_is_not_restarted(state: State) -> None:
     assert not isinstance(decide(rolling(leader=None, statuses=busy)), RemovePod)
 
 
-def test_isolated_members_are_restarted_only_without_a_leader_or_after_all_others() -> None:
+def test_isolated_members_are_restarted_only_without_a_leader_or_after_a_lasting_isolation() -> None:
     """A flag that keeps them apart leaves them all Ready and Isolated."""
     apart = {o: member_status(o, configuration(range(3)), None, state=State.ISOLATED) for o in range(3)}
     assert removed(decide(rolling(leader=None, barrier=False, statuses=apart))) == 2
@@ -355,8 +356,9 @@ def test_isolated_members_are_restarted_only_without_a_leader_or_after_all_other
     one = {2: apart[2]}
     assert not isinstance(decide(rolling(0, 1, statuses=one)), RemovePod)
     lasting = {2: apart[2].model_copy(update={"leader_contact_age_seconds": 60})}
-    assert not isinstance(decide(rolling(1, statuses=lasting)), RemovePod)
-    assert removed(decide(rolling(0, 1, statuses=lasting))) == 2
+    recorded = decide(rolling(statuses=lasting, leader=0)).rollout
+    assert recorded.earlier_faults == {"demo-2": "CutOff"}
+    assert removed(decide(rolling(statuses=lasting, status={"rollout": recorded}))) == 2
 
 
 # ---- giving up
@@ -519,6 +521,7 @@ def worlds(draw: st.DrawFn) -> ObservedState:
         pods[ordinal] = {
             "ready": draw(st.booleans()),
             "terminating": draw(st.sampled_from([False, False, False, True])),
+            "deletion_due": NOW,
             "revision": draw(st.sampled_from([REVISION, OLD])),
             "created": NOW - draw(st.sampled_from([10.0, 200.0, 1000.0])),
             "waiting": error,

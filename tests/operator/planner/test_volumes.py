@@ -165,16 +165,17 @@ def test_all_claims_deleted_at_once_are_replaced_one_by_one() -> None:
     assert voters(decide(silent(volumes=disks, leader=2, statuses=statuses))) == [1, 2]
 
 
-@pytest.mark.parametrize("how", ["foreign finalizer", "another pod", "one is away", "not seen"])
+@pytest.mark.parametrize("how", ["foreign finalizer", "another pod", "too many are away", "not seen"])
 def test_member_keeps_its_terminating_pvc_while_replacement_is_blocked(how: str) -> None:
     if how == "foreign finalizer":
         found = ending("example.com/hold")
     elif how == "another pod":
         found = ending(mounts={names.claim(NAME, 1): ("demo-1", "debug")})
-    elif how == "one is away":
+    elif how == "too many are away":
         five = configuration(range(5))
         disks = [claim(o, terminating=o == 1) for o in range(5)]
-        found = silent(spec=5, config=five, volumes=disks, statuses={1: member_status(1, five, 0), 4: None})
+        statuses = {1: member_status(1, five, 0), 2: None, 3: None, 4: None}
+        found = silent(spec=5, config=five, volumes=disks, statuses=statuses)
     else:
         found = replace(ending(), surroundings=None)
     decision = decide(found)
@@ -182,7 +183,7 @@ def test_member_keeps_its_terminating_pvc_while_replacement_is_blocked(how: str)
     assert isinstance(decision, Wait)
     degraded = conditions.report_degraded(found, diagnose(found))
     assert (degraded.status, degraded.reason) == (True, "PodCreationBlocked")
-    words = {"foreign finalizer": "finalizer example.com/hold", "another pod": "debug", "one is away": node_id(4)}
+    words = {"foreign finalizer": "finalizer example.com/hold", "another pod": "debug", "too many are away": node_id(4)}
     assert words.get(how, "has not yet checked") in degraded.message
     assert words.get(how, "has not yet checked") in decision.message
 
@@ -228,11 +229,12 @@ def test_removed_member_that_responds_is_reset_and_keeps_its_pvc() -> None:
     assert isinstance(decide(found), Reset)
 
 
-def test_no_disk_is_replaced_while_another_voter_is_away() -> None:
+def test_disk_is_replaced_only_while_the_working_voters_are_a_quorum() -> None:
     four = configuration([0, 2, 3, 4], tombstones=[node_id(1)])
     disks = [claim(o) for o in range(5)]
     found = silent(spec=5, config=four, nodes=NODES[::2], volumes=disks, statuses={4: None})
-    decision = decide(found)
+    assert isinstance(decide(found), DeleteVolume)
+    decision = decide(silent(spec=5, config=four, nodes=NODES[::2], volumes=disks, statuses={3: None, 4: None}))
     assert reason(decision) == "WaitingForPods"
     assert isinstance(decision, Wait)
     assert f"{node_id(4)} must be healthy and participating" in decision.message

@@ -10,10 +10,9 @@ from datetime import datetime
 from functools import cached_property
 
 from oarlock.cluster.quorum_size import spare_voters
-from oarlock.wire.admin_models import ConfigurationModel, PeerModel, Role, State, StatusResponse, name_of
+from oarlock.wire.admin_models import ConfigurationModel, PeerModel, Role, StatusResponse, name_of
 from oarlock.wire.machine_summary import MachineSummary, summarize_machine
-
-VOTING_STATES = (State.PARTICIPATING, State.ISOLATED, State.LAGGING)
+from oarlock.wire.voters import Standing, Voters, assess_voters, can_vote
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +40,8 @@ class MemberReport:
 class Observation:
     """The reports of all configured members. `reports` always includes the observing member, whose status is `own`.
 
-    A follower counts as connected to the leader if the two were in contact within the last `contact_seconds`.
+    A follower counts as connected to the leader if the two were in contact within the last `contact_seconds`, which is
+    half of the election timeout.
     """
 
     time_ms: int
@@ -129,29 +129,25 @@ class Observation:
     def is_unreachable(self, member: str) -> bool:
         return member not in self.statuses and not self.is_connected(member)
 
+    @cached_property
+    def standings(self) -> Voters:
+        return assess_voters(self.configuration, self.statuses, self.leader, 4 * self.contact_seconds)
+
     def is_available(self, member: str) -> bool:
         """Returns whether the member counts toward the quorum.
 
-        While the cluster has no leader, a member counts if it is able to vote.
+        A member without a status counts while its peers hear it. While the cluster has no leader, a member counts if
+        it is able to vote.
         """
-        status = self.statuses.get(member)
+        status, standing = self.statuses.get(member), self.standings.members[member].standing
         if status is None:
-            return self.is_connected(member)
-        if self.leader is None:
-            return status.state in VOTING_STATES and not status.failed
-        return status.state is State.PARTICIPATING and status.storage.healthy
+            return standing is not Standing.IMPAIRED and self.is_connected(member)
+        return can_vote(status) if self.leader is None else standing is Standing.WORKING
 
     @cached_property
     def spare_voters(self) -> int:
-        """How many more voters can fail without losing the quorum. The number is negative if the quorum is lost.
-
-        A joint configuration needs a majority of both the old and the new voters.
-        """
-        halves = self.configuration.halves
-        return min(
-            (spare_voters(len(half), available=sum(self.is_available(m.id) for m in half)) for half in halves),
-            default=-1,
-        )
+        """How many more voters can fail without losing the quorum. The number is negative if the quorum is lost."""
+        return self.standings.count_spare(list(filter(self.is_available, self.voters)))
 
     @cached_property
     def needs_recovery(self) -> bool:

@@ -27,6 +27,7 @@ from oarlock.wire.health_rules import (
     sentence,
 )
 from oarlock.wire.overview_models import OverviewEvent, OverviewProblem, OverviewSample
+from oarlock.wire.voters import Standing
 
 LAG_ENTRIES: Final = 1000
 CERTIFICATE_WARNING_DAYS: Final = 14
@@ -179,6 +180,9 @@ def _state_problems(observation: Observation, status: StatusResponse) -> Iterato
         if observation.leader is not None:  # Without a leader, every voter is isolated.
             detail = "The member is running, but receives no heartbeats. Check the network between the members."
             yield Symptom(problems.MEMBER_ISOLATED, member, f"{name} has no contact with the leader", detail)
+    elif member in observation.voters and observation.standings.members[member].standing is Standing.CUT_OFF:
+        detail = "The member is running, but its replies do not arrive. Check the network between the members."
+        yield Symptom(problems.MEMBER_ISOLATED, member, f"The leader receives nothing from {name}", detail)
     elif status.state is State.REPLAYING:
         yield Symptom(problems.APPLY_LAG, member, f"{name} is replaying its log", reason)
     elif status.state is State.LAGGING and member in observation.voters:  # A learner always has this state.

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from oarlock.api.overview.observation import VOTING_STATES, MemberReport, Observation, apply_lag, certificate_expiry_ms
+from oarlock.api.overview.observation import MemberReport, Observation, apply_lag, certificate_expiry_ms
 from oarlock.api.overview.problems import find_problems
 from oarlock.api.overview.wording import format_duration, pluralize
-from oarlock.cluster.quorum_size import spare_voters
 from oarlock.wire.admin_models import Role, State
 from oarlock.wire.machine_summary import describe_machine
 from oarlock.wire.overview_models import (
@@ -21,6 +20,7 @@ from oarlock.wire.overview_models import (
     OverviewSample,
     Verdict,
 )
+from oarlock.wire.voters import can_vote
 
 ELECTION_SECONDS: Final = 10.0  # An election that takes longer than this is reported as failing.
 
@@ -94,7 +94,7 @@ def _role(observation: Observation, report: MemberReport) -> str | None:
         and report.id not in observation.voters
     ):
         return "learner"
-    if status is None or status.failed or status.state not in (*VOTING_STATES, State.DRAINING):
+    if status is None or status.failed or not (can_vote(status) or status.state is State.DRAINING):
         return None
     if status.role is Role.LEADER:
         return "deposed"  # The member has not learned yet that a different member leads a higher term.
@@ -132,9 +132,11 @@ def _assess(observation: Observation, problems: Sequence[OverviewProblem]) -> tu
         since = f" for {format_duration(seconds)}" if seconds is not None and seconds >= 1 else ""
         return "critical", f"No leader{since}: {_explain_missing_leader(observation)}"
     voters, configuration = len(observation.voters), observation.configuration
-    for half in configuration.halves:
-        if spare_voters(len(half), available=sum(not observation.is_unreachable(voter.id) for voter in half)) < 0:
-            return "critical", f"Losing the quorum: {_missing_voters(observation)}"
+    if (
+        observation.standings.count_spare([id_ for id_ in observation.voters if not observation.is_unreachable(id_)])
+        < 0
+    ):
+        return "critical", f"Losing the quorum: {_missing_voters(observation)}"
     if min_voters := configuration.min_voters:
         return "warning", f"Forming: writes are rejected until the cluster has {pluralize(min_voters, 'voter')}"
     new_voters = {voter.id for voter in configuration.voters}  # The leader considers only their space.

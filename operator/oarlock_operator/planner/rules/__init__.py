@@ -1,7 +1,7 @@
 """Defines the planner's rules, each of which handles one concern, such as scaling or a rolling update.
 
 A rule is a pure function of `(world, diagnosis)`. It returns an action, a `Wait`, or None if it does not apply. `plan`
-takes the first result from `RULES`, so the order is part of the design, and a `Wait` blocks all later rules. The rules
+takes the first action from `RULES`, so the order is part of the design. Only the `Wait` of a gate blocks later rules.
 `reconcile_auth` and `plan_snapshot` are not in that list, and can only replace a `Wait`.
 
 Invariants:

@@ -8,17 +8,18 @@ A rotation changes the keys of the admin Secret in three steps:
 
 Kubernetes takes up to two minutes to update the token files in a Pod. The member then reloads the files and reports the
 `token_id` of each token. Each step waits until every Pod has completed the previous step. This includes the Pods that
-have not joined the cluster yet.
+have not joined the cluster yet, but not those that `can_skip_in_rotation` names.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from oarlock.cluster.token import token_id
 
 from ... import names
 from ...diagnosis.diagnose import Diagnosis
+from ...diagnosis.faults import SKIPPED_WHEN_SILENT, can_skip_in_rotation
 from ...resources.admin_secret import NEXT, PREVIOUS, TOKEN, is_copy_current, request_of, tokens_in
 from ...resources.common import is_owned
 from ...state.observed import MemberObservation, ObservedState
@@ -51,7 +52,7 @@ def wait_for_token(world: ObservedState, diagnosis: Diagnosis) -> Decision | Non
 def rotate_token(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Returns the next step of a token rotation. A new rotation starts only after the current one has finished."""
     live = world.children.get(f"Secret/{names.admin_secret(world.cluster.name)}")
-    if live is None or not is_owned(live, world.cluster) or world.cluster.status.operation is not None:
+    if live is None or not is_owned(live, world.cluster):
         return None
     tokens, request = tokens_in(live), request_of(live)
     if TOKEN not in tokens:
@@ -59,17 +60,19 @@ def rotate_token(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     now = tokens[TOKEN]
     requested_rotation = world.cluster.annotations.get(names.ROTATE_ANNOTATION, "")[:REQUEST_LENGTH]
     if (len(tokens) > 1 or requested_rotation not in ("", request)) and not is_copy_current(world, live):
+        if lagging := _list_pods_without_token(world, lambda token_ids: True):
+            return _wait("must respond before the copy of the admin Secret is updated", lagging)
         return _wait("the copy of the admin Secret must be updated first")
     if PREVIOUS in tokens:
         if lagging := _list_pods_without_token(world, lambda token_ids: token_ids[:1] == [token_id(now)]):
-            return _wait(f"{lagging} must start sending the new token before the old token is removed")
+            return _wait("must start sending the new token before the old token is removed", lagging)
         return WriteTokens(
             live, {TOKEN: now}, requested_rotation, "every member sends the new token, so the old token is removed"
         )
     if NEXT in tokens:
         next_token = tokens[NEXT]
         if lagging := _list_pods_without_token(world, lambda token_ids: token_id(next_token) in token_ids):
-            return _wait(f"{lagging} must accept the new token before any member sends it")
+            return _wait("must accept the new token before any member sends it", lagging)
         both = {TOKEN: next_token, PREVIOUS: now}
         return WriteTokens(live, both, request, "every member accepts the new token, so it becomes the active token")
     if requested_rotation in ("", request):
@@ -79,18 +82,10 @@ def rotate_token(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     )
 
 
-def _list_pods_without_token(world: ObservedState, has_tokens: Callable[[list[str]], bool]) -> str:
-    """Lists the Pods whose member does not respond, or does not have the expected tokens.
-
-    `has_tokens` takes a member's token IDs and returns True if they are as expected. Each Pod's name is followed by the
-    cause, if it is known.
-    """
-    lagging = [
-        observation
-        for observation in world.observations
-        if observation.status is None or not has_tokens(observation.status.tokens)
-    ]
-    return ", ".join(f"{observation.pod.name}{_explain_missing_token(observation)}" for observation in lagging)
+def _list_pods_without_token(world: ObservedState, has_tokens: Callable[[list[str]], bool]) -> list[MemberObservation]:
+    """`has_tokens` takes a member's token IDs, and returns True if they are as expected."""
+    awaited = [seen for seen in world.observations if not can_skip_in_rotation(world, seen)]
+    return [seen for seen in awaited if seen.status is None or not has_tokens(seen.status.tokens)]
 
 
 def _explain_missing_token(observation: MemberObservation) -> str:
@@ -103,5 +98,10 @@ def _explain_missing_token(observation: MemberObservation) -> str:
     )
 
 
-def _wait(why: str) -> Wait:
-    return Wait("RotatingToken", f"The cluster token is being rotated: {why}. This takes up to two minutes.")
+def _wait(why: str, lagging: Sequence[MemberObservation] = ()) -> Wait:
+    pods = "".join(f"{seen.pod.name}{_explain_missing_token(seen)}, " for seen in lagging).removesuffix(", ")
+    silent = frozenset(seen.pod.ordinal for seen in lagging if seen.status is None)
+    delay = SKIPPED_WHEN_SILENT if silent else "Kubernetes normally updates a Pod's files within two minutes."
+    return Wait(
+        "RotatingToken", f"The cluster token is being rotated: {f'{pods} {why}'.strip()}. {delay}", ordinals=silent
+    )

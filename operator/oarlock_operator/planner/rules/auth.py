@@ -64,7 +64,7 @@ def reconcile_auth(world: ObservedState, diagnosis: Diagnosis, wait: Wait) -> Re
         if step is not None:
             return ReconcileAuth(*step, wait)
         blocked = _report_hidden(world.cluster, world.access) or _report_name_taken(world.cluster, world.access)
-    if blocked is None or wait != IDLE or world.cluster.status.operation is not None:
+    if blocked is None or wait.reason != IDLE.reason or world.cluster.status.operation is not None:
         return None
     return blocked
 

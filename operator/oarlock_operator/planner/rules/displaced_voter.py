@@ -1,8 +1,8 @@
 """Returns a Node to a voter after an empty Pod or a waiting learner has taken its place.
 
 If Nodes are scarce, the Pod of a new member waits for one. When a voter restarts, the scheduler gives its Node to that
-waiting Pod. The voter's volume may be tied to the Node, and the new member cannot join without a quorum, so the outage
-would be permanent. The operator deletes the empty PVC and its Pod, so that the waiting voter gets the Node.
+waiting Pod. The voter's volume may be tied to the Node, so the voter might never
+return. The operator deletes the empty PVC and its Pod, so that the waiting voter gets the Node.
 
 A voter with a network disk may also lose its Node while a waiting learner (see `scale_up.py`) occupies the only other
 Node. The operator then removes the learner's Pod, and keeps its PVC.
@@ -20,6 +20,7 @@ from ...state.observed import ObservedState, Pod, Volume, voters_of
 from ..actions import Decision, DeleteVolume, RemovePod
 from .volume_replacement import explain_undeletable
 
+_LACKING = (ClusterHealth.QUORUM_UNCERTAIN, ClusterHealth.DEGRADED)
 SCHEDULING_SECONDS = 10.0  # A younger Pod may simply not have been scheduled yet.
 
 
@@ -34,7 +35,7 @@ def make_room_for_voter(world: ObservedState, diagnosis: Diagnosis) -> Decision 
 
 def _remove_learner_pod(world: ObservedState, diagnosis: Diagnosis) -> RemovePod | None:
     configuration = diagnosis.configuration
-    if configuration is None or diagnosis.verdict is not ClusterHealth.QUORUM_UNCERTAIN or diagnosis.copied_from:
+    if configuration is None or diagnosis.verdict not in _LACKING or diagnosis.copied_from:
         return None
     if list_blocked_claims(world, diagnosis):  # The learner could lose its data, or its Pod might not be recreated.
         return None
@@ -54,7 +55,7 @@ def list_displacements(world: ObservedState, diagnosis: Diagnosis) -> Iterator[t
     If no running member knows the configuration, every Pod whose PVC has held a member counts as a voter.
     """
     configuration = diagnosis.configuration
-    if diagnosis.verdict is not ClusterHealth.QUORUM_UNCERTAIN or diagnosis.copied_from:
+    if diagnosis.verdict not in _LACKING or diagnosis.copied_from:
         return
     if configuration is not None:
         member_ordinals = {world.ordinal(member.id) for member in configuration.members}

@@ -29,7 +29,7 @@ def wait_while_diverged(world: ObservedState, diagnosis: Diagnosis) -> Decision 
     if leader is None or leader.status is None or not list_diverged(diagnosis):
         return None
     own = leader.status.node_id
-    if own in diagnosis.lost and (target := choose_transfer_target(diagnosis, {own})):
+    if own in diagnosis.lost and (target := choose_transfer_target(world, diagnosis, diagnosis.voters.ids)):
         return Transfer(
             leader.pod, target, f"{own} is the leader and is about to be replaced", TransferReason.DIVERGENCE
         )

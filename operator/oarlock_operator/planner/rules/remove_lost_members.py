@@ -7,14 +7,14 @@ does a cluster with 2 of 2. Members are removed one at a time, and only while th
 
 from __future__ import annotations
 
-from oarlock.cluster.quorum_size import quorum
 from oarlock.cluster.transfer_reasons import TransferReason
 from oarlock.wire.admin_models import State
 
-from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, explain_early_removal, iter_statuses
+from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, iter_statuses
 from ...diagnosis.storage_class import needs_new_class
-from ...state.observed import ObservedState, voters_of
-from ..actions import Configure, Decision, Reset, Transfer, Wait
+from ...state.observed import ObservedState
+from .. import safety
+from ..actions import Decision, Reset, Transfer, Wait
 from .volume_replacement import find_obstacle
 
 
@@ -24,62 +24,32 @@ def remove_lost(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     Members that have really lost their disks are removed first. A member that is marked for replacement but still
     participates is removed after them.
     """
-    configuration, leader = diagnosis.configuration, diagnosis.leader
-    if configuration is None or leader is None or leader.status is None:
+    leader = diagnosis.leader
+    if leader is None or leader.status is None:
         return None
-    is_full_size = len(configuration.voters) >= diagnosis.target and not configuration.learners
     refusal: Wait | None = None
-    for leaving_id, loss in sorted(diagnosis.losses.items(), key=lambda item: (item[1].given_up, item[0])):
-        if loss.given_up and not is_full_size and leaving_id in diagnosis.participating:
-            continue  # This member's data is needed until the previously removed member has been replaced.
-        wait = _wait_if_unsafe(world, diagnosis, leaving_id)
-        if wait is not None:
+    order = sorted(diagnosis.losses, key=lambda id_: (not diagnosis.is_gone(id_), id_ in diagnosis.participating, id_))
+    for leaving_id in order:
+        why = diagnosis.losses[leaving_id].why
+        if (wait := _wait_if_unsafe(world, diagnosis, leaving_id)) is not None:
             refusal = refusal or wait
-            continue
-        if leaving_id == leader.status.node_id:
-            return Transfer(
-                leader.pod,
-                choose_transfer_target(diagnosis, {leaving_id}),
-                f"{leaving_id} is the leader, and its disk is lost: {loss.why}",
-                TransferReason.DISK_LOST,
-            )
-        return Configure(
-            leader=leader.pod,
-            voters=tuple(member for member in configuration.voters if member.id != leaving_id),
-            learners=tuple(member for member in configuration.learners if member.id != leaving_id),
-            if_config=configuration.id,
-            why=f"the disk of {leaving_id} is lost: {loss.why}",
-        )
+        elif leaving_id == leader.status.node_id:
+            target = choose_transfer_target(world, diagnosis, diagnosis.voters.ids)
+            why = f"{leaving_id} is the leader, and its disk is lost: {why}"
+            return Transfer(leader.pod, target, why, TransferReason.DISK_LOST)
+        else:
+            return safety.plan_removal(diagnosis, {leaving_id}, f"the disk of {leaving_id} is lost: {why}")
     return refusal
 
 
 def _wait_if_unsafe(world: ObservedState, diagnosis: Diagnosis, leaving_id: str) -> Wait | None:
-    assert diagnosis.configuration is not None
-    loss = diagnosis.losses[leaving_id]
-    remaining = voters_of(diagnosis.configuration) - {leaving_id}
-    staying = diagnosis.participating & remaining
-    if not remaining or len(staying) < quorum(len(remaining)):
-        absent = ", ".join(sorted(remaining - staying))
-        return Wait(
-            "CannotReplace",
-            f"The disk of {leaving_id} is lost ({loss.why}). The member cannot be removed safely because too few "
-            f"other voters are participating{f'. Waiting for {absent} to participate again' if absent else ''}.",
-        )
-    if not loss.given_up:
-        return None
-    if why := explain_early_removal(world, diagnosis, {leaving_id}):
-        return Wait("CannotReplace", f"{leaving_id} cannot be replaced yet, because {why}.")
-    volume = world.volume(world.ordinal(leaving_id) or 0)
-    if volume is not None and volume.terminating:
-        ordinal_stays = volume.ordinal < diagnosis.target
-        if ordinal_stays and (why := find_obstacle(world, diagnosis, volume, leaving_id)):
-            return Wait("PodCreationBlocked", f"PVC {volume.name} is being deleted while {leaving_id} uses it. {why}")
-    elif absent := ", ".join(sorted(remaining - staying)):
-        return Wait(
-            "CannotReplace",
-            f"{leaving_id} is marked for replacement, but {absent} must be healthy and participating first.",
-        )
-    return None
+    loss, volume = diagnosis.losses[leaving_id], world.volume(world.ordinal(leaving_id) or 0)
+    obstacle = safety.check_removal(world, diagnosis, {leaving_id})
+    is_deleted = loss.given_up and volume is not None and volume.terminating and volume.ordinal < diagnosis.target
+    if is_deleted and volume is not None and (why := find_obstacle(world, diagnosis, volume, leaving_id)):
+        message = f"The replacement is waiting. PVC {volume.name} is being deleted while {leaving_id} uses it. {why}"
+        return Wait("PodCreationBlocked", message, ordinals=frozenset(obstacle.ordinals if obstacle else ()))
+    return obstacle and obstacle.as_wait("CannotReplace", f"The replacement of {leaving_id} ({loss.why}) is waiting")
 
 
 def reset_leftover(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:

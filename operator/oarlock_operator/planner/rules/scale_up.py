@@ -5,7 +5,8 @@ therefore never passes through an even number of voters. An even number is avoid
 than the odd number below it. If some Pods are not available yet, the operator adds members only for the available Pods.
 If that would make the number of voters even, one of these Pods is left over. Once a missing Pod is overdue or rejected,
 the leftover Pod joins as a learner without the flag `promote`, so that the data has one more copy. That learner gets
-the flag when a further Pod joins, or when `spec.replicas` no longer needs one.
+the flag when a further Pod joins, or when `spec.replicas` no longer needs one. A learner with a lasting fault
+loses its flag if that lets other members become voters.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from ... import names
 from ...diagnosis.diagnose import Diagnosis, iter_statuses
 from ...diagnosis.disk_loss import explain_replacement
 from ...diagnosis.pod_diagnostics import explain_unreachable
-from ...diagnosis.storage_class import needs_new_class
+from ...diagnosis.storage_class import is_changing_class, needs_new_class
 from ...diagnosis.tls_migration import collect_schemes
 from ...state.observed import MemberObservation, ObservedState, voters_of
 from ..actions import Configure, Decision, Wait
@@ -35,6 +36,7 @@ def add_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
         return Wait(
             "WaitingForPods",
             f"Waiting for {_describe_pending_pods(world, diagnosis, missing)} before adding them as members.",
+            ordinals=frozenset(missing),
         )
     newcomers = [observation for observation in ready if _is_idle(world, observation)]
     for observation in newcomers:
@@ -45,8 +47,9 @@ def add_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     scheme = "https" if collect_schemes(configuration) == {"https"} else "http"  # the same as the existing members
     added = tuple(_build_member(world, candidate, scheme) for candidate in newcomers)
     promoted = find_next_voters(world, diagnosis)
+    flagged = {member.id for member in _list_flagged(world, diagnosis)} if promoted else None
     learners = tuple(
-        member.model_copy(update={"promote": True}) if member.id in promoted else member
+        member if flagged is None else member.model_copy(update={"promote": member.id in promoted | flagged})
         for member in (*configuration.learners, *added)
     )
     return Configure(
@@ -74,11 +77,23 @@ def find_next_voters(world: ObservedState, diagnosis: Diagnosis) -> set[str]:
 
 def is_waiting_learner(diagnosis: Diagnosis, observation: MemberObservation | None) -> bool:
     """Returns True if the Pod runs an intact learner that is not flagged for promotion."""
-    status = observation.status if observation is not None and not observation.pod.terminating else None
-    if status is None or diagnosis.configuration is None or status.node_id in diagnosis.lost:
+    learners = diagnosis.configuration.learners if diagnosis.configuration is not None else []
+    return observation is not None and any(not m.promote and _is_intact(diagnosis, observation, m.id) for m in learners)
+
+
+def _is_intact(diagnosis: Diagnosis, seen: MemberObservation, node_id: str) -> bool:
+    status = seen.status
+    if status is None or seen.pod.terminating or node_id in diagnosis.lost or seen.pod.ordinal in diagnosis.faults:
         return False
-    waiting_ids = [member.id for member in diagnosis.configuration.learners if not member.promote]
-    return status.node_id in waiting_ids and status.state in (State.LAGGING, State.PARTICIPATING)
+    return status.node_id == node_id and status.state in (State.LAGGING, State.PARTICIPATING)
+
+
+def _list_flagged(world: ObservedState, diagnosis: Diagnosis) -> list[MemberModel]:
+    """Returns the learners that the leader will promote. The fault of one learner holds up all of them."""
+    flagged = (
+        [member for member in diagnosis.configuration.learners if member.promote] if diagnosis.configuration else []
+    )
+    return [] if any(world.ordinal(member.id) in diagnosis.faults for member in flagged) else flagged
 
 
 def _split_candidates(
@@ -88,13 +103,17 @@ def _split_candidates(
     configuration = diagnosis.configuration
     if configuration is None:
         return [], [], None
-    flagged = [member for member in configuration.learners if member.promote]
+    flagged = _list_flagged(world, diagnosis)
     voter_ordinals = {world.ordinal(member.id) for member in (*configuration.all_voters, *flagged)}
-    member_ordinals = {world.ordinal(member.id) for member in configuration.members}
+    member_ids = {world.ordinal(member.id): member.id for member in configuration.members}
     missing = [ordinal for ordinal in range(diagnosis.target) if ordinal not in voter_ordinals]
-    pods = [observation for observation in map(world.member_at, missing) if observation is not None]
-    ready = [observation for observation in pods if is_waiting_learner(diagnosis, observation)]
-    ready += [seen for seen in pods if seen.pod.ordinal not in member_ordinals and _is_idle(world, seen)]
+    ready = []
+    for ordinal in (ordinal for ordinal in missing if ordinal not in diagnosis.faults):
+        seen, node_id = world.member_at(ordinal), member_ids.get(ordinal)
+        if seen is not None and (_is_idle(world, seen) if node_id is None else _is_intact(diagnosis, seen, node_id)):
+            ready.append(seen)
+        elif any((other or 0) > ordinal for other in member_ids.keys() - voter_ordinals):
+            break  # A waiting learner must not take the turn of a replacement that is about to start.
     future_voters = len(configuration.voters) + len(flagged)
     if ready and len(ready) < len(missing) and (future_voters + len(ready)) % 2 == 0:
         return missing, ready[:-1], ready[-1]
@@ -110,17 +129,22 @@ def _needs_copy(world: ObservedState, diagnosis: Diagnosis, missing: list[int]) 
     absent = set(map(world.ordinal, voters_of(diagnosis.configuration) - diagnosis.participating))
     if any(pod.ordinal in absent and not pod.node for pod in world.pods):
         return False
-    is_rejected = world.surroundings is not None and world.cluster.name in world.surroundings.warnings
-    return any(
-        is_rejected if seen is None else seen.status is None and seen.pod.is_overdue(world.now)
-        for seen in map(world.member_at, missing)
-    )
+    overdue = [pod.ordinal for pod in world.pods if pod.is_overdue(world.now)]
+    return any(n in diagnosis.faults and (n in overdue or world.member_at(n) is None) for n in missing)
+
+
+def report_withdrawal(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+    if diagnosis.target >= world.cluster.spec.replicas + is_changing_class(world):
+        return None
+    missing = frozenset(ordinal for ordinal in diagnosis.voter_ordinals if world.member_at(ordinal) is None)
+    until = "every voter has a Pod" if missing else "the rolling update has finished"
+    why = f"The scale-out is withdrawn until {until}, because a further Pod could take a voter's Node or quota."
+    return Wait("WaitingForPods", why, ordinals=missing)
 
 
 def wait_for_learners(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Returns a `Wait` while new learners await promotion. This keeps the later planner rules from running."""
-    configuration = diagnosis.configuration
-    learners = [member.id for member in configuration.learners if member.promote] if configuration else []
+    """Returns a `Wait` while new learners await promotion. `add_members` reports a learner with a fault."""
+    learners = [member.id for member in _list_flagged(world, diagnosis)]
     if not learners:
         return None
     reasons = "".join(
@@ -158,6 +182,8 @@ def _describe_pending_pods(world: ObservedState, diagnosis: Diagnosis, ordinals:
             why = f"{why_new}. {find_obstacle(world, diagnosis, volume)}".strip(" .")
         elif observation is None or observation.status is None:
             why = explain_unreachable(world, ordinal)
+        elif ordinal in diagnosis.faults and observation.status.node_id in diagnosis.voters.members:
+            why = diagnosis.voters.members[observation.status.node_id].reason
         elif is_waiting_learner(diagnosis, observation):
             why = "a learner until a further Pod can join"
         else:

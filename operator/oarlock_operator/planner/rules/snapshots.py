@@ -1,4 +1,4 @@
-"""Requests snapshots while the cluster is otherwise idle.
+"""Requests snapshots while the operator has no other step to take.
 
 The members take their snapshots one after another, and the leader goes last.
 
@@ -23,11 +23,8 @@ SPACING_SECONDS = 30.0  # the minimum interval for `spec.snapshots.entries`, sin
 def plan_snapshot(world: ObservedState, diagnosis: Diagnosis, wait: Wait) -> TakeSnapshot | None:
     """Returns an action that asks the next member for a snapshot, or None if none is due.
 
-    No snapshot is requested while an operation is in progress. This rule runs only if the other planner rules have
-    returned a `Wait` instead of an action. `wait` is that `Wait`.
+    This rule runs only if no gate is closed, and no operation can take a step. `wait` is their `Wait`.
     """
-    if world.cluster.status.operation is not None or not diagnosis.confirmed:
-        return None
     taking_part = [
         (observation, status)
         for observation, status in iter_statuses(world)

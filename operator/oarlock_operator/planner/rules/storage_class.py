@@ -1,21 +1,23 @@
 """Removes the next member whose volume has the old storage class. See `diagnosis/storage_class.py` for the procedure.
 
-The cluster has a temporary extra member during a storage class change. This rule runs after the rules that add members.
-By then, the extra member is already a voter, and the last member that this rule removed has been replaced. After this
-rule removes a member, the rules for lost disks take over. They replace the removed member's PVC, and add a new member
-on the new PVC.
+The cluster has a temporary extra member during a storage class change. After this rule removes a member, the rules for
+lost disks take over. They replace the removed member's PVC, and add a new member on the new PVC.
+
+A member with a fault goes last, unless the quorum needs the others, because its replacement may never become a voter.
 """
 
 from __future__ import annotations
 
 from oarlock.cluster.transfer_reasons import TransferReason
 
-from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, explain_early_removal
+from ...diagnosis.diagnose import Diagnosis, choose_transfer_target
+from ...diagnosis.faults import Fault
 from ...diagnosis.pod_names import explain_stale_names
-from ...diagnosis.storage_class import describe_progress, needs_new_class
-from ...state.observed import ObservedState, voters_of
-from ..actions import Configure, Decision, Transfer, Wait
-from .rolling_update import explain_unsettled
+from ...diagnosis.storage_class import describe_progress, has_different_class, is_changing_class, needs_new_class
+from ...state.observed import ObservedState, Volume
+from .. import pod_templates, safety
+from ..actions import Decision, Transfer, Wait
+from ..safety import Obstacle
 from .volume_replacement import find_obstacle
 
 
@@ -23,46 +25,63 @@ def change_storage_class(world: ObservedState, diagnosis: Diagnosis) -> Decision
     configuration, leader = diagnosis.configuration, diagnosis.leader
     if configuration is None or leader is None or leader.status is None:
         return None
-    old = {
-        member.id: volume
-        for member in configuration.voters
-        if (ordinal := world.ordinal(member.id)) is not None
-        and (volume := world.volume(ordinal)) is not None
-        and needs_new_class(world, volume)
-    }
+    volumes = {volume.ordinal: volume for volume in world.volumes if needs_new_class(world, volume)}
+    old = {id_: volumes[ordinal] for id_ in configuration.member_ids if (ordinal := world.ordinal(id_)) in volumes}
     if not old:
         return None
-    if why := _explain_delay(world, diagnosis):
-        return Wait("WaitingForMembers", f"{describe_progress(world)}. The next volume cannot be replaced yet: {why}.")
-    own = leader.status.node_id
-    leaving_id = max(old, key=lambda id_: (id_ != own, old[id_].ordinal))
-    if why := explain_early_removal(world, diagnosis, {leaving_id}):
-        return Wait("WaitingForMembers", f"{describe_progress(world)}. The next volume cannot be replaced yet: {why}.")
-    if why := find_obstacle(world, diagnosis, old[leaving_id], leaving_id):
-        return Wait("WaitingForMembers", f"{describe_progress(world)}. {why}")
-    if stale_names := explain_stale_names(world, old[leaving_id].ordinal):
-        return Wait("WaitingForMembers", f"{describe_progress(world)}. {stale_names}.")
+    own, working = leader.status.node_id, diagnosis.participating
+    order = sorted(old, key=lambda id_: (id_ not in working, id_ == own, -old[id_].ordinal))
+    obstacles = {id_: _find_obstacle(world, diagnosis, id_, old[id_]) for id_ in order}
+    leaving_id = next((id_ for id_ in order if obstacles[id_] is None), order[0])
+    subject = f"{describe_progress(world)}. The next volume cannot be replaced yet"
+    if obstacle := obstacles[leaving_id]:
+        return obstacle.as_wait("WaitingForMembers", subject)
+    volume = old[leaving_id]
+    if why := find_obstacle(world, diagnosis, volume, leaving_id) or explain_stale_names(world, volume.ordinal):
+        return Wait("WaitingForMembers", f"{describe_progress(world)}. {why.rstrip('.')}.")
     if leaving_id == own:
-        return Transfer(
-            leader.pod,
-            choose_transfer_target(diagnosis, {own}),
-            f"{own} is the leader, and its volume is the last one to be replaced",
-            TransferReason.STORAGE_CHANGE,
-        )
-    return Configure(
-        leader=leader.pod,
-        voters=tuple(member for member in configuration.voters if member.id != leaving_id),
-        learners=tuple(configuration.learners),
-        if_config=configuration.id,
-        why=f"removing {leaving_id} to replace its volume; {describe_progress(world)}",
+        target = choose_transfer_target(world, diagnosis, diagnosis.voters.ids)
+        why = f"{own} is the leader, and its volume is the next one to be replaced"
+        return Transfer(leader.pod, target, why, TransferReason.STORAGE_CHANGE)
+    why = f"removing {leaving_id} to replace its volume; {describe_progress(world)}"
+    return safety.plan_removal(diagnosis, {leaving_id}, why)
+
+
+def _find_obstacle(world: ObservedState, diagnosis: Diagnosis, node_id: str, volume: Volume) -> Obstacle | None:
+    extra, fault = world.cluster.spec.replicas, diagnosis.faults.get(volume.ordinal)
+    if extra not in diagnosis.voter_ordinals:
+        return Obstacle("a temporary extra member must become a voter first", [extra])
+    # The PVC of a Pod that cannot terminate would keep Kubernetes from creating other Pods.
+    is_unknown = fault is None and node_id in diagnosis.voters.ids - diagnosis.participating
+    if is_unknown or fault in (Fault.NODE, Fault.TERMINATING):
+        return Obstacle(f"{node_id} must be healthy and participating first", [volume.ordinal])
+    return (
+        safety.check_recreation(world, diagnosis)
+        or safety.find_unfinished_step(world, diagnosis)
+        or safety.find_replacement(world, diagnosis)
+        or safety.check_removal(world, diagnosis, {node_id})
     )
 
 
-def _explain_delay(world: ObservedState, diagnosis: Diagnosis) -> str:
-    assert diagnosis.configuration is not None
-    voters = voters_of(diagnosis.configuration)
-    if len(voters) <= world.cluster.spec.replicas:
-        return "a temporary extra member must become a voter first"
-    if absent := sorted(voters - diagnosis.participating):
-        return f"{', '.join(absent)} must be healthy and participating first"
-    return explain_unsettled(world, diagnosis) or ""
+def find_start_obstacle(world: ObservedState, diagnosis: Diagnosis) -> Obstacle | None:
+    """Returns why the StatefulSet cannot be re-created with a new PVC template yet, or None.
+
+    A new StatefulSet gets the spec's Pod template immediately. It adopts no terminating Pod, fails to create a Pod of
+    that name, and then creates no later Pod either.
+    """
+    if pod_templates.read_live_hash(world) != pod_templates.render_spec(world).hash or pod_templates.is_recorded(world):
+        return Obstacle("the rolling update must finish first")
+    if ending := [pod.ordinal for pod in world.pods if pod.terminating]:
+        return Obstacle(f"waiting for {safety.join_pods(world, ending)} to terminate", ending)
+    if world.live_replicas != diagnosis.replicas or diagnosis.losses:
+        return Obstacle("a change of the membership must finish first")
+    return safety.check_recreation(world, diagnosis) or safety.find_unfinished_step(world, diagnosis)
+
+
+def report_class_change(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+    """Reports a storage class change that has not started."""
+    volumes = [volume for volume in world.volumes if volume.ordinal < world.cluster.spec.replicas]
+    if is_changing_class(world) or not any(has_different_class(world, volume) for volume in volumes):
+        return None
+    obstacle = find_start_obstacle(world, diagnosis) or Obstacle("the StatefulSet must be re-created first")
+    return obstacle.as_wait("StorageClassDiffers", f"{describe_progress(world)}. The change cannot start yet")

@@ -4,17 +4,18 @@
 
 The PVC is deleted before the Pod. If the Pod were removed first, its replacement would mount the old PVC, which would
 then stay Terminating forever. If the member still responds, the operator normally keeps the PVC and resets the member,
-which moves its data to quarantine. A PVC is replaced only while all other voters participate, because the cluster has
-less fault tolerance until the Pod is back.
+which moves its data to quarantine. A PVC is replaced only while the working voters are a quorum.
 """
 
 from __future__ import annotations
+
+from oarlock.cluster.quorum_size import quorum
 
 from ... import names
 from ...diagnosis.diagnose import Diagnosis
 from ...diagnosis.disk_loss import explain_replacement
 from ...resources.pvc import is_managed
-from ...state.observed import ObservedState, Volume, voters_of
+from ...state.observed import ObservedState, Volume
 from ..actions import Decision, DeleteVolume, RemovePod
 from ..certificates import explain_postponement
 
@@ -26,12 +27,12 @@ def replace_volumes(world: ObservedState, diagnosis: Diagnosis) -> Decision | No
     configuration = diagnosis.configuration
     if configuration is None or not diagnosis.confirmed:
         return None
-    members_by_ordinal = {world.ordinal(member.id): member.id for member in configuration.members}
+    member_ordinals = set(map(world.ordinal, configuration.member_ids))
     for ordinal in range(diagnosis.target):
         volume, why = world.volume(ordinal), explain_replacement(world, ordinal)
-        if volume is None or not why or find_obstacle(world, diagnosis, volume, members_by_ordinal.get(ordinal, "")):
+        if volume is None or not why or find_obstacle(world, diagnosis, volume):
             continue
-        if ordinal in members_by_ordinal and not volume.pending:  # A PVC that was never bound holds no member's data.
+        if ordinal in member_ordinals and not volume.pending:  # A PVC that was never bound holds no member's data.
             continue
         if not volume.terminating:
             return DeleteVolume(volume, why)
@@ -41,17 +42,17 @@ def replace_volumes(world: ObservedState, diagnosis: Diagnosis) -> Decision | No
     return None
 
 
-def find_obstacle(world: ObservedState, diagnosis: Diagnosis, volume: Volume, member: str = "") -> str:
+def find_obstacle(world: ObservedState, diagnosis: Diagnosis, volume: Volume, leaving_id: str = "") -> str:
     """Returns a message that explains why this volume cannot be replaced and what to do, or an empty string.
 
-    `member` is the node ID of the member that uses this volume. The volume can be replaced only while all other voters
-    are participating, and while a new Pod could mount the members' certificate.
+    `leaving_id` is the member that is removed first, if the volume still has one.
     """
     if why := explain_undeletable(world, volume):
         return why
-    voters = voters_of(diagnosis.configuration) if diagnosis.configuration is not None else frozenset()
-    if absent := sorted(voters - diagnosis.participating - {member}):
-        return f"{', '.join(absent)} must be healthy and participating before PVC {volume.name} is replaced."
+    staying = diagnosis.voters.ids - {leaving_id}
+    absent = ", ".join(sorted(staying - diagnosis.participating))
+    if absent and len(staying & diagnosis.participating) < quorum(len(staying)):
+        return f"{absent} must be healthy and participating before PVC {volume.name} is replaced."
     return explain_postponement(world)
 
 
@@ -86,7 +87,7 @@ def drop_volumes(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     pods = {pod.ordinal for pod in world.pods}
     for volume in world.volumes:
         is_managed = volume.cluster_uid == world.cluster.uid and not volume.terminating
-        beyond = volume.ordinal >= max(diagnosis.replicas, world.live_replicas or 0)
+        beyond = volume.ordinal >= max(diagnosis.replicas, world.live_replicas or 0, world.cluster.spec.replicas)
         if is_managed and beyond and volume.ordinal not in members | pods and (why := _explain_deletion(world, volume)):
             return DeleteVolume(volume, why)
     return None

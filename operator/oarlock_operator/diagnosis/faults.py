@@ -1,0 +1,135 @@
+"""Finds the lasting faults of members, and describes what ends a wait for them. This module is pure.
+
+A fault only says that waiting may take forever. Whether a step is safe depends on the working voters alone. A member
+that is starting or stopping normally has no fault, and does not work either. See safety rule 59 (working voters).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from enum import StrEnum
+
+from oarlock.wire.voters import Assessment, Standing, Voters, count_silent_seconds
+
+from .. import names
+from ..api.status import WAIT_ENDS
+from ..state.observed import RESTART_SECONDS, MemberObservation, ObservedState
+from .isolation import ELECTION_GRACE_SECONDS, has_health_drain
+from .pod_diagnostics import explain_unreachable, find_unready_node
+
+ROTATION_PATIENCE_SECONDS = 300.0
+SKIPPED_WHEN_SILENT = "A member is skipped once neither the operator nor the leader has heard it for five minutes."
+
+
+class Fault(StrEnum):
+    """The values are stored in `status.rollout.earlierFaults`."""
+
+    NODE = "NodeNotReady"
+    MISSING = "PodMissing"
+    TERMINATING = "PodTerminating"
+    UNSCHEDULED = "Unschedulable"
+    PULL = "ImageNotPulled"
+    DOWN = "NotRunning"  # A hung member is also killed by its probe, so a crash and a silence are one fault.
+    DISABLED = "Disabled"
+    IMPAIRED = "Impaired"
+    STORAGE = "StorageFailing"
+    CUT_OFF = "CutOff"
+
+
+_FAULTS = {
+    Standing.IMPAIRED: Fault.IMPAIRED,
+    Standing.FAILING: Fault.STORAGE,
+    Standing.DISABLED: Fault.DISABLED,
+    Standing.SILENT: Fault.DISABLED,  # The Pod responds with a different identity.
+}
+_ENDINGS: dict[Fault | None, str] = {
+    Fault.NODE: "its Node is ready again, or you delete the Node because it is permanently off",
+    Fault.MISSING: "Kubernetes creates its Pod, for example after you have raised a quota",
+    Fault.TERMINATING: "its Pod has terminated, which may need the removal of a finalizer or a restart of its Node",
+    Fault.UNSCHEDULED: "Kubernetes can schedule its Pod, for example after kubectl uncordon",
+    Fault.PULL: "its Node can pull the image",
+    Fault.DOWN: "its member keeps running. To see why it does not, run: kubectl -n {namespace} describe pod {pod}",
+    Fault.DISABLED: "its member can vote again, or has been replaced",
+    Fault.IMPAIRED: "its disk or its network has recovered",
+    Fault.STORAGE: "its storage has been repaired or expanded",
+    Fault.CUT_OFF: "the network between it and the leader works again",
+    None: "the operator can reach port 2380 of its Pod",  # for a member that only the leader hears
+}
+
+
+def find_faults(world: ObservedState, voters: Voters, *, has_leader: bool) -> dict[int, Fault]:
+    """Returns the lasting faults by ordinal, including those of Pods that are not members."""
+    members = {world.ordinal(id_): id_ for id_ in voters.members}
+    faults = {}
+    for ordinal in sorted({*range(world.live_replicas or 0), *(pod.ordinal for pod in world.pods)}):
+        node_id, seen = members.get(ordinal, ""), world.member_at(ordinal)
+        member = voters.members.get(node_id, Assessment(Standing.STARTING))
+        if seen is not None:
+            fault = _find_fault(world, seen, member, is_voter=node_id in voters.ids)
+        else:
+            fault = Fault.MISSING if is_creation_rejected(world) or member.silent_seconds > RESTART_SECONDS else None
+        if fault is not None and (has_leader or fault is not Fault.CUT_OFF):
+            faults[ordinal] = fault
+    return faults
+
+
+def is_creation_rejected(world: ObservedState) -> bool:
+    """Returns True if a Pod is missing, and the StatefulSet has a warning. The warning may be outdated."""
+    return world.surroundings is not None and world.cluster.name in world.surroundings.warnings
+
+
+def _find_fault(world: ObservedState, seen: MemberObservation, member: Assessment, *, is_voter: bool) -> Fault | None:
+    pod = seen.pod
+    if find_unready_node(world, pod.ordinal):
+        return Fault.NODE
+    if pod.terminating:
+        return Fault.TERMINATING if pod.is_overdue(world.now) else None
+    if seen.status is None:
+        if pod.is_unschedulable or pod.pull_error is not None:
+            return Fault.UNSCHEDULED if pod.is_unschedulable else Fault.PULL
+        is_overdue = pod.is_overdue(world.now) or member.silent_seconds > RESTART_SECONDS
+        is_late = is_overdue and world.now - max(pod.created, pod.scheduled_since) > RESTART_SECONDS
+        return Fault.DOWN if (pod.waiting or is_late) and member.standing is not Standing.HIDDEN else None
+    if member.standing is not Standing.CUT_OFF:
+        return _FAULTS.get(member.standing)
+    # The leader may have to wait for DNS before it can reach a new member.
+    seconds = world.timing.election_seconds + ELECTION_GRACE_SECONDS if is_voter else RESTART_SECONDS
+    has_lasted = min(member.silent_seconds, world.now - max(pod.created, pod.running_since)) > seconds
+    return Fault.CUT_OFF if has_lasted or has_health_drain(seen.status) else None
+
+
+def can_skip_in_rotation(world: ObservedState, seen: MemberObservation) -> bool:
+    """Returns True if a rotation of credentials does not wait for this Pod.
+
+    A Pod without a process will mount the current Secrets. A member that nobody has heard for a long time is locked out
+    until its kubelet has refreshed the files, and then rejoins.
+    """
+    if seen.status is not None:
+        return False
+    leaders = (one.status for one in world.observations if one.status and world.barrier)
+    leader = next((one for one in leaders if world.barrier and one.node_id == world.barrier.node_id), None)
+    peers = [peer for id_, peer in leader.peers.items() if world.ordinal(id_) == seen.pod.ordinal] if leader else []
+    unready_seconds = 0.0 if seen.pod.ready else world.now - seen.pod.unready_since
+    seconds = count_silent_seconds(leader, peers[0]) if leader and peers else unready_seconds if leader else 0.0
+    return seconds > ROTATION_PATIENCE_SECONDS or (bool(seen.pod.why) and not seen.pod.running_since)
+
+
+def describe_endings(
+    world: ObservedState, voters: Voters, faults: Mapping[int, Fault], ordinals: Iterable[int], known: str
+) -> list[str]:
+    """Names the fault of each of these members, unless the text `known` already has it, and what ends the wait."""
+    members, sentences = {world.ordinal(id_): member for id_, member in voters.members.items()}, []
+    for ordinal in sorted(ordinals):
+        seen, member, name = world.member_at(ordinal), members.get(ordinal), names.pod(world.cluster.name, ordinal)
+        if ordinal not in faults and (member is None or member.standing is not Standing.HIDDEN):
+            continue
+        if seen is not None and seen.status is not None and member is not None and not seen.pod.terminating:
+            why = member.reason or explain_unreachable(world, ordinal)
+        else:
+            why = explain_unreachable(world, ordinal).rstrip(".")
+        ending = _ENDINGS[faults.get(ordinal)].format(namespace=world.cluster.namespace, pod=name)
+        cause = (
+            "" if f"{name} ({why}" in known or f"{name}: {why}" in known else f"{name} is unavailable, because {why}. "
+        )
+        sentences.append(f"{cause}For {name}, {WAIT_ENDS} {ending}.")
+    return sentences

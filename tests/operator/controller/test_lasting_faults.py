@@ -1,0 +1,170 @@
+"""Requests each operation beside each lasting fault, with three and five voters.
+
+The tables list what must wait, and why. Everything else must finish while the fault lasts. After the fault has ended,
+everything must finish without another edit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import functools
+from contextlib import suppress
+
+import pytest
+from tests.operator import oracles
+from tests.operator.controller.support import condition_text, status
+from tests.operator.fake.cluster import Sim
+from tests.operator.lasting_faults import FAULTS, come_to_rest, heal, skip_time, spec_of, use_class
+from tests.operator.status.support import outcome
+from tests.operator.wait_oracles import check_waits
+
+from oarlock_operator import names
+from oarlock_operator.k8s.client import KubeError
+
+SICK, HEALTHY = "demo-1", "demo-2"
+
+
+def grow(sim):
+    sim.scale(spec_of(sim)["replicas"] + 2)
+
+
+def sick_scale_out(fault):
+    def inject(sim, pod):
+        FAULTS[fault](sim, f"demo-{spec_of(sim)['replicas'] + 1}")
+        grow(sim)
+
+    return inject
+
+
+ROWS = {
+    "none": lambda sim, pod: None,
+    **{name: fault for name, fault in FAULTS.items() if name != "no free Node"},
+    "unschedulable scale-out": sick_scale_out("no free Node"),
+    "scale-out beyond quota": sick_scale_out("quota"),
+    "isolated learner": sick_scale_out("isolated"),
+    "misspelled class": lambda sim, pod: use_class(sim, "typo"),
+}
+
+
+async def update(sim, reconcile):
+    sim.edit(image="a:2")
+
+
+async def revert(sim, reconcile):
+    sim.edit(image="a:2")
+    for _ in range(9):
+        await reconcile()
+    sim.edit(image="a:1")
+
+
+async def scale_out(sim, reconcile):
+    grow(sim)
+
+
+async def scale_in(sim, reconcile):
+    sim.scale(2)
+
+
+async def scale_in_sick(sim, reconcile):
+    sim.scale(1)
+
+
+async def replace_healthy(sim, reconcile):
+    sim.annotate(names.REPLACE_ANNOTATION, sim.disk_of(HEALTHY).node_id)
+
+
+async def replace_sick(sim, reconcile):
+    sim.annotate(names.REPLACE_ANNOTATION, sim.disk_of(SICK).node_id)
+
+
+async def change_class(sim, reconcile):
+    use_class(sim, "fast")
+
+
+async def grow_volumes(sim, reconcile):
+    sim.edit(storage={**spec_of(sim)["storage"], "size": "2Gi"})
+
+
+async def rotate_token(sim, reconcile):
+    sim.annotate(names.ROTATE_ANNOTATION, "now")
+
+
+async def rotate_ca(sim, reconcile):
+    sim.annotate(names.ROTATE_CA_ANNOTATION, "now")
+    for _ in range(3):
+        await reconcile()
+    assert "matches its spec" not in condition_text(sim, "Progressing")
+    sim.annotate(names.TRUSTED_ANNOTATION, status(sim).tls.next_authority)
+
+
+async def snapshot(sim, reconcile):
+    sim.annotate("oarlock.dev/snapshot-now", "now")
+
+
+REQUESTS = (
+    *(update, revert, scale_out, scale_in, scale_in_sick, replace_healthy, replace_sick, change_class, grow_volumes),
+    *(rotate_token, rotate_ca, snapshot),
+)
+
+
+@functools.cache
+def running(size, has_tls):
+    async def start():
+        sim = Sim(size, nodes=size + 5, spec={"image": "a:1", **({"tls": {}} if has_tls else {})})
+        await (await sim.run(25)).close()
+        return sim
+
+    return asyncio.run(start())
+
+
+@pytest.fixture
+def sim(size, request):
+    return copy.deepcopy(running(size, "rotate_ca" in request.node.name))
+
+
+async def fall_sick(sim, fault):
+    """Lets the fault last for seven minutes, and returns a function that reconciles once."""
+    operator = sim.reconciler()
+
+    async def reconcile():
+        await sim.run(1, operator)
+
+    ROWS[fault](sim, SICK)
+    for seconds in (20, 400, 0):
+        for _ in range(4):
+            await reconcile()
+        skip_time(sim, seconds)
+    return reconcile
+
+
+@pytest.mark.parametrize("operation", REQUESTS)
+@pytest.mark.parametrize("fault", ROWS)
+@pytest.mark.parametrize("size", [3, 5])
+async def test_request_finishes_or_reports_why_it_must_wait(sim, size, fault, operation):
+    reconcile = await fall_sick(sim, fault)
+    await operation(sim, reconcile)
+    assert await come_to_rest(sim, reconcile), "the operator alternates between steps"
+    waits = check_waits(sim)
+    print("WAITS", size, fault, operation.__name__, waits, sep="|")
+    if spec_of(sim)["replicas"] >= 3:
+        oracles.check_permitted_evictions(sim)
+    heal(sim)
+    if spec_of(sim)["storage"].get("storageClassName") == "typo":
+        use_class(sim, "standard")
+    assert await come_to_rest(sim, reconcile)
+    assert (check_waits(sim), outcome(sim)) == ({}, "Current")
+
+
+@pytest.mark.parametrize("pod", [SICK, HEALTHY])
+@pytest.mark.parametrize("fault", ROWS)
+@pytest.mark.parametrize("size", [3, 5])
+async def test_drain_waits_only_if_the_quorum_needs_the_member(sim, size, fault, pod):
+    await fall_sick(sim, fault)
+    working = {names.member_name(id_) for id_ in sim.working_voters()} - sim.hidden
+    needed = min(size, max(size, spec_of(sim)["replicas"]) // 2 + 1)
+    with suppress(KubeError):
+        sim.evict(pod)
+    is_evicted = "deletionTimestamp" in sim.pods()[pod]["metadata"]
+    # The budget cannot tell a hidden member from the working members, so it protects that member like one of them.
+    assert is_evicted == (len(working) - (pod in working | sim.hidden) >= needed)
