@@ -110,7 +110,7 @@ def _assess(
     node_id: str, status: StatusResponse | None, leader_id: str | None, leader: StatusResponse | None, limit: float
 ) -> Assessment:
     peer = leader.peers.get(node_id) if leader is not None and node_id != leader_id else None
-    silent = 0.0 if leader is None or node_id == leader_id else count_silent_seconds(leader, peer)
+    silent = 0.0 if leader is None or node_id == leader_id else _count_silent_seconds(leader, peer)
     is_heard = peer is not None and peer.contact_age_seconds is not None and silent <= limit
     if status is None and not is_heard:
         return Assessment(Standing.SILENT, "it does not respond", silent)
@@ -140,7 +140,7 @@ def _assess(
     return Assessment(Standing.WORKING, silent_seconds=silent)
 
 
-def count_silent_seconds(leader: StatusResponse, peer: PeerModel | None) -> float:
+def _count_silent_seconds(leader: StatusResponse, peer: PeerModel | None) -> float:
     """If the leader has never heard the peer, the silence counts from the start of the leadership or the membership.
 
     Releases up to 0.6.0 do not report that time, so the loss of the previous leader is used instead.

@@ -9,16 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from enum import StrEnum
 
-from oarlock.wire.voters import Assessment, Standing, Voters, count_silent_seconds
+from oarlock.wire.voters import Assessment, Standing, Voters
 
 from .. import names
 from ..api.status import WAIT_ENDS
 from ..state.observed import RESTART_SECONDS, MemberObservation, ObservedState
 from .isolation import ELECTION_GRACE_SECONDS, has_health_drain
 from .pod_diagnostics import explain_unreachable, find_unready_node
-
-ROTATION_PATIENCE_SECONDS = 300.0
-SKIPPED_WHEN_SILENT = "A member is skipped once neither the operator nor the leader has heard it for five minutes."
 
 
 class Fault(StrEnum):
@@ -84,34 +81,18 @@ def _find_fault(world: ObservedState, seen: MemberObservation, member: Assessmen
         return Fault.NODE
     if pod.terminating:
         return Fault.TERMINATING if pod.is_overdue(world.now) else None
-    if seen.status is None:
+    if seen.status is None and member.standing is not Standing.IMPAIRED:
         if pod.is_unschedulable or pod.pull_error is not None:
             return Fault.UNSCHEDULED if pod.is_unschedulable else Fault.PULL
         is_overdue = pod.is_overdue(world.now) or member.silent_seconds > RESTART_SECONDS
         is_late = is_overdue and world.now - max(pod.created, pod.scheduled_since) > RESTART_SECONDS
         return Fault.DOWN if (pod.waiting or is_late) and member.standing is not Standing.HIDDEN else None
-    if member.standing is not Standing.CUT_OFF:
+    if seen.status is None or member.standing is not Standing.CUT_OFF:
         return _FAULTS.get(member.standing)
     # The leader may have to wait for DNS before it can reach a new member.
     seconds = world.timing.election_seconds + ELECTION_GRACE_SECONDS if is_voter else RESTART_SECONDS
     has_lasted = min(member.silent_seconds, world.now - max(pod.created, pod.running_since)) > seconds
     return Fault.CUT_OFF if has_lasted or has_health_drain(seen.status) else None
-
-
-def can_skip_in_rotation(world: ObservedState, seen: MemberObservation) -> bool:
-    """Returns True if a rotation of credentials does not wait for this Pod.
-
-    A Pod without a process will mount the current Secrets. A member that nobody has heard for a long time is locked out
-    until its kubelet has refreshed the files, and then rejoins.
-    """
-    if seen.status is not None:
-        return False
-    leaders = (one.status for one in world.observations if one.status and world.barrier)
-    leader = next((one for one in leaders if world.barrier and one.node_id == world.barrier.node_id), None)
-    peers = [peer for id_, peer in leader.peers.items() if world.ordinal(id_) == seen.pod.ordinal] if leader else []
-    unready_seconds = 0.0 if seen.pod.ready else world.now - seen.pod.unready_since
-    seconds = count_silent_seconds(leader, peers[0]) if leader and peers else unready_seconds if leader else 0.0
-    return seconds > ROTATION_PATIENCE_SECONDS or (bool(seen.pod.why) and not seen.pod.running_since)
 
 
 def describe_endings(

@@ -29,7 +29,7 @@ from oarlock.tls.checks import chain_rejection, missing_usages
 
 from .. import names
 from ..api.base import Manifest
-from ..diagnosis.faults import can_skip_in_rotation
+from ..diagnosis.rotation import can_skip
 from ..diagnosis.tls_migration import find_target_stage, needs_certificate
 from ..resources.statefulset import CERTIFICATE_DIRECTORY
 from ..state.observed import Cluster, MemberObservation, ObservedState, read_key_pair
@@ -517,7 +517,7 @@ def list_distrusting(world: ObservedState, ca_id: str) -> list[MemberObservation
     for seen in world.observations:
         presented = seen.status.certificate if seen.status is not None else None
         is_trusting = presented is not None and set(ca_id.split(",")) <= set(presented.authorities)
-        if not is_trusting and seen.pod.tls_stage is not TlsStage.PLAIN and not can_skip_in_rotation(world, seen):
+        if not is_trusting and seen.pod.tls_stage is not TlsStage.PLAIN and not can_skip(world, seen):
             lagging.append(seen)
     return lagging
 

@@ -26,8 +26,8 @@ from .. import names
 from ..api.base import Manifest
 from ..diagnosis import copies
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis
-from ..diagnosis.faults import can_skip_in_rotation
 from ..diagnosis.hibernation import is_resuming, list_ordinals, replicas_before
+from ..diagnosis.rotation import can_skip
 from ..diagnosis.storage_class import has_different_class, has_unrecorded_substitute
 from ..resources import admin_secret, mutations, network_policy, pdb, pvc, recorded_defaults, services, statefulset
 from ..resources.certificates import build_ca_config_map
@@ -390,7 +390,7 @@ def _plan_secrets(world: ObservedState) -> Iterator[ChildStep]:
     if not is_owned(live, cluster):
         yield Apply(pin_uid(admin_secret.build_secret(cluster, tokens, admin_secret.request_of(live)), live))
     # The copy may hold the correct token, so it is overwritten only after every running member has responded.
-    proven = all(seen.status or can_skip_in_rotation(world, seen) for seen in world.observations if seen.pod.started)
+    proven = all(seen.status or can_skip(world, seen) for seen in world.observations if seen.pod.started)
     if (
         proven
         and (live_copy is None or admin_secret.is_copy(live_copy))

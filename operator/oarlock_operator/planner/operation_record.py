@@ -8,6 +8,8 @@ take a step overwrites the record, and the displaced operation is planned again 
 
 from __future__ import annotations
 
+from oarlock.cluster.transfer_reasons import TransferReason
+
 from .. import names
 from ..api.status import OperationStatus, OperationType
 from ..diagnosis.diagnose import Diagnosis
@@ -86,7 +88,7 @@ def _find_direct_goal(world: ObservedState, diagnosis: Diagnosis, decision: Deci
             return "Bootstrap", voters
         case (Configure() as change) | StartDrain(change=change):
             return _find_change_goal(diagnosis, change)
-        case Transfer(leader=leader):
+        case Transfer(leader=leader, reason=reason) if reason is not TransferReason.UPDATE:
             return _find_transfer_goal(diagnosis, leader)
         case Reset(node_id=node_id):
             return "ResetMember", node_id

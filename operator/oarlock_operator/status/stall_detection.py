@@ -20,7 +20,7 @@ from .. import names
 from ..api.status import NO_LASTING_EFFECT, WAIT_ENDS
 from ..backoff import LONGEST_SECONDS
 from ..diagnosis.diagnose import Diagnosis, iter_statuses
-from ..diagnosis.faults import ROTATION_PATIENCE_SECONDS
+from ..diagnosis.rotation import PATIENCE_SECONDS
 from ..planner import action_descriptions
 from ..planner.actions import Decision, Wait
 from ..state.observed import ObservedState
@@ -181,7 +181,7 @@ def _choose_deadline_seconds(world: ObservedState, diagnosis: Diagnosis, conditi
     pause_seconds = max(
         spec.min_ready_seconds if condition.reason == "RollingUpdate" else 0, spec.dns_cache_seconds or 0
     )
-    return STUCK_SECONDS + (ROTATION_PATIENCE_SECONDS if condition.reason == "RotatingToken" else pause_seconds)
+    return STUCK_SECONDS + (PATIENCE_SECONDS if condition.reason == "RotatingToken" else pause_seconds)
 
 
 def _round_to_hours(seconds: float) -> float:

@@ -77,17 +77,23 @@ def break_and_correct(cluster):
     write(cluster, members[0])
 
 
-def test_drains_wait_beside_an_isolated_member(found, shell):
+def test_only_its_own_node_can_be_drained_beside_an_isolated_member(found, shell):
     cluster = found("isolated", pod=one_per_node("isolated"))
     pods = pods_by_node(cluster)
     with cut_off(cluster.kube, pods["kt-2"]):
         started = time.monotonic()
         wait_for_budget(cluster, 0)
         print(f"The budget forbade evictions {time.monotonic() - started:.1f} s after the partition.")
-        for node in sorted(pods):
+        for node in ("kt-0", "kt-1"):
             with blocked_drain(shell, cluster, node) as finding:
                 assert pods["kt-2"] in finding["why"]
                 write(cluster, pods["kt-0"])
+        shell.check("kubectl cordon kt-2")
+        try:
+            only_member = f"--pod-selector={names.CLUSTER_LABEL}=isolated"
+            shell.check(f"kubectl drain kt-2 {only_member} --dry-run=server --timeout=60s")
+        finally:
+            shell.check("kubectl uncordon kt-2")
     wait_for_budget(cluster, 1)
 
 

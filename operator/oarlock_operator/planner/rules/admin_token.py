@@ -8,7 +8,7 @@ A rotation changes the keys of the admin Secret in three steps:
 
 Kubernetes takes up to two minutes to update the token files in a Pod. The member then reloads the files and reports the
 `token_id` of each token. Each step waits until every Pod has completed the previous step. This includes the Pods that
-have not joined the cluster yet, but not those that `can_skip_in_rotation` names.
+have not joined the cluster yet, but not those that `diagnosis/rotation.py` skips.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from oarlock.cluster.token import token_id
 
 from ... import names
 from ...diagnosis.diagnose import Diagnosis
-from ...diagnosis.faults import SKIPPED_WHEN_SILENT, can_skip_in_rotation
+from ...diagnosis.rotation import SKIPPED_WHEN_SILENT, can_skip
 from ...resources.admin_secret import NEXT, PREVIOUS, TOKEN, is_copy_current, request_of, tokens_in
 from ...resources.common import is_owned
 from ...state.observed import MemberObservation, ObservedState
@@ -84,7 +84,7 @@ def rotate_token(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 
 def _list_pods_without_token(world: ObservedState, has_tokens: Callable[[list[str]], bool]) -> list[MemberObservation]:
     """`has_tokens` takes a member's token IDs, and returns True if they are as expected."""
-    awaited = [seen for seen in world.observations if not can_skip_in_rotation(world, seen)]
+    awaited = [seen for seen in world.observations if not can_skip(world, seen)]
     return [seen for seen in awaited if seen.status is None or not has_tokens(seen.status.tokens)]
 
 

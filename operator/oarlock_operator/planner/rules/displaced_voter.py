@@ -27,7 +27,7 @@ SCHEDULING_SECONDS = 10.0  # A younger Pod may simply not have been scheduled ye
 def make_room_for_voter(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Returns the next step. This rule needs no leader, because it deletes only a PVC that has never held data."""
     for pod, volume, voter in list_displacements(world, diagnosis):
-        if not explain_undeletable(world, volume):
+        if _has_waited(world, voter) and not explain_undeletable(world, volume):
             why = f"{pod.name} has no data and runs on Node {pod.node}, while the voter {voter.name} finds no Node"
             return RemovePod(pod, why) if volume.terminating else DeleteVolume(volume, why)
     return _remove_learner_pod(world, diagnosis)
@@ -43,7 +43,8 @@ def _remove_learner_pod(world: ObservedState, diagnosis: Diagnosis) -> RemovePod
     learners = [seen.pod for seen, status in iter_statuses(world) if status.node_id in waiting_ids]
     voter_ordinals = set(map(world.ordinal, voters_of(configuration) - diagnosis.lost))
     for pod, voter in product(learners, world.pods):
-        if voter.ordinal in voter_ordinals and not pod.terminating and _may_have_displaced(world, pod, voter):
+        is_waiting = voter.ordinal in voter_ordinals and _has_waited(world, voter)
+        if is_waiting and not pod.terminating and _may_have_displaced(world, pod, voter):
             why = f"{pod.name} is a learner and runs on Node {pod.node}, while the voter {voter.name} finds no Node"
             return RemovePod(pod, why)
     return None
@@ -73,9 +74,13 @@ def list_displacements(world: ObservedState, diagnosis: Diagnosis) -> Iterator[t
             yield pod, volume, voter
 
 
+def _has_waited(world: ObservedState, voter: Pod) -> bool:
+    return world.now - voter.created > SCHEDULING_SECONDS
+
+
 def _may_have_displaced(world: ObservedState, pod: Pod, voter: Pod) -> bool:
     """Only an older Pod qualifies, so the operator tries once, even if the voter has a different problem."""
-    if voter.node or not pod.node or not pod.created <= voter.created < world.now - SCHEDULING_SECONDS:
+    if voter.node or not pod.node or pod.created > voter.created:
         return False
     volume = world.volume(voter.ordinal)
     hosts = world.surroundings.hosts.get(volume.disk) if world.surroundings is not None and volume is not None else None

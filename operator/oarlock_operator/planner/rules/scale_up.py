@@ -22,6 +22,7 @@ from ...diagnosis.tls_migration import collect_schemes
 from ...state.observed import MemberObservation, ObservedState, voters_of
 from ..actions import Configure, Decision, Wait
 from .bootstrap import adopt_unused_volume, record_volume_uid
+from .displaced_voter import list_displacements
 from .volume_replacement import find_obstacle
 
 
@@ -107,8 +108,9 @@ def _split_candidates(
     voter_ordinals = {world.ordinal(member.id) for member in (*configuration.all_voters, *flagged)}
     member_ids = {world.ordinal(member.id): member.id for member in configuration.members}
     missing = [ordinal for ordinal in range(diagnosis.target) if ordinal not in voter_ordinals]
-    ready = []
-    for ordinal in (ordinal for ordinal in missing if ordinal not in diagnosis.faults):
+    # A Pod that may have taken a voter's Node must stay empty, so that it can make room.
+    ready, unfit = [], {*diagnosis.faults, *(pod.ordinal for pod, _, _ in list_displacements(world, diagnosis))}
+    for ordinal in (ordinal for ordinal in missing if ordinal not in unfit):
         seen, node_id = world.member_at(ordinal), member_ids.get(ordinal)
         if seen is not None and (_is_idle(world, seen) if node_id is None else _is_intact(diagnosis, seen, node_id)):
             ready.append(seen)

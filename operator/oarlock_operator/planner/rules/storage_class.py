@@ -73,7 +73,7 @@ def find_start_obstacle(world: ObservedState, diagnosis: Diagnosis) -> Obstacle 
         return Obstacle("the rolling update must finish first")
     if ending := [pod.ordinal for pod in world.pods if pod.terminating]:
         return Obstacle(f"waiting for {safety.join_pods(world, ending)} to terminate", ending)
-    if world.live_replicas != diagnosis.replicas or diagnosis.losses:
+    if world.live_replicas != diagnosis.replicas:
         return Obstacle("a change of the membership must finish first")
     return safety.check_recreation(world, diagnosis) or safety.find_unfinished_step(world, diagnosis)
 

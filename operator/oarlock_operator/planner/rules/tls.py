@@ -10,7 +10,7 @@ from oarlock.wire.admin_models import MemberModel
 
 from ... import names
 from ...diagnosis.diagnose import Diagnosis
-from ...diagnosis.faults import SKIPPED_WHEN_SILENT
+from ...diagnosis.rotation import SKIPPED_WHEN_SILENT
 from ...diagnosis.tls_migration import collect_schemes, find_target_stage
 from ...state.observed import ObservedState
 from ...state.tls_stage import TlsStage, stage_of_template

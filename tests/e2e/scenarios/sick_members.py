@@ -1,0 +1,115 @@
+"""Updates, rotations and a TLS migration finish while one member is down, and that member rejoins afterward."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+
+import pytest
+from tests.e2e import operators
+from tests.e2e.cluster import until
+from tests.e2e.load_trial import trial
+from tests.e2e.raftcluster import is_ready
+from tests.e2e.scenarios.rolling_update import images, rolled
+from tests.e2e.shell import Shell
+
+from oarlock_operator import names
+from oarlock_operator.planner.rules.rolling_update import ERROR_DEADLINE_SECONDS, START_DEADLINE_SECONDS
+
+pytestmark = pytest.mark.timeout(1800)
+
+NODE = "kt-2"
+
+
+def found_five(installed, found, name):
+    """Returns a cluster whose last member is the only one on `NODE`. The operator runs elsewhere too."""
+    installed.kubectl("cordon", NODE)
+    try:
+        installed.kubectl("delete", "pods", "-n", operators.NAMESPACE, f"--field-selector=spec.nodeName={NODE}")
+        installed.kubectl("rollout", "status", "-n", operators.NAMESPACE, "deployment/oarlock-operator")
+        cluster = found(name, replicas=4)
+    finally:
+        installed.kubectl("uncordon", NODE)
+    installed.kubectl("cordon", "kt-0", "kt-1")
+    try:
+        cluster.scale(5)
+        cluster.wait_members(5, 120)
+    finally:
+        installed.kubectl("uncordon", "kt-0", "kt-1")
+    return cluster
+
+
+def list_node_ids(cluster):
+    return {member["nodeID"] for member in cluster.get()["status"]["members"]}
+
+
+def is_idle(cluster):
+    status = cluster.get()["status"]
+    is_current = status["observedGeneration"] == cluster.get()["metadata"]["generation"]
+    return is_current and not status.get("operation") and cluster.condition("Progressing")[1].startswith("Idle")
+
+
+async def test_update_and_token_rotation_finish_while_a_node_is_off(installed, found, logs, newer):
+    cluster = found_five(installed, found, "five")
+    before = list_node_ids(cluster)
+
+    def count_updated():
+        return sum(pod["spec"]["containers"][0]["image"] == newer["node"] and is_ready(pod) for pod in cluster.pods())
+
+    def finish():
+        until("four members are updated", lambda: count_updated() == 4, 420, 2)
+        until("the token is rotated", lambda: cluster.get()["status"].get("rotateToken") == "1", 600, 2)
+        until("the operator is idle", lambda: is_idle(cluster), 60)
+        print(cluster.condition("Progressing")[1])
+        assert "five-4" in cluster.condition("Progressing")[1]
+
+    def rejoin():
+        until("the last member is updated", lambda: count_updated() == 5, 300, 2)
+        cluster.wait_members(5, 120)
+
+    async with trial(cluster, logs, cluster.name) as tried:
+        async with tried.disturbance("an update and a token rotation beside a Node that is off", finish):
+            await asyncio.to_thread(installed.stop_node, 2)
+            await asyncio.to_thread(
+                until, "the Node is not ready", lambda: not is_ready(installed.get("node", NODE)), 90
+            )
+            await asyncio.to_thread(cluster.change, image=newer["node"])
+            await asyncio.to_thread(installed.kubectl, "annotate", "raft/five", f"{names.ROTATE_ANNOTATION}=1")
+        async with tried.disturbance("the Node returns", rejoin):
+            await asyncio.to_thread(installed.start_node, 2)
+    assert list_node_ids(cluster) == before
+
+
+def test_only_a_bad_update_is_rolled_back_beside_a_drained_node(installed, found, newer, tmp_path):
+    """The TLS migration uses the time in which a rollback of the good update would become due."""
+    shell, five = Shell(installed, tmp_path), found_five(installed, found, "plain")
+    good, bad = found("good"), found("bad")
+    old_images, before = images(bad), list_node_ids(five)
+    try:
+        shell.check(f"kubectl drain {NODE} --ignore-daemonsets --delete-emptydir-data --force --timeout=120s")
+        for cluster in (good, bad):
+            until("a Pod is Pending", lambda c=cluster: "not scheduled" in c.condition("Degraded")[1], 90)
+        five.change(tls={})
+        until("the TLS migration has begun", lambda: five.get()["status"].get("operation"), 60)
+        good.change(image=newer["node"])
+        bad.change(image="localhost/oarlock/node:no-such-tag")
+        deadline = time.monotonic() + START_DEADLINE_SECONDS + 30
+        until("TLS is required", lambda: five.get()["status"].get("tls", {}).get("mode") == "Required", 900, 2)
+        until("the TLS migration has finished", lambda: is_idle(five), 120, 2)
+        time.sleep(max(0.0, deadline - time.monotonic()))
+        for cluster in (good, bad):
+            assert not cluster.get()["status"]["rollout"].get("failedHash")
+            findings = json.loads(shell.run(f"kubectl raft doctor {cluster.name} -o json").stdout)["findings"]
+            (wait,) = (finding["why"] for finding in findings if finding["what"].startswith("Progressing"))
+            print(wait)
+            assert all(text in wait for text in ("rolling update", "a quorum needs 2", "kubectl uncordon"))
+    finally:
+        shell.check(f"kubectl uncordon {NODE}")
+    rolled(good, newer["node"])
+    until("the rollback", lambda: "RolledBack" in bad.condition("Progressing")[1], ERROR_DEADLINE_SECONDS + 120)
+    bad.wait_members(3, 120)
+    assert images(bad) == old_images
+    five.wait_members(5, 120)
+    assert {member["state"] for member in five.get()["status"]["members"]} == {"Participating"}
+    assert list_node_ids(five) == before
