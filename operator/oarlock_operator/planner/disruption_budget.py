@@ -74,13 +74,12 @@ def _list_misleading_pods(world: ObservedState, diagnosis: Diagnosis, voters: fr
     """
     # Without a leader, a missing response may mean that only the operator is cut off from a healthy cluster.
     trusted = (Standing.WORKING,) if diagnosis.leader is not None else (Standing.UNCONFIRMED, Standing.SILENT)
+    election_seconds = world.timing.election_seconds
     contributing = set(map(world.ordinal, diagnosis.voters.having(*trusted) & voters))
 
     def may_be_counted(member: MemberObservation) -> bool:
         pod, status = member.pod, member.status
-        is_cut_off = status is not None and (
-            has_health_drain(status) or is_isolated(status, world.timing.election_seconds)
-        )
+        is_cut_off = status is not None and (has_health_drain(status) or is_isolated(status, election_seconds))
         may_turn_ready = is_cut_off or world.now - pod.running_since <= RESTART_SECONDS
         return not pod.terminating and (pod.ready or (may_turn_ready and pod.ordinal in diagnosis.voter_ordinals))
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from oarlock.wire.admin_models import Drain, State
-from oarlock.wire.voters import Assessment, Standing, is_isolated
+from oarlock.wire.voters import Standing, is_isolated
 
 from ..diagnosis.diagnose import Diagnosis, iter_statuses
 from ..diagnosis.isolation import has_health_drain, has_stayed_isolated
@@ -40,17 +40,16 @@ def plan_health_drains(world: ObservedState, diagnosis: Diagnosis) -> list[Healt
             continue
         if has_health_drain(status) and status.node_id in diagnosis.participating:
             drains.append(HealthDrain(member.pod, status.node_id, 0.0))
-        elif _is_cut_off(world, member, diagnosis.voters.members[status.node_id]) and _can_others_serve(
-            world, diagnosis
-        ):
+        elif _is_cut_off(world, diagnosis, member) and _can_others_serve(world, diagnosis):
             drains.append(HealthDrain(member.pod, status.node_id, TTL_SECONDS, has_health_drain(status)))
     return drains
 
 
-def _is_cut_off(world: ObservedState, member: MemberObservation, assessment: Assessment) -> bool:
+def _is_cut_off(world: ObservedState, diagnosis: Diagnosis, member: MemberObservation) -> bool:
     """Returns True if the member and the leader have lost contact in either direction, and not just briefly."""
     status, limit_seconds = member.status, world.timing.election_seconds + GRACE_SECONDS
     assert status is not None
+    assessment = diagnosis.voters.members[status.node_id]
     if has_health_drain(status):  # The drain continues until a new leader has heard the member.
         return assessment.standing in (Standing.CUT_OFF, Standing.UNCONFIRMED)
     if is_isolated(status, world.timing.election_seconds):

@@ -39,9 +39,8 @@ def check_restart(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> Obsta
     if pod.ordinal not in diagnosis.voter_ordinals or len(others) >= needed:
         return None
     why = f"without it, {len(others)} of {len(voters)} voters would participate, but a quorum needs {needed}"
-    return Obstacle(
-        f"{pod.name} cannot be restarted: {why}", set(_list_absent(world, diagnosis, voters)) - {pod.ordinal}
-    )
+    absent = set(_list_absent(world, diagnosis, voters)) - {pod.ordinal}
+    return Obstacle(f"{pod.name} cannot be restarted: {why}", absent)
 
 
 def check_removal(world: ObservedState, diagnosis: Diagnosis, leaving: Set[str]) -> Obstacle | None:
@@ -58,9 +57,8 @@ def check_removal(world: ObservedState, diagnosis: Diagnosis, leaving: Set[str])
         return None
     if why := _explain_unable_to_take_over(world, diagnosis, leaving):
         return Obstacle(why)
-    return find_unfinished_step(world, diagnosis, set(map(world.ordinal, leaving))) or find_replacement(
-        world, diagnosis
-    )
+    ordinals = set(map(world.ordinal, leaving))
+    return find_unfinished_step(world, diagnosis, ordinals) or find_replacement(world, diagnosis)
 
 
 def plan_removal(diagnosis: Diagnosis, leaving: Set[str], why: str) -> Configure:
@@ -152,9 +150,7 @@ def find_replacement(world: ObservedState, diagnosis: Diagnosis) -> Obstacle | N
     vacant = {*range(max(3, diagnosis.voter_pods)), *map(world.ordinal, replaced)} - diagnosis.voter_ordinals
     # A learner that a storage class change has not reached yet was never removed by that change.
     learners = set(map(world.ordinal, diagnosis.configuration.member_ids))
-    vacant -= {
-        volume.ordinal for volume in world.volumes if volume.ordinal in learners and needs_new_class(world, volume)
-    }
+    vacant -= learners & {volume.ordinal for volume in world.volumes if needs_new_class(world, volume)}
     ordinals = [ordinal for ordinal in range(diagnosis.target) if ordinal in vacant]
     return Obstacle(f"{join_pods(world, ordinals)} must become a voter first", ordinals) if ordinals else None
 

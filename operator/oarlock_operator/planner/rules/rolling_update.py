@@ -103,15 +103,14 @@ def roll_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if world.statefulset is None or diagnosis.configuration is None or diagnosis.leader is None:
         return None
     rollout, operation = world.cluster.status.rollout or RolloutStatus(), world.cluster.status.operation
-    step = _plan_next_pod(world, diagnosis)
-    if step is None and pod_templates.is_written(world) and pod_templates.read_revision(world):
-        return _finish_update(world)
-    if pod_templates.is_recorded(world):
-        return _start_update(world, diagnosis) or step
-    # The StatefulSet keeps its template until the first Pod can be recreated, unless the update is being reverted.
-    is_early = not pod_templates.is_written(world) and rollout.good_hash != pod_templates.choose_desired(world).hash
-    is_displaced = pod_templates.is_written(world) and (step is None or operation is not None)
-    if not world.refused and not (isinstance(step, Wait | None) and (is_displaced or (is_early and step))):
+    step, is_written = _plan_next_pod(world, diagnosis), pod_templates.is_written(world)
+    if step is None and is_written:
+        if pod_templates.read_revision(world):
+            return _finish_update(world)
+        return _start_update(world, diagnosis) if pod_templates.is_recorded(world) else None
+    # An update that must wait displaces no other operation, and writes its template only if it is being reverted.
+    may_wait = operation is None if is_written else rollout.good_hash == pod_templates.choose_desired(world).hash
+    if pod_templates.is_recorded(world) or (not world.refused and (may_wait or not isinstance(step, Wait))):
         return _start_update(world, diagnosis) or step
     # The rule `report_refusal` reports a rejected template.
     return (_record_faults(world, diagnosis) if rollout.earlier_faults else None) or (None if world.refused else step)
