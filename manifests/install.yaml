@@ -2354,6 +2354,10 @@ spec:
                     description: StatefulSet revision that contains the last working
                       Pod template.
                     type: string
+                  scaleOutWithdrawn:
+                    description: Whether an unfinished scale-out is withdrawn until
+                      the rolling update has finished.
+                    type: boolean
                 type: object
               rotateToken:
                 description: The most recent value of the oarlock.dev/rotate-token

@@ -179,7 +179,7 @@ def check_membership_change(
 def _may_withdraw(operator_view: OperatorView, group: Group, ordinal: int) -> bool:
     """A learner above all voters may have to make room for an update, or for a voter that has no Pod."""
     voters = [names.member_name(voter.id) for voter in group.voters]
-    is_updating = bool((operator_view.cluster["status"].get("rollout") or {}).get("earlierFaults"))
+    is_updating = bool((operator_view.cluster["status"].get("rollout") or {}).get("scaleOutWithdrawn"))
     is_displacing = any(("Pod", name) not in operator_view.objects for name in voters)
     return (is_updating or is_displacing) and all((names.ordinal_of_pod(NAME, name) or 0) < ordinal for name in voters)
 

@@ -16,12 +16,13 @@ from pathlib import Path
 
 import pytest
 from tests.mutants.catalog import mutants_of
-from tests.operator import fuzzer
+from tests.operator import fuzzer, lasting_fuzzer
 from tests.operator.fake.cluster import InvariantViolation
 
 WORKERS = 2
 STEPS = 100_000
 FIRST_SEED = 10_000
+FAILED_LASTING_SEEDS = (106, 136, 152, 209, 214, 244, 366)
 FLOORS = {
     "crashes": 150,
     "cached reads": 300,
@@ -79,6 +80,16 @@ def test_a_hundred_thousand_steps_keep_every_invariant(capsys: pytest.CaptureFix
     assert not wrong, "\n".join(wrong)
     assert fuzzer.steps(counts) >= STEPS
     assert {what: counts[what] for what, floor in FLOORS.items() if counts[what] < floor} == {}
+
+
+@pytest.mark.parametrize("seed", [*range(10), *FAILED_LASTING_SEEDS])
+def test_lasting_faults_cause_no_needless_wait(seed: int) -> None:
+    assert lasting_fuzzer.run_seed(seed)[1] == ""
+
+
+@pytest.mark.long
+def test_hundreds_of_lasting_faults_cause_no_needless_wait() -> None:
+    assert lasting_fuzzer.main(10, 400) == 0
 
 
 def test_same_seed_gives_the_same_run() -> None:

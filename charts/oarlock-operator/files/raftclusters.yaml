@@ -1845,6 +1845,9 @@ spec:
                       type: string
                     type: object
                     description: Faults that the current rolling update has not caused, by Pod name.
+                  scaleOutWithdrawn:
+                    type: boolean
+                    description: Whether an unfinished scale-out is withdrawn until the rolling update has finished.
                 type: object
               recovery:
                 description: Progress and result of the quorum recovery that was requested with the oarlock.dev/recover annotation.

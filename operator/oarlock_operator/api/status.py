@@ -211,6 +211,9 @@ class RolloutStatus(Model):
     earlier_faults: dict[str, str] | None = Field(
         default=None, description="Faults that the current rolling update has not caused, by Pod name."
     )
+    scale_out_withdrawn: bool | None = Field(
+        default=None, description="Whether an unfinished scale-out is withdrawn until the rolling update has finished."
+    )
 
 
 class RecoveryStatus(Model):

@@ -131,11 +131,9 @@ def _is_withdrawn(world: ObservedState, voter_ordinals: frozenset[int]) -> bool:
     Both conditions outlast the withdrawal, so the operator does not alternate between adding and removing Pods.
     """
     rollout, size = world.cluster.status.rollout, max(voter_ordinals) + 1
-    recorded = (rollout and rollout.earlier_faults) or ()
-    if any((names.ordinal_of_pod(world.cluster.name, pod) or 0) >= size for pod in recorded):
-        return True
     lacks_pod = any(world.member_at(ordinal) is None for ordinal in voter_ordinals)
-    return lacks_pod and (is_creation_rejected(world) or world.live_replicas == size)
+    is_displacing = lacks_pod and (is_creation_rejected(world) or world.live_replicas == size)
+    return is_displacing or bool(rollout and rollout.scale_out_withdrawn)
 
 
 def _list_cluster_ids(world: ObservedState, recorded_id: str) -> list[str]:

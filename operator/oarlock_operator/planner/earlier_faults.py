@@ -1,61 +1,80 @@
-"""Maintains `status.rollout.earlierFaults`, the faults that a rolling update has not caused. This module is pure.
+"""Maintains the records in `status.rollout` that let a rolling update pass a sick member. This module is pure.
 
-The update neither waits for such a member nor blames the new template for its fault. A recorded Pod above the highest
-voter also withdraws the scale-out (`diagnose.py`). If the record is lost, the update only waits for longer, or is
-rolled back. See safety rule 60 (operations beside a fault).
+The update neither waits for a member in `earlierFaults` nor blames the new template for that fault. If the records are
+lost, the update only waits for longer, or is rolled back. See safety rule 60 (operations beside a fault).
 """
 
 from __future__ import annotations
 
 from .. import names
+from ..api.status import RolloutStatus
 from ..diagnosis.diagnose import Diagnosis
 from ..diagnosis.faults import Fault
 from ..state.observed import RESTART_SECONDS, ObservedState, Pod
 from . import pod_templates
 
-_CAUSED_BY_TEMPLATES = (Fault.UNSCHEDULED, Fault.PULL, Fault.DOWN, Fault.DISABLED, Fault.CUT_OFF)
+ERROR_DEADLINE_SECONDS = 120.0
+"""A new Pod counts as failed if Kubernetes still reports an error (ImagePullBackOff, CrashLoopBackOff) when the Pod
+reaches this age. Kubernetes has retried several times by then, so another attempt is unlikely to succeed."""
+CAUSED_BY_TEMPLATES = (Fault.UNSCHEDULED, Fault.PULL, Fault.DOWN, Fault.DISABLED, Fault.CUT_OFF)
+
+
+def refresh(world: ObservedState, diagnosis: Diagnosis, rollout: RolloutStatus) -> RolloutStatus:
+    """Returns `rollout` with the current records.
+
+    The Pods of a scale-out are withdrawn once one of them has a fault. They return if the update cannot continue,
+    because the scale-out may be its remedy.
+    """
+    record, faults = collect(world, diagnosis), diagnosis.faults
+    usable = [id_ for id_ in diagnosis.voters.ids if world.ordinal(id_) not in faults]
+    placed = [
+        n for n in faults if n in diagnosis.voter_ordinals and faults[n] not in (Fault.UNSCHEDULED, Fault.MISSING)
+    ]
+    can_continue = diagnosis.voters.count_spare(usable) > 0 and not world.refused
+    can_continue = can_continue and all(names.pod(world.cluster.name, ordinal) in record for ordinal in placed)
+    stored = world.cluster.status.rollout or rollout
+    is_needed = stored.scale_out_withdrawn or any(ordinal >= diagnosis.voter_pods for ordinal in faults)
+    changes = {"earlier_faults": record or None, "scale_out_withdrawn": (is_needed and can_continue) or None}
+    return rollout.model_copy(update=changes)
 
 
 def collect(world: ObservedState, diagnosis: Diagnosis) -> dict[str, str]:
-    """Returns the record that the update should have now, by Pod name.
+    """Returns the faults that the update cannot have caused, by Pod name.
 
-    While the update is recorded, it adds only the voters that it cannot have restarted yet.
+    While the update is recorded, it adds no voter that it may have restarted.
     """
-    rollout, is_running = world.cluster.status.rollout, pod_templates.is_recorded(world)
-    record = dict((rollout and rollout.earlier_faults) or {})
+    rollout = world.cluster.status.rollout or RolloutStatus()
+    record = dict(rollout.earlier_faults or {})
     if not record and not diagnosis.faults:
         return record
-    outdated = pod_templates.list_outdated(world)
+    outdated, is_running = pod_templates.list_outdated(world), pod_templates.is_recorded(world)
     running = [seen.pod for seen in world.observations if seen.status and seen.pod.ordinal not in diagnosis.faults]
-    proven = {pod.revision for pod in running} | {rollout and rollout.revision}
-    is_returning = rollout is not None and rollout.good_hash == pod_templates.choose_desired(world).hash
-    for pod in world.pods:
-        is_confirmed = pod in outdated or has_stayed_ready(world, pod)
-        if diagnosis.is_working(pod) and pod.ordinal not in diagnosis.faults and is_confirmed:
+    proven = {pod.revision for pod in running} | {rollout.revision}
+    is_returning = rollout.good_hash == pod_templates.choose_desired(world).hash
+    for pod in running:
+        if diagnosis.is_working(pod) and (pod in outdated or has_stayed_ready(world, pod)):
             record.pop(pod.name, None)
-    is_blocked = bool(world.refused)
     for ordinal, fault in diagnosis.faults.items():
-        name, seen = names.pod(world.cluster.name, ordinal), world.member_at(ordinal)
-        is_kept = seen is not None and not seen.pod.terminating and seen.pod in outdated
-        is_suspect = fault in _CAUSED_BY_TEMPLATES and seen is not None and seen.pod.revision not in proven
-        if ordinal not in diagnosis.voter_ordinals or (
-            (is_kept or not is_running) and (is_returning or not is_suspect)
-        ):
-            record[name] = fault.value
-        elif name not in record and fault not in (Fault.UNSCHEDULED, Fault.MISSING):
-            is_blocked = True
-    # An update that cannot continue must not hold up the scale-out, which may be its remedy.
-    usable = [id_ for id_ in diagnosis.voters.ids if world.ordinal(id_) not in diagnosis.faults]
-    if is_blocked or diagnosis.voters.count_spare(usable) < 1:
-        kept = {names.pod(world.cluster.name, ordinal) for ordinal in range(diagnosis.voter_pods)}
-        return {name: fault for name, fault in record.items() if name in kept}
+        seen, is_voter = world.member_at(ordinal), ordinal in diagnosis.voter_ordinals
+        is_untouched = not is_voter or not is_running or (seen and not seen.pod.terminating and seen.pod in outdated)
+        # A Pod that never had a Node is more likely to lack a Node than to have a bad template.
+        is_suspect = fault in CAUSED_BY_TEMPLATES and (is_voter or fault is not Fault.UNSCHEDULED)
+        if is_untouched and (is_returning or not is_suspect or (seen and seen.pod.revision in proven)):
+            record[names.pod(world.cluster.name, ordinal)] = fault.value
     return record
 
 
 def is_excused(world: ObservedState, diagnosis: Diagnosis, record: dict[str, str], pod: Pod) -> bool:
-    """Returns True if the update does not wait for this Pod. A new Pod gets the time of a restart to recover."""
-    is_late = not diagnosis.is_working(pod) and not pod.terminating and world.now - pod.created > RESTART_SECONDS
-    return pod.name in record and (pod.ordinal in diagnosis.faults or is_late)
+    """Returns True if the update does not wait for this Pod.
+
+    A new Pod gets the time of a restart to recover. After a different error, the update awaits its rollback instead.
+    """
+    fault, age_seconds = diagnosis.faults.get(pod.ordinal), world.now - pod.created
+    if pod.name not in record or (pod.waiting and fault != record[pod.name] and age_seconds <= ERROR_DEADLINE_SECONDS):
+        return False
+    return fault is not None or (
+        not diagnosis.is_working(pod) and not pod.terminating and age_seconds > RESTART_SECONDS
+    )
 
 
 def has_stayed_ready(world: ObservedState, pod: Pod) -> bool:

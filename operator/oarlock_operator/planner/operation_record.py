@@ -52,7 +52,8 @@ def with_operation_record(world: ObservedState, diagnosis: Diagnosis, decision: 
             return decision
         return WriteOperation(None, current, version, f"operation {current.type} has finished")
     goal = _find_goal(world, diagnosis, decision)
-    if goal is None or (current is not None and isinstance(decision, Wait)):
+    is_over = current is None or (current.type == "DeleteVolume" and not any(v.terminating for v in world.volumes))
+    if goal is None or (isinstance(decision, Wait) and not is_over):
         return decision
     if current is not None and _is_part_of(current, goal, is_withdrawal=diagnosis.target < world.cluster.spec.replicas):
         return decision

@@ -135,7 +135,8 @@ def _may_be_restarted(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> b
 
 def is_update_unfinished(world: ObservedState, diagnosis: Diagnosis) -> bool:
     """Returns True while a written template is being rolled out, even if another operation has taken the record."""
-    is_needed = any(map(diagnosis.is_working, pod_templates.list_outdated(world)))
+    has_record = bool(world.cluster.status.rollout and world.cluster.status.rollout.earlier_faults)
+    is_needed = has_record or any(map(diagnosis.is_working, pod_templates.list_outdated(world)))
     return (is_needed or pod_templates.is_recorded(world)) and pod_templates.is_written(world)
 
 

@@ -10,7 +10,7 @@ from tests.e2e.load_trial import ELECTION_TIMEOUT_SECONDS, trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
 
-from oarlock_operator.planner.rules.rolling_update import ERROR_DEADLINE_SECONDS
+from oarlock_operator.planner.earlier_faults import ERROR_DEADLINE_SECONDS
 
 ROLL_SECONDS = 180.0
 

@@ -15,7 +15,8 @@ from tests.e2e.scenarios.rolling_update import images, rolled
 from tests.e2e.shell import Shell
 
 from oarlock_operator import names
-from oarlock_operator.planner.rules.rolling_update import ERROR_DEADLINE_SECONDS, START_DEADLINE_SECONDS
+from oarlock_operator.planner.earlier_faults import ERROR_DEADLINE_SECONDS
+from oarlock_operator.planner.rules.rolling_update import START_DEADLINE_SECONDS
 
 pytestmark = pytest.mark.timeout(1800)
 

@@ -10,6 +10,7 @@ import asyncio
 import copy
 import functools
 from contextlib import suppress
+from itertools import product
 
 import pytest
 from tests.operator import oracles
@@ -138,9 +139,15 @@ async def fall_sick(sim, fault):
     return reconcile
 
 
-@pytest.mark.parametrize("operation", REQUESTS)
-@pytest.mark.parametrize("fault", ROWS)
-@pytest.mark.parametrize("size", [3, 5])
+def list_cells():
+    """CI runs each update, and every seventh of the other cells. A row has twelve cells, so the columns alternate."""
+    for number, (size, fault, operation) in enumerate(product((3, 5), ROWS, REQUESTS)):
+        yield pytest.param(
+            size, fault, operation, marks=() if operation is update or number % 7 == 0 else pytest.mark.long
+        )
+
+
+@pytest.mark.parametrize(("size", "fault", "operation"), list(list_cells()))
 async def test_request_finishes_or_reports_why_it_must_wait(sim, size, fault, operation):
     reconcile = await fall_sick(sim, fault)
     await operation(sim, reconcile)

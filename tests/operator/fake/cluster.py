@@ -68,7 +68,7 @@ class Sim:
         self.hidden: set[str] = set()  # Pods whose member works, but cannot be reached by the operator
         self.unable_to_pull: set[str] = set()  # Pods that can pull no image
         self.failing_volumes: dict[str, str] = {}  # the UID of the PVC that makes a Pod `impaired` or `stuck`
-        self.unsynced: set[str] = set()  # UIDs of Pods on a powered-off Node, until its kubelet updates their files
+        self.unsynced: set[str] = set()  # UIDs of stuck Pods, and of Pods on a powered-off Node, whose files are old
         self.full: dict[str, str] = {}  # Pods that are low on space while their PVC has this size
         self.out_of_memory: set[str] = set()  # Pods whose member is killed as soon as it starts
         self.heard_at: dict[tuple[int, str], float] = {}  # when the leader of a term last heard each member

@@ -209,6 +209,7 @@ def kubelet(sim: Sim, pod: Manifest) -> bool:
         return False  # No kubelet is running, so `nodes` handles this Pod.
     if "deletionTimestamp" in meta:
         if name in sim.stuck:
+            sim.unsynced.add(meta["uid"])
             return False
         del sim.objects[("Pod", name)]
         return True

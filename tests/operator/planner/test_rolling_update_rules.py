@@ -20,9 +20,10 @@ from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner import pod_templates
 from oarlock_operator.planner.actions import Decision, RemovePod, Transfer, Wait, WriteOperation, WriteRollout
 from oarlock_operator.planner.children import Apply, plan_children
+from oarlock_operator.planner.earlier_faults import ERROR_DEADLINE_SECONDS
 from oarlock_operator.planner.operation_record import with_operation_record
 from oarlock_operator.planner.plan import plan
-from oarlock_operator.planner.rules.rolling_update import ERROR_DEADLINE_SECONDS, START_DEADLINE_SECONDS
+from oarlock_operator.planner.rules.rolling_update import START_DEADLINE_SECONDS
 from oarlock_operator.resources import statefulset
 from oarlock_operator.state.observed import Crash, KubeNode, ObservedState, Surroundings
 from oarlock_operator.state.pod_status import find_last_crash

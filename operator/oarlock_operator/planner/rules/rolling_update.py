@@ -35,15 +35,12 @@ from ...state.pod_status import find_member_container
 from .. import earlier_faults, pod_templates, safety
 from ..actions import Decision, RemovePod, Transfer, Wait, WriteOperation, WriteRollout
 from ..certificates import is_postponed
-from ..earlier_faults import has_stayed_ready
+from ..earlier_faults import CAUSED_BY_TEMPLATES, ERROR_DEADLINE_SECONDS, has_stayed_ready
 from ..safety import Obstacle, describe_state
 from .scale_up import is_waiting_learner
 
 ROLLING: Literal["RollingUpdate"] = "RollingUpdate"
 
-ERROR_DEADLINE_SECONDS = 120.0
-"""A new Pod counts as failed if Kubernetes still reports an error (ImagePullBackOff, CrashLoopBackOff) when the Pod
-reaches this age. Kubernetes has retried several times by then, so another attempt is unlikely to succeed."""
 START_DEADLINE_SECONDS = 600.0
 """A new Pod counts as failed if its member has not responded by the time the Pod reaches this age, even if Kubernetes
 reports no error. The value equals the default progress deadline of a Deployment, and allows for a slow image pull or a
@@ -113,7 +110,8 @@ def roll_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if pod_templates.is_recorded(world) or (not world.refused and (may_wait or not isinstance(step, Wait))):
         return _start_update(world, diagnosis) or step
     # The rule `report_refusal` reports a rejected template.
-    return (_record_faults(world, diagnosis) if rollout.earlier_faults else None) or (None if world.refused else step)
+    refresh = _record_faults(world, diagnosis) if rollout.earlier_faults or rollout.scale_out_withdrawn else None
+    return refresh or (None if world.refused else step)
 
 
 def report_outdated_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
@@ -128,7 +126,7 @@ def report_outdated_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision
 def report_rollback(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Reports that an update was rolled back, for as long as the spec still requests the template that failed."""
     rollout = world.cluster.status.rollout
-    if rollout is None or not pod_templates.has_failed(world):
+    if rollout is None or not pod_templates.has_failed(world) or safety.is_update_unfinished(world, diagnosis):
         return None
     return Wait(
         "RolledBack",
@@ -163,8 +161,7 @@ def _start_update(world: ObservedState, diagnosis: Diagnosis, *, urgent: bool = 
             )
         if not pod_templates.read_revision(world):
             return _wait(world, "the StatefulSet controller has not processed the last change yet")
-        faults = {"earlier_faults": earlier_faults.collect(world, diagnosis) or None}
-        rollout = _record_last_good(world, diagnosis).model_copy(update=faults)
+        rollout = earlier_faults.refresh(world, diagnosis, _record_last_good(world, diagnosis))
         if rollout != (world.cluster.status.rollout or RolloutStatus()):
             return WriteRollout(rollout, version, "saving the last good template in case of a rollback")
         operation = OperationStatus(
@@ -180,11 +177,9 @@ def _start_update(world: ObservedState, diagnosis: Diagnosis, *, urgent: bool = 
 
 
 def _record_faults(world: ObservedState, diagnosis: Diagnosis) -> WriteRollout | None:
-    rollout, faults = world.cluster.status.rollout or RolloutStatus(), earlier_faults.collect(world, diagnosis) or None
-    if faults == rollout.earlier_faults:
-        return None
-    why = "recording the faults that the update has not caused"
-    return WriteRollout(rollout.model_copy(update={"earlier_faults": faults}), world.cluster.resource_version, why)
+    before = world.cluster.status.rollout or RolloutStatus()
+    after, why = earlier_faults.refresh(world, diagnosis, before), "recording the faults that the update has not caused"
+    return WriteRollout(after, world.cluster.resource_version, why) if after != before else None
 
 
 def _record_last_good(world: ObservedState, diagnosis: Diagnosis) -> RolloutStatus:
@@ -292,8 +287,9 @@ def _finish_update(world: ObservedState) -> Decision | None:
     status, version = world.cluster.status, world.cluster.resource_version
     if status.operation is not None and status.operation.type == ROLLING:
         return WriteOperation(None, status.operation, version, f"operation {ROLLING} has finished")
-    failure = {} if pod_templates.has_failed(world) else {"failed_hash": "", "failed_reason": ""}
-    cleared = status.rollout and status.rollout.model_copy(update={"earlier_faults": None, **failure})
+    changes: dict[str, str | None] = {"earlier_faults": None, "scale_out_withdrawn": None}
+    changes |= {} if pod_templates.has_failed(world) else {"failed_hash": "", "failed_reason": ""}
+    cleared = status.rollout and status.rollout.model_copy(update=changes)
     if cleared is None or cleared == status.rollout:
         return None
     return WriteRollout(cleared, version, "clearing the records of the last update")
@@ -332,15 +328,19 @@ def _plan_next_pod(world: ObservedState, diagnosis: Diagnosis) -> RemovePod | Tr
         return _wait(world, why, [pod.ordinal for pod in pods])
     pod = max(next_pods, key=lambda pod: (pod.uid != leader.uid, pod.ordinal))
     if obstacle := safety.check_restart(world, diagnosis, pod):
-        return _wait(world, *obstacle)
+        why = obstacle.why
+        updated = [one.ordinal for one in world.pods if one not in pod_templates.list_outdated(world)]
+        if suspects := [ordinal for ordinal in updated if diagnosis.faults.get(ordinal) in CAUSED_BY_TEMPLATES]:
+            why += f". If the current template keeps {safety.join_pods(world, suspects)} from working, correct the spec"
+        return _wait(world, why, obstacle.ordinals)
     if stale_names := explain_stale_names(world, pod.ordinal):
         return _wait(world, stale_names)
     voters, progress = diagnosis.voters.ids, _describe_progress(world)
     if pod.uid != leader.uid or len(voters) == 1:
         return RemovePod(pod, f"{pod.name} is being restarted; {progress}", _describe_outage(len(voters), pod))
     why = f"{pod.name} is the leader and is restarted {'next' if sick or pod.unready_sidecar else 'last'}; {progress}"
-    updated = {id_ for id_ in voters if world.ordinal(id_) not in {pod.ordinal for pod in outdated}}
-    target = choose_transfer_target(world, diagnosis, updated) or choose_transfer_target(world, diagnosis, voters)
+    updated_ids = {id_ for id_ in voters if world.ordinal(id_) not in {pod.ordinal for pod in outdated}}
+    target = choose_transfer_target(world, diagnosis, updated_ids) or choose_transfer_target(world, diagnosis, voters)
     return Transfer(leader, target, why, TransferReason.UPDATE)
 
 
@@ -407,7 +407,13 @@ def _describe_progress(world: ObservedState) -> str:
 
 
 def _wait(world: ObservedState, why: str, ordinals: Collection[int] = ()) -> Wait:
-    subject = "The rollback of the update" if pod_templates.has_failed(world) else "The rolling update"
+    rollout = world.cluster.status.rollout
+    is_failed = rollout is not None and pod_templates.has_failed(world)
+    subject = (
+        f"The update has failed ({rollout.failed_reason}). Its rollback"
+        if rollout and is_failed
+        else "The rolling update"
+    )
     return Obstacle(why, ordinals).as_wait(ROLLING, f"{subject} is waiting ({_describe_progress(world)})")
 
 

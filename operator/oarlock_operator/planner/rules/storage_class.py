@@ -67,12 +67,12 @@ def find_start_obstacle(world: ObservedState, diagnosis: Diagnosis) -> Obstacle 
     """Returns why the StatefulSet cannot be re-created with a new PVC template yet, or None.
 
     A new StatefulSet gets the spec's Pod template immediately. It adopts no terminating Pod, fails to create a Pod of
-    that name, and then creates no later Pod either.
+    that name, and then creates no later Pod either. A Pod whose Node is not ready may start to terminate at any time.
     """
     if pod_templates.read_live_hash(world) != pod_templates.render_spec(world).hash or pod_templates.is_recorded(world):
         return Obstacle("the rolling update must finish first")
-    if ending := [pod.ordinal for pod in world.pods if pod.terminating]:
-        return Obstacle(f"waiting for {safety.join_pods(world, ending)} to terminate", ending)
+    if ending := [p.ordinal for p in world.pods if p.terminating or diagnosis.faults.get(p.ordinal) is Fault.NODE]:
+        return Obstacle(f"a new StatefulSet could not adopt {safety.join_pods(world, ending)}", ending)
     if world.live_replicas != diagnosis.replicas:
         return Obstacle("a change of the membership must finish first")
     return safety.check_recreation(world, diagnosis) or safety.find_unfinished_step(world, diagnosis)
