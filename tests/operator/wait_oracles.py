@@ -158,7 +158,10 @@ def _check_class(facts: Facts) -> Iterator[Unfinished]:
     elif facts.spec["replicas"] not in facts.voters:
         yield Unfinished("class change", "new member")
     else:
-        movable = facts.old_class & facts.voters - facts.stuck - facts.hidden
+        hung = {*facts.sim.down, *(name for name, cause in facts.sim.impaired.items() if cause == "disk_hung")}
+        movable = {
+            n for n in facts.old_class & facts.voters - facts.stuck - facts.hidden if names.pod(NAME, n) not in hung
+        }
         reasons = [facts.explain_removal(n) for n in sorted(movable)]
         if facts.vacant - facts.old_class:
             reasons = ["earlier step"]

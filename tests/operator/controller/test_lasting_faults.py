@@ -1,6 +1,6 @@
 """Requests each operation beside each lasting fault, with three and five voters.
 
-The tables list what must wait, and why. Everything else must finish while the fault lasts. After the fault has ended,
+`MUST_WAIT` lists the requests that wait. Everything else must finish while the fault lasts. After the fault has ended,
 everything must finish without another edit.
 """
 
@@ -109,6 +109,22 @@ REQUESTS = (
 )
 
 
+OF_A_VOTER = FAULTS.keys() - {"quota", "no free Node"}
+WITHOUT_NEW_POD = {"quota", "scale-out beyond quota", "unschedulable scale-out"}
+WITHOUT_NEW_VOLUME = {"Node off", "hidden", "hung disk", "unkillable", "silent", *WITHOUT_NEW_POD}
+# Each entry has the name of the request, and the faults beside which it waits with three and with five voters.
+MUST_WAIT = {
+    update: ("update", OF_A_VOTER, {"hidden"}),
+    revert: ("update", (), ()),
+    scale_in: ("scale-in", OF_A_VOTER, OF_A_VOTER),
+    replace_healthy: ("replacement", OF_A_VOTER, ()),
+    replace_sick: ("replacement", (), ()),
+    change_class: ("class change", WITHOUT_NEW_VOLUME, WITHOUT_NEW_VOLUME),
+    rotate_token: ("token rotation", {"hidden"}, {"hidden"}),
+    rotate_ca: ("CA rotation", {"hidden"}, {"hidden"}),
+}
+
+
 @functools.cache
 def running(size, has_tls):
     async def start():
@@ -153,7 +169,11 @@ async def test_request_finishes_or_reports_why_it_must_wait(sim, size, fault, op
     await operation(sim, reconcile)
     assert await come_to_rest(sim, reconcile), "the operator alternates between steps"
     waits = check_waits(sim)
-    print("WAITS", size, fault, operation.__name__, waits, sep="|")
+    if operation in MUST_WAIT:
+        name, with_three, with_five = MUST_WAIT[operation]
+        assert (name in waits) == (fault in (with_three if size == 3 else with_five))
+    if fault == "none" or (fault in OF_A_VOTER and operation in (scale_out, grow_volumes, snapshot)):
+        assert not waits
     if spec_of(sim)["replicas"] >= 3:
         oracles.check_permitted_evictions(sim)
     heal(sim)

@@ -14,7 +14,7 @@ from ...diagnosis.diagnose import Diagnosis, choose_transfer_target
 from ...diagnosis.faults import Fault
 from ...diagnosis.pod_names import explain_stale_names
 from ...diagnosis.storage_class import describe_progress, has_different_class, is_changing_class, needs_new_class
-from ...state.observed import ObservedState, Volume
+from ...state.observed import MemberObservation, ObservedState, Volume
 from .. import pod_templates, safety
 from ..actions import Decision, Transfer, Wait
 from ..safety import Obstacle
@@ -51,9 +51,8 @@ def _find_obstacle(world: ObservedState, diagnosis: Diagnosis, node_id: str, vol
     extra, fault = world.cluster.spec.replicas, diagnosis.faults.get(volume.ordinal)
     if extra not in diagnosis.voter_ordinals:
         return Obstacle("a temporary extra member must become a voter first", [extra])
-    # The PVC of a Pod that cannot terminate would keep Kubernetes from creating other Pods.
     is_unknown = fault is None and node_id in diagnosis.voters.ids - diagnosis.participating
-    if is_unknown or fault in (Fault.NODE, Fault.TERMINATING):
+    if is_unknown or (fault is not None and _may_not_terminate(world.member_at(volume.ordinal), fault)):
         return Obstacle(f"{node_id} must be healthy and participating first", [volume.ordinal])
     return (
         safety.check_recreation(world, diagnosis)
@@ -61,6 +60,13 @@ def _find_obstacle(world: ObservedState, diagnosis: Diagnosis, node_id: str, vol
         or safety.find_replacement(world, diagnosis)
         or safety.check_removal(world, diagnosis, {node_id})
     )
+
+
+def _may_not_terminate(seen: MemberObservation | None, fault: Fault) -> bool:
+    """The deleted PVC of such a Pod would keep Kubernetes from creating other Pods. A hung process cannot be killed."""
+    if seen is None or fault in (Fault.NODE, Fault.TERMINATING):
+        return True
+    return seen.status.impairment == "disk_hung" if seen.status is not None else not seen.pod.why
 
 
 def find_start_obstacle(world: ObservedState, diagnosis: Diagnosis) -> Obstacle | None:
