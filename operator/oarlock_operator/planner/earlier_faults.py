@@ -6,6 +6,8 @@ lost, the update only waits for longer, or is rolled back. See safety rule 60 (o
 
 from __future__ import annotations
 
+from oarlock.wire.voters import Standing
+
 from .. import names
 from ..api.status import RolloutStatus
 from ..diagnosis.diagnose import Diagnosis
@@ -30,7 +32,9 @@ def refresh(world: ObservedState, diagnosis: Diagnosis, rollout: RolloutStatus) 
     placed = [
         n for n in faults if n in diagnosis.voter_ordinals and faults[n] not in (Fault.UNSCHEDULED, Fault.MISSING)
     ]
-    can_continue = diagnosis.voters.count_spare(usable) > 0 and not world.refused
+    hidden = set(map(world.ordinal, diagnosis.voters.having(Standing.HIDDEN)))
+    is_hidden = any(pod.ordinal in hidden and world.now - pod.running_since > RESTART_SECONDS for pod in world.pods)
+    can_continue = diagnosis.voters.count_spare(usable) > 0 and not world.refused and not is_hidden
     can_continue = can_continue and all(names.pod(world.cluster.name, ordinal) in record for ordinal in placed)
     stored = world.cluster.status.rollout or rollout
     is_needed = stored.scale_out_withdrawn or any(ordinal >= diagnosis.voter_pods for ordinal in faults)

@@ -6,11 +6,13 @@ than the odd number below it. If some Pods are not available yet, the operator a
 If that would make the number of voters even, one of these Pods is left over. Once a missing Pod is overdue or rejected,
 the leftover Pod joins as a learner without the flag `promote`, so that the data has one more copy. That learner gets
 the flag when a further Pod joins, or when `spec.replicas` no longer needs one. A learner with a lasting fault
-loses its flag if that lets other members become voters.
+loses its flag if that lets other members become voters, or if its promotion would raise the quorum that evictions must
+leave.
 """
 
 from __future__ import annotations
 
+from oarlock.cluster.quorum_size import quorum
 from oarlock.wire.admin_models import MemberModel, State
 
 from ... import names
@@ -33,7 +35,11 @@ def add_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     missing, ready = find_joining_pods(world, diagnosis)
     if not missing:
         return None
-    if not ready:
+    flagged = {member.id for member in _list_flagged(world, diagnosis)}
+    held_up = {member.id for member in configuration.learners if member.promote} - flagged
+    voters = len(configuration.voters)
+    raises_quorum = quorum(voters + len(held_up)) > quorum(voters)
+    if not ready and not raises_quorum:
         return Wait(
             "WaitingForPods",
             f"Waiting for {_describe_pending_pods(world, diagnosis, missing)} before adding them as members.",
@@ -48,18 +54,13 @@ def add_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     scheme = "https" if collect_schemes(configuration) == {"https"} else "http"  # the same as the existing members
     added = tuple(_build_member(world, candidate, scheme) for candidate in newcomers)
     promoted = find_next_voters(world, diagnosis)
-    flagged = {member.id for member in _list_flagged(world, diagnosis)} if promoted else None
     learners = tuple(
-        member if flagged is None else member.model_copy(update={"promote": member.id in promoted | flagged})
+        member.model_copy(update={"promote": member.id in promoted | flagged}) if promoted or raises_quorum else member
         for member in (*configuration.learners, *added)
     )
-    return Configure(
-        leader=leader.pod,
-        voters=tuple(configuration.voters),
-        learners=learners,
-        if_config=configuration.id,
-        why=f"adding {', '.join(m.id for m in added)}" if added else f"promoting {', '.join(sorted(promoted))}",
-    )
+    why = f"promoting {', '.join(sorted(promoted))}" if promoted else f"not promoting {', '.join(sorted(held_up))} yet"
+    why = f"adding {', '.join(member.id for member in added)}" if added else why
+    return Configure(leader.pod, tuple(configuration.voters), learners, configuration.id, why)
 
 
 def find_joining_pods(world: ObservedState, diagnosis: Diagnosis) -> tuple[list[int], list[MemberObservation]]:
