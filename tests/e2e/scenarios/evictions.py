@@ -91,7 +91,7 @@ def test_only_its_own_node_can_be_drained_beside_an_isolated_member(found, shell
         shell.check("kubectl cordon kt-2")
         try:
             only_member = f"--pod-selector={names.CLUSTER_LABEL}=isolated"
-            shell.check(f"kubectl drain kt-2 {only_member} --dry-run=server --timeout=60s")
+            shell.check(f"kubectl drain kt-2 {only_member} --delete-emptydir-data --dry-run=server --timeout=60s")
         finally:
             shell.check("kubectl uncordon kt-2")
     wait_for_budget(cluster, 1)
