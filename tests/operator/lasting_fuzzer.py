@@ -45,6 +45,10 @@ class LastingScenario(fuzzer.Scenario):
 
     async def rest(self) -> None:
         self.sim.fault_rates, self.sim.lose_response, self.sim.lose_kube_response = NO_FAULTS, False, False
+        group, working = self.sim.group(), self.sim.working_voters()
+        leader = self.sim.pods().get(names.member_name(group.leader)) if group.leader else None
+        if working and leader is not None and "deletionTimestamp" in leader["metadata"]:
+            self.sim.lead(group, min(working))  # A real leader that is stopping gives up its leadership.
         if not await come_to_rest(self.sim, self.reconcile_calmly):
             raise InvariantViolation(f"N53: the operator never comes to rest: {self.sim.calls[-9:]}")
 
