@@ -387,7 +387,7 @@ def test_status_shows_the_leader_member_lag_and_blocking_reason() -> None:
     assert (summary["leader"], summary["failures_tolerated"], summary["members"][2]["lag"]) == (f"{NAME}-0", 0, 60)
     assert summary["blocked_by"] == "CatchingUp: CatchingUp it is."
     text = drawn(seen)
-    assert f"{NAME}-0 is the leader in term 1, can lose 1 more of its voters" in text
+    assert f"{NAME}-0 is the leader in term 1, cannot lose another voter" in text
     assert re.search(rf"{NAME}-2 +follower +Lagging +60 +0\.2\.0 +node-2 +10Gi", text), text
 
 
