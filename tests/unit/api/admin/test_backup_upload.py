@@ -6,6 +6,7 @@ import asyncio
 import gzip
 import hashlib
 import shutil
+import threading
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -153,12 +154,13 @@ async def test_crash_at_any_step_leaves_the_member_idle_or_fully_restored(
 ) -> None:
     """The disk as it is before each change of a name; then a member starts on it."""
     data, copies = tmp_path / "data", []
-    rename = RealFiles.rename
+    rename, lock = RealFiles.rename, threading.Lock()
 
     def noted(files: RealFiles, old: Path, new: Path) -> None:
-        copies.append(tmp_path / f"copy-{len(copies)}")
-        shutil.copytree(data, copies[-1])
-        rename(files, old, new)
+        with lock:  # Another thread must not rename a file while it is being copied.
+            copies.append(tmp_path / f"copy-{len(copies)}")
+            shutil.copytree(data, copies[-1])
+            rename(files, old, new)
 
     async with running_member(data, bootstrap=False) as member:
         monkeypatch.setattr(RealFiles, "rename", noted)
