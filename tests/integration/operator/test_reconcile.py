@@ -119,7 +119,7 @@ async def test_operator_bootstraps_repairs_and_scales_a_cluster_of_real_members(
         await sim.until(lambda: sim.objects[(names.KIND, NAME)]["status"].get("snapshotNow") == "now")
         sim.edit(image="a:2")
         await sim.until(sim.settled)
-        assert {pod["spec"]["containers"][0]["image"] for pod in sim.pods()} == {"a:2"}
+        assert {pod["spec"]["containers"][0]["image"] for pod in sim.started_pods()} == {"a:2"}
 
         sim.scale(2)
         await sim.until(sim.settled)

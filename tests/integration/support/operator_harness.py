@@ -75,7 +75,7 @@ class Town(Sim):
 
     # ---- the kubelet
 
-    def pods(self) -> Iterator[Manifest]:
+    def started_pods(self) -> Iterator[Manifest]:
         for (kind, _), pod in sorted(self.objects.items()):
             if kind == "Pod" and pod["status"].get("podIP"):
                 yield pod
@@ -84,7 +84,7 @@ class Town(Sim):
         """What Kubernetes does by itself, and one pass of the operator."""
         self.now = 1000.0 + time.monotonic() - self.started_at
         self.settle()
-        there = {pod["metadata"]["uid"]: pod["metadata"]["name"] for pod in self.pods()}
+        there = {pod["metadata"]["uid"]: pod["metadata"]["name"] for pod in self.started_pods()}
         for uid in self.processes.keys() - there.keys():
             await asyncio.to_thread(self.processes.pop(uid).stop)
         for uid in there.keys() - self.processes.keys():

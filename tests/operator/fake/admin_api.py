@@ -322,7 +322,7 @@ def _view_of_leader(sim: Sim, group: Group, node_id: str) -> admin_models.PeerMo
     sim.heard_at[key] = sim.now - LAST_HEARTBEAT_SECONDS
     return admin_models.PeerModel(
         match_index=sim.disk_of(names.member_name(node_id)).log,
-        contact_age_seconds=0.1 + (names.ordinal_of_member(oracles.NAME, node_id) or 0) / 1000,
+        contact_age_seconds=0.1 + int(names.member_name(node_id).rpartition("-")[2]) / 1000,
         progress="replicate",
         impaired=names.member_name(node_id) in sim.impaired,
         **tracked,
