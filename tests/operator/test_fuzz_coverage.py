@@ -22,7 +22,7 @@ from tests.operator.fake.cluster import InvariantViolation
 WORKERS = 2
 STEPS = 100_000
 FIRST_SEED = 10_000
-FAILED_LASTING_SEEDS = (106, 136, 152, 209, 214, 244, 366, 552, 749, 1177)
+FAILED_LASTING_SEEDS = (106, 136, 152, 209, 214, 244, 366, 552, 749, 1177, 2237)
 FLOORS = {
     "crashes": 150,
     "cached reads": 300,

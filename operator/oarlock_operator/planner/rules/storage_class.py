@@ -74,10 +74,13 @@ def find_start_obstacle(world: ObservedState, diagnosis: Diagnosis) -> Obstacle 
 
     A new StatefulSet gets the spec's Pod template immediately. It adopts no terminating Pod, fails to create a Pod of
     that name, and then creates no later Pod either. A Pod whose Node is not ready may start to terminate at any time.
+    If the operator cannot read Nodes, that may be true of every member that is not running.
     """
     if pod_templates.read_live_hash(world) != pod_templates.render_spec(world).hash or pod_templates.is_recorded(world):
         return Obstacle("the rolling update must finish first")
-    if ending := [p.ordinal for p in world.pods if p.terminating or diagnosis.faults.get(p.ordinal) is Fault.NODE]:
+    is_blind = world.surroundings is not None and bool(world.surroundings.hidden)
+    unsafe = (Fault.NODE, Fault.DOWN) if is_blind else (Fault.NODE,)
+    if ending := [pod.ordinal for pod in world.pods if pod.terminating or diagnosis.faults.get(pod.ordinal) in unsafe]:
         return Obstacle(f"a new StatefulSet could not adopt {safety.join_pods(world, ending)}", ending)
     if world.live_replicas != diagnosis.replicas:
         return Obstacle("a change of the membership must finish first")
