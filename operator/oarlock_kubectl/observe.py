@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
+from datetime import datetime
 from typing import Any, TypeVar
 
 from pydantic import ValidationError
@@ -16,6 +17,7 @@ from pydantic import ValidationError
 from oarlock.cli.output import USAGE, CommandError
 from oarlock.wire.admin_models import StatusResponse
 from oarlock_kubectl.doctor.backup_and_user_checks import list_orphans
+from oarlock_kubectl.doctor.remedies import suggest_pod_deletion
 from oarlock_kubectl.kubectl import CLUSTERS, EXEC_SECONDS, FoundObjects, Kubectl, missing_permission
 from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, OutsideNamespace, explain_pod_absence, is_ready
@@ -47,7 +49,7 @@ def observe_cluster(kubectl: Kubectl, name: str | None, *, with_surroundings: bo
         calls += [lambda: read_surroundings(kubectl), lambda: _read_dependents(kubectl, DEPENDENTS)]
     clusters, children, shared, now, *rest = run_concurrently(calls)
     dependents: FoundObjects = rest[1] if rest else FoundObjects(())
-    cluster = choose_cluster(clusters, name, list_orphans(dependents.items))
+    cluster = choose_cluster(clusters, name, list_orphans(dependents.items), _list_leftovers(children.items, now))
     objects, denied = (*children.items, *shared.items), {**children.denied, **shared.denied}
     outside = OutsideNamespace()
     if rest:
@@ -102,10 +104,20 @@ def find_cluster(kubectl: Kubectl, name: str | None) -> ReadOnlyManifest:
     return choose_cluster(kubectl.get(CLUSTERS, *([name] if name else [])), name)
 
 
-def choose_cluster(objects: FoundObjects, name: str | None, orphans: Sequence[str] = ()) -> ReadOnlyManifest:
+def _list_leftovers(children: Iterable[ReadOnlyManifest], now: datetime) -> list[str]:
+    deletions = {
+        item["metadata"]["name"]: suggest_pod_deletion(item, now) for item in children if item["kind"] == "Pod"
+    }
+    return [f"Pod {pod} cannot terminate. {deletion.sentence}" for pod, deletion in deletions.items() if deletion]
+
+
+def choose_cluster(
+    objects: FoundObjects, name: str | None, orphans: Sequence[str] = (), leftovers: Sequence[str] = ()
+) -> ReadOnlyManifest:
     """Returns the only RaftCluster that was found, or raises CommandError.
 
-    `orphans` are objects that refer to a missing RaftCluster. The error lists them if no RaftCluster was found.
+    `orphans` are objects that refer to a missing RaftCluster, and `leftovers` describe the Pods of a deleted cluster
+    that cannot terminate. The error lists both if no RaftCluster was found.
     """
     if objects.denied:
         raise missing_permission(objects.denied)
@@ -117,6 +129,8 @@ def choose_cluster(objects: FoundObjects, name: str | None, orphans: Sequence[st
         )
         if orphans:
             text += f". These objects refer to a RaftCluster that does not exist: {', '.join(orphans)}"
+        if leftovers:
+            text += f". {' '.join(leftovers)}"
         raise CommandError(text, reason="not_found")
     if len(objects.items) > 1:
         several = ", ".join(sorted(item["metadata"]["name"] for item in objects.items))

@@ -184,7 +184,7 @@ def explain_pod_absence(pod: ReadOnlyManifest | None) -> str:
         return "the Pod does not exist"
     status, _ = split_status(pod.get("status", {}))
     if pod["metadata"].get("deletionTimestamp"):
-        return describe_deletion(pod).replace("its Pod", "the Pod", 1)
+        return describe_deletion(pod["metadata"].get("finalizers") or ()).replace("its Pod", "the Pod", 1)
     if status.get("phase") == "Failed":
         return ": ".join(filter(None, (status.get("reason", "Failed"), status.get("message", ""))))
     if clause := describe_failing_init_container(status):

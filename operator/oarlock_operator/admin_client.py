@@ -29,22 +29,28 @@ from oarlock.wire import admin_models, auth_models
 from oarlock.wire.problem import Problem
 
 from . import names
+from .api.status import BLOCKED
 from .state.observed import Endpoint
 
 _Response = TypeVar("_Response", bound=BaseModel)
 
+CONNECTED = "connection.connect_tcp.complete"  # httpcore reports this step before the TLS handshake.
 MAX_TLS_CLIENTS = 1000
 CLIENT_CERTIFICATE_DAYS = 2  # validity of the operator's client certificate, which is reissued every day
 
 
 class MemberError(Exception):
-    """A member rejected a request or did not respond. `code` is the member's error code, or `unreachable`."""
+    """A member rejected a request or did not respond. `code` is the member's error code, or `unreachable`.
 
-    def __init__(self, why: str, code: str = "unreachable", status: int = 0):
+    `is_blocked` is True if the member's port accepted a new connection, but nothing responded on it.
+    """
+
+    def __init__(self, why: str, code: str = "unreachable", status: int = 0, *, is_blocked: bool = False):
         super().__init__(why)
         self.why = why
         self.code = code
         self.status = status
+        self.is_blocked = is_blocked
 
 
 class MemberClient:
@@ -173,6 +179,11 @@ class MemberClient:
         if request is not None:
             headers["Content-Type"] = "application/json"
             content = request.model_dump_json(exclude_none=True)
+        steps: set[str] = set()
+
+        async def trace(step: str, _: object) -> None:
+            steps.add(step)
+
         try:
             response = await (await self._client(endpoint)).request(
                 method,
@@ -180,9 +191,12 @@ class MemberClient:
                 headers=headers,
                 content=content,
                 timeout=httpx.Timeout(seconds, connect=timing.read_seconds / 3),
-                extensions=_build_extensions(endpoint),
+                extensions={**_build_extensions(endpoint), "trace": trace},
             )
         except httpx.HTTPError as error:
+            # A reused connection also times out if its Node is off, and a change may simply take long.
+            if isinstance(error, httpx.TimeoutException) and call == "status" and CONNECTED in steps:
+                raise MemberError(BLOCKED, is_blocked=True) from error
             raise _convert_transport_error(error) from error
         if response.is_success:
             return response

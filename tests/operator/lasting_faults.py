@@ -6,6 +6,7 @@ restart and a replacement.
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Awaitable, Callable
 
 from tests.operator.fake.cluster import NAME, Sim
@@ -27,13 +28,20 @@ def use_class(sim: Sim, name: str) -> None:
     sim.edit(storage={**spec_of(sim)["storage"], "storageClassName": name})
 
 
-def _impair(cause: str, *, is_unkillable: bool = False) -> Callable[[Sim, str], None]:
+def impair(cause: str, *, is_unkillable: bool = False) -> Callable[[Sim, str], None]:
     def inject(sim: Sim, pod: str) -> None:
         if (claim := sim.objects.get((CLAIM, f"data-{pod}"))) is not None:
             sim.impaired[pod], sim.failing_volumes[pod] = cause, claim["metadata"]["uid"]
             sim.stuck |= {pod} if is_unkillable else set()
 
     return inject
+
+
+def freeze_disk(sim: Sim, pod: str) -> None:
+    """Blocks the member's process, which then neither responds nor terminates. The fuzzer has its parts as faults."""
+    sim.failing_volumes[pod] = sim.objects[CLAIM, f"data-{pod}"]["metadata"]["uid"]
+    for affected in (sim.down, sim.frozen, sim.stuck):
+        affected.add(pod)
 
 
 def _on_node(action: Callable[[Sim, str], object]) -> Callable[[Sim, str], None]:
@@ -75,9 +83,9 @@ FAULTS: dict[str, Callable[[Sim, str], None]] = {
     "isolated": lambda sim, pod: sim.cut_off.add(pod),
     "unheard": lambda sim, pod: sim.unheard.add(pod),
     "hidden": lambda sim, pod: sim.hidden.add(pod),
-    "slow disk": _impair("disk_slow"),
-    "hung disk": _impair("disk_hung"),
-    "unkillable": _impair("disk_hung", is_unkillable=True),
+    "slow disk": impair("disk_slow"),
+    "hung disk": impair("disk_hung"),
+    "unkillable": impair("disk_hung", is_unkillable=True),
     "silent": lambda sim, pod: sim.down.add(pod),
     "crash loop": lambda sim, pod: sim.out_of_memory.add(pod),
     "no registry": lambda sim, pod: sim.unable_to_pull.add(pod),
@@ -88,10 +96,35 @@ FAULTS: dict[str, Callable[[Sim, str], None]] = {
 }
 
 
+SICK, HEALTHY = "demo-1", "demo-2"
+
+
+def grow(sim):
+    sim.scale(spec_of(sim)["replicas"] + 2)
+
+
+def sick_scale_out(fault):
+    def inject(sim, pod):
+        FAULTS[fault](sim, f"demo-{spec_of(sim)['replicas'] + 1}")
+        grow(sim)
+
+    return inject
+
+
+ROWS = {
+    "none": lambda sim, pod: None,
+    **{name: fault for name, fault in FAULTS.items() if name != "no free Node"},
+    "unschedulable scale-out": sick_scale_out("no free Node"),
+    "scale-out beyond quota": sick_scale_out("quota"),
+    "isolated learner": sick_scale_out("isolated"),
+    "misspelled class": lambda sim, pod: use_class(sim, "typo"),
+}
+
+
 def heal(sim: Sim) -> None:
     for affected in (sim.cut_off, sim.unheard, sim.hidden, sim.impaired, sim.failing_volumes, sim.stuck, sim.down):
         affected.clear()
-    for affected in (sim.out_of_memory, sim.unable_to_pull, sim.policies):
+    for affected in (sim.out_of_memory, sim.unable_to_pull, sim.frozen, sim.policies):
         affected.clear()
     for node in sim.node_names():
         sim.power_on(node)
@@ -124,3 +157,29 @@ async def come_to_rest(sim: Sim, reconcile: Callable[[], Awaitable[object]]) -> 
         if quiet % 2 == 0 and 0 < quiet <= 2 * len(PAUSES_SECONDS):
             skip_time(sim, PAUSES_SECONDS[quiet // 2 - 1])
     return False
+
+
+_STARTED: dict[tuple[int, bool], Sim] = {}
+
+
+async def healthy_cluster(size, has_tls=False):
+    if (size, has_tls) not in _STARTED:
+        sim = Sim(size, nodes=size + 5, spec={"image": "a:1", **({"tls": {}} if has_tls else {})})
+        await (await sim.run(25)).close()
+        _STARTED[size, has_tls] = sim
+    return copy.deepcopy(_STARTED[size, has_tls])
+
+
+async def fall_sick(sim, fault):
+    """Lets a fault, or the row with this name, last for seven minutes, and returns a reconcile function."""
+    operator = sim.reconciler()
+
+    async def reconcile():
+        await sim.run(1, operator)
+
+    (ROWS[fault] if isinstance(fault, str) else fault)(sim, SICK)
+    for seconds in (20, 400, 0):
+        for _ in range(4):
+            await reconcile()
+        skip_time(sim, seconds)
+    return reconcile

@@ -76,8 +76,9 @@ class LastingScenario(fuzzer.Scenario):
                 oracles.check_permitted_evictions(sim)
         self.events.append("heal")
         lasting_faults.heal(sim)
-        for number in range(4):
-            sim.add_node(f"new-node-{number}")
+        zones = sorted({sim.zone_of(node) for node in sim.node_names()}) if sim.network_disks else [None] * 4
+        for number, zone in enumerate(zones):
+            sim.add_node(f"new-node-{number}", zone)
         await self.rest()
         if difference := self.difference_from_spec() or wait_oracles.check_waits(sim):
             raise InvariantViolation(f"I24: the cluster has not converged after healing: {difference}")

@@ -535,7 +535,8 @@ def check_delete(sim: Sim, operator_view: OperatorView, live: Manifest, *, orpha
         )
         least = max((group.min_voters for group in sim.groups.values()), default=0)
         beyond = (names.ordinal_of_claim(NAME, name) or 0) >= max(_replicas_seen(sim, operator_view), least)
-        if keep and beyond and "volumeName" in live["spec"] and not _is_temporary(live):
+        has_held_data = disk.cluster_id or disk.quarantined
+        if keep and beyond and has_held_data and not _is_temporary(live):
             raise InvariantViolation(
                 f"N7: the operator deletes the PVC {name}, although retention.whenScaled retains it"
             )
@@ -545,6 +546,24 @@ def check_delete(sim: Sim, operator_view: OperatorView, live: Manifest, *, orpha
                 f"{live['metadata']['finalizers']}"
             )
         _require_recorded_intent(operator_view, f"deletes {name}")
+
+
+def check_forced_deletion(sim: Sim, operator_view: OperatorView, live: Manifest) -> None:
+    """Checks the conditions of rule 61 (requested replacements) against the actual state."""
+    name = live["metadata"]["name"]
+    _check_may_act(operator_view)
+    _require_recorded_intent(operator_view, f"force-deletes {name}")
+    claim = sim.objects[CLAIM, f"data-{name}"]["metadata"]
+    listed = names.parse_declared_lost(operator_view.cluster["metadata"].get("annotations", {}))
+    conditions = {
+        "its grace period has passed": live["metadata"].get("deletionTimestamp", "never") <= sim.stamp(),
+        "its PVC is terminating": "deletionTimestamp" in claim,
+        "no member has its ordinal": name not in map(names.member_name, sim.group().ids()),
+        "a user has requested it": sim.disk_of(name).node_id in listed
+        or names.DISCARD_ANNOTATION in claim["annotations"],
+    }
+    if unmet := [condition for condition, is_met in conditions.items() if not is_met]:
+        raise InvariantViolation(f"N54: the operator force-deletes {name} before {' and '.join(unmet)}")
 
 
 def check_eviction(sim: Sim, operator_view: OperatorView, live: Manifest) -> None:
@@ -578,7 +597,7 @@ def _check_pod_removal(sim: Sim, operator_view: OperatorView, live: Manifest) ->
         raise InvariantViolation(
             f"I16: the operator removes the leader's Pod {name} without requesting a leadership transfer"
         )
-    if status.impairment:
+    if status.impairment or "health" in (status.drain_owners or ()):
         return
     if away := (sim.disrupted & voters) - there - {status.node_id}:
         raise InvariantViolation(

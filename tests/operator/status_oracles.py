@@ -69,7 +69,10 @@ def _list_differences(view: OperatorView) -> Iterator[str]:
         yield "voters"
     if statefulset.get("status", {}).get("observedGeneration") != statefulset["metadata"]["generation"]:
         yield "StatefulSet controller"
-    if not all(ready(pod) and "deletionTimestamp" not in pod["metadata"] for pod in pods):
+    serving = [pod for pod in pods if ready(pod) and "deletionTimestamp" not in pod["metadata"]]
+    if 2 * len(serving) > len(pods):
+        pods = [pod for pod in pods if not _may_be_sick(view, pod)]
+    if any(pod not in serving for pod in pods):
         yield "readiness"
     images = {spec.image}
     if spec.image and view.cluster["metadata"].get("annotations", {}).get(names.KEEP_REPOSITORY_ANNOTATION) == "true":
@@ -86,6 +89,21 @@ def _list_differences(view: OperatorView) -> Iterator[str]:
         stored = certificate_infos(base64.b64decode(secret["data"]["tls.crt"]))[0]
         if leader.certificate.id != stored.id:
             yield "certificate"
+
+
+def _may_be_sick(view: OperatorView, pod: Manifest) -> bool:
+    """This is True of a starting member too, so test_kstatus.py checks that such a member is awaited."""
+    status = next((one for one in view.statuses.values() if one.pod_uid == pod["metadata"]["uid"]), None)
+    if "deletionTimestamp" in pod["metadata"] or len(pod["spec"]["containers"]) > 1:
+        return not ready(pod) or "deletionTimestamp" in pod["metadata"]
+    if status is None:
+        return not ready(pod) or pod["metadata"]["name"] not in map(names.member_name, _list_heard(view))
+    return status.node_id not in view.participating() or status.node_id not in _list_heard(view)
+
+
+def _list_heard(view: OperatorView) -> set[str]:
+    ages = {id_: peer.contact_age_seconds for id_, peer in view.leader.peers.items() if not peer.impaired}
+    return {view.leader.node_id} | {id_ for id_, age in ages.items() if age is not None and age <= 2}
 
 
 def _has_requested_template(pod: Manifest, spec: Spec, statefulset: Manifest, images: set[str | None]) -> bool:

@@ -22,7 +22,26 @@ from tests.operator.fake.cluster import InvariantViolation
 WORKERS = 2
 STEPS = 100_000
 FIRST_SEED = 10_000
-FAILED_LASTING_SEEDS = (106, 136, 152, 209, 214, 244, 366, 552, 749, 1177, 2237)
+FAILED_LASTING_SEEDS = (
+    106,
+    136,
+    152,
+    209,
+    214,
+    244,
+    366,
+    552,
+    749,
+    1177,
+    2237,
+    3766,
+    4184,
+    4186,
+    4245,
+    4601,
+    4622,
+    4640,
+)
 FLOORS = {
     "crashes": 150,
     "cached reads": 300,

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from tests.operator.fake.cluster import NAME, InvariantViolation, Sim
 from tests.operator.fake.controllers import revision
+from tests.operator.status.support import outcome
 
 from oarlock_operator import names
 from oarlock_operator.resources.admin_secret import request_of
@@ -144,8 +145,13 @@ def _check_size(facts: Facts) -> Iterator[Unfinished]:
 
 
 def _check_replacement(facts: Facts) -> Iterator[Unfinished]:
+    ordinal = names.ordinal_of_member(NAME, facts.given_up)
     if facts.given_up in facts.group.ids():
-        yield Unfinished("replacement", facts.explain_removal(names.ordinal_of_member(NAME, facts.given_up)))
+        yield Unfinished("replacement", facts.explain_removal(ordinal))
+    elif ordinal in facts.stuck and ordinal < facts.size and is_majority(facts.working, facts.voters):
+        claim = facts.claims[ordinal]["metadata"]
+        if "deletionTimestamp" in claim and claim["annotations"].get(names.MEMBER_ANNOTATION) == facts.given_up:
+            yield Unfinished("replacement", "")
 
 
 def _check_class(facts: Facts) -> Iterator[Unfinished]:
@@ -170,11 +176,13 @@ def _check_class(facts: Facts) -> Iterator[Unfinished]:
 
 def _check_annotations(facts: Facts) -> Iterator[Unfinished]:
     rotated = request_of(facts.sim.objects.get(("Secret", names.admin_secret(NAME))))
+    is_needed = facts.stuck & facts.voters and not is_majority(facts.working, facts.voters)
+    reason = "hidden member" if facts.hidden else "quorum" if is_needed else ""
     if facts.annotations.get(names.ROTATE_ANNOTATION, rotated) != rotated:
-        yield Unfinished("token rotation", "hidden member" if facts.hidden else "")
+        yield Unfinished("token rotation", reason)
     status = facts.cluster["status"]
     if (status.get("tls") or {}).get("nextAuthority"):
-        yield Unfinished("CA rotation", "hidden member" if facts.hidden else "")
+        yield Unfinished("CA rotation", reason)
     if facts.annotations.get("oarlock.dev/snapshot-now", "") not in ("", status.get("snapshotNow")):
         yield Unfinished("snapshot", "")
 
@@ -214,4 +222,15 @@ def check_waits(sim: Sim, *, is_sick_since_update: bool = False) -> dict[str, st
         is_named = any(word in text for word in WORDS[request]) and any(name in text for name in sick)
         if not is_named or "the wait ends when" not in text or "matches its spec" in text:
             raise InvariantViolation(f"N51: the {request} waits ({reason}) beside {sick}, but Progressing is {text}")
+    _check_outcome(facts, dict(unfinished))
     return dict(unfinished)
+
+
+def _check_outcome(facts: Facts, waits: dict[str, str]) -> None:
+    """Deployment tools must wait for an unfinished change of the spec, and for nothing but a quorum otherwise."""
+    result, is_complete = outcome(facts.sim), facts.pods.keys() == facts.voters
+    if result == "Current" and waits.keys() & {"update", "scale-out", "scale-in", "class change"}:
+        raise InvariantViolation(f"N40: the operator reports that the spec is in effect, but these wait: {waits}")
+    is_serving = is_majority(facts.working, facts.voters) and not facts.is_claim_stuck
+    if result != "Current" and is_complete and is_serving and not waits:
+        raise InvariantViolation(f"N55: the spec is in effect, but the operator reports {result}")

@@ -57,9 +57,18 @@ MEMBER_UNREACHABLE: Final = Problem(
     "warning",
     "OarlockMemberDown",
     "A member is not running, or the network does not reach it.",
-    "Inspect the member's Pod and its Node.",
+    "Inspect the member's Pod and its Node. If they cannot be repaired, replace the member.",
     "Start the member, or restart it if its process hangs. If its host is permanently lost, replace the member.",
     reasons=("MembersUnhealthy",),
+    findings=("MemberAway",),
+)
+MEMBER_BLOCKED: Final = Problem(
+    "member_blocked",
+    "warning",
+    "OarlockMemberDown",
+    "A member's container runs and accepts connections, but its process does not respond.",
+    "A frozen or hung volume is the usual cause of a blocked process. Repair the volume outside Kubernetes, or replace "
+    "the member.",
     findings=("MemberAway",),
 )
 MEMBER_DATA_LOST: Final = Problem(
@@ -83,7 +92,7 @@ MEMBER_IMPAIRED: Final = Problem(
     "warning",
     "OarlockMemberImpaired",
     "A member responds, but does not store new entries in time, so it adds no fault tolerance.",
-    "Repair the member's volume or its Node's network, or move its Pod to a different Node.",
+    "Repair the member's volume or its Node's network outside Kubernetes, or replace the member.",
     "Repair the member's disk or its network, or replace the member.",
     reasons=("MemberImpaired",),
     findings=("MemberImpaired",),
@@ -113,8 +122,10 @@ MEMBER_ISOLATED: Final = Problem(
     "warning",
     "OarlockMemberDown",
     "A member is running, but receives no heartbeats.",
-    "Check that no NetworkPolicy blocks port 2380 between the members.",
+    "Check that no NetworkPolicy blocks port 2380. Otherwise, repair the Node's network outside Kubernetes, or replace "
+    "the member on another Node.",
     "Check that no firewall blocks the peer port between the members.",
+    findings=("MemberAway",),
 )
 OUT_OF_MEMORY: Final = Problem(
     "out_of_memory",
@@ -156,7 +167,8 @@ IMAGE_NOT_PULLED: Final = Problem(
     "warning",
     "OarlockMemberDown",
     "A Node cannot pull the image of a member.",
-    "Check spec.image, the credentials in spec.pod.imagePullSecrets, and that the Node can reach the registry.",
+    "Check spec.image and the credentials in spec.pod.imagePullSecrets. If only one Node cannot reach the registry, "
+    "repair it outside Kubernetes, or replace the member on another Node.",
     findings=("ImageNotPulled",),
 )
 MEMBER_CRASHED: Final = Problem(
@@ -174,7 +186,8 @@ NODE_NOT_READY: Final = Problem(
     "warning",
     "OarlockMemberDown",
     "The Node of a member has stopped reporting to Kubernetes. The operator cannot tell whether it will return.",
-    "Start the Node. Only if it is permanently off, delete the Node object, so that the member is moved or replaced.",
+    "Start the Node outside Kubernetes, or replace the member. Only if the Node is permanently off, delete the Node "
+    "object, so that the member is moved or replaced.",
     findings=("NodeNotReady",),
 )
 STATES_DIFFER: Final = Problem(
@@ -314,6 +327,14 @@ VOTERS_MISSING: Final = Problem(
     "The cluster has fewer voters than spec.replicas, because a new member has not joined.",
     "Remove what keeps the new Pod from starting. It may need another Node.",
     reasons=("VotersMissing",),
+)
+VOLUME_MISSING: Final = Problem(
+    "volume_missing",
+    "warning",
+    "OarlockClusterDegraded",
+    "No volume is bound to a member's PVC, so its Pod cannot start.",
+    "Create a PersistentVolume that the PVC can use, or check its StorageClass and that class's provisioner.",
+    findings=("VolumeMissing",),
 )
 MIGRATION_FAILED: Final = Problem(
     "migration_failed",

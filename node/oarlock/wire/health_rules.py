@@ -127,6 +127,11 @@ def examine_partial_failures(statuses: Iterable[StatusResponse]) -> list[Symptom
     return sorted([*symptoms, *_examine_links(running)], key=lambda found: problems.CATALOG.index(found.problem))
 
 
+def has_slow_disk(status: StatusResponse) -> bool:
+    """Returns True if the member's disk hangs, is much slower than the others, or is slow by any standard."""
+    return status.impairment in ("disk_slow", "disk_hung") or status.sync_seconds > SLOW_SYNC_SECONDS
+
+
 def _examine_speed(status: StatusResponse) -> Iterator[Symptom]:
     member, name = status.node_id, status.name
     if status.impairment:

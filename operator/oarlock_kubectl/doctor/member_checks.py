@@ -2,26 +2,30 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from oarlock.cluster import problems
 from oarlock.cluster.quorum_size import quorum
-from oarlock.wire.admin_models import State
+from oarlock.wire.admin_models import State, StatusResponse
 from oarlock.wire.health_rules import (
     examine_commits,
     examine_duplicates,
     examine_machine,
     examine_partial_failures,
     examine_storage,
+    has_slow_disk,
     rejects_puts,
 )
 from oarlock.wire.voters import Standing
 from oarlock_kubectl.doctor.finding import Finding, finding_for, finding_of, format_kubectl, format_kubectl_raft
 from oarlock_kubectl.doctor.object_checks import explain_deeper_cause
+from oarlock_kubectl.doctor.remedies import suggest_replacement
 from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, explain_pod_absence, is_ready
 from oarlock_operator import names
+from oarlock_operator.api.status import BLOCKED
 from oarlock_operator.remedies import format_expansion_command
 from oarlock_operator.state.disk_evidence import (
     ONLY_CORRUPT_DATA,
@@ -32,6 +36,7 @@ from oarlock_operator.state.disk_evidence import (
     is_quorum_lost,
     prove_disk_loss,
 )
+from oarlock_operator.state.pod_status import RESTART_SECONDS, find_start_time
 
 CONTACT_SECONDS = 10.0  # A shorter silence is not reported, however short the election timeout is.
 EXPIRY_WARNING = timedelta(days=14)
@@ -170,36 +175,54 @@ def check_states(observed: ObservedCluster) -> Iterator[Finding]:
 
 
 def check_contact(observed: ObservedCluster) -> Iterator[Finding]:
-    """Reports voters that are not participating. This check applies only while the cluster has a leader."""
+    """Reports members that are not participating. This check applies only while the cluster has a leader."""
     if observed.leader is None:
         return
-    for voter in observed.voters():
-        pod = names.member_name(voter)
-        status, assessment = observed.statuses.get(pod), observed.standings.members.get(voter)
-        loss = find_disk_loss(observed, voter)
+    for node_id in observed.standings.members:
+        pod, is_voter = names.member_name(node_id), node_id in observed.voters()
+        status, loss = observed.statuses.get(pod), find_disk_loss(observed, node_id)
+        problem = problems.MEMBER_UNREACHABLE
+        fixes: tuple[str, ...] = ()
         if loss is not None and loss is not RESTORED_VOLUME:  # A member on a restored volume keeps voting.
             why = loss.why
         elif "pods" not in observed.denied and explain_pod_absence(observed.pod(pod)):
             continue  # The Pod check reports this member.
         elif status is None and explain_deeper_cause(observed, observed.pod(pod)):
             continue  # The check of the Nodes or of the crashes reports this member.
-        elif why := _explain_absence(observed, voter):
+        elif status is None:
+            why, fixes = _explain_absence(observed, node_id), suggest_replacement(observed, pod)
+            if _is_blocked(observed, pod):
+                problem, why = problems.MEMBER_BLOCKED, f"the operator reports that {BLOCKED}"
+        elif is_voter and (why := _explain_absence(observed, node_id)):
             pass
-        elif status is not None and status.state is State.ISOLATED:
-            why = "it has no contact with a leader"
-            if "no contact with a leader" not in status.reason:
-                why = f"{why}. {status.reason}".rstrip(". ")
-        elif assessment and assessment.standing is Standing.CUT_OFF and assessment.silent_seconds > CONTACT_SECONDS:
-            why = f"it is running, but {assessment.reason}: check the network between it and the leader"
+        elif why := _explain_isolation(observed, node_id, status):
+            problem, fixes = problems.MEMBER_ISOLATED, suggest_replacement(observed, pod, is_node_faulty=True)
         else:
             continue
-        yield finding_for(
-            problems.MEMBER_UNREACHABLE,
-            f"The voter {voter} is not participating in the cluster.",
-            why,
-            format_kubectl(observed, f"describe pod {pod}"),
-            format_kubectl(observed, f"logs {pod} --since=10m"),
+        what = f"The {'voter' if is_voter else 'learner'} {node_id} is not participating in the cluster."
+        inspections = (
+            format_kubectl(observed, command) for command in (f"describe pod {pod}", f"logs {pod} --since=10m")
         )
+        yield finding_for(problem, what, why, *inspections, *fixes)
+
+
+def _is_blocked(observed: ObservedCluster, pod: str) -> bool:
+    """Only the operator connects to a member's port itself, so only it can tell."""
+    cause = rf"\b{re.escape(pod)} is unreachable: [^.]*{BLOCKED}"
+    return observed.managed and any(re.search(cause, condition.message) for condition in observed.status.conditions)
+
+
+def _explain_isolation(observed: ObservedCluster, node_id: str, status: StatusResponse) -> str:
+    assessment = observed.standings.members[node_id]
+    if status.state is State.ISOLATED:
+        why = "it has no contact with a leader"
+        return why if "no contact with a leader" in status.reason else f"{why}. {status.reason}".rstrip(". ")
+    if assessment.standing is Standing.CUT_OFF and assessment.silent_seconds > CONTACT_SECONDS:
+        return f"it is running, but {assessment.reason}: check the network between it and the leader"
+    is_unreachable = any(one.node_id == node_id and one.state == "Unreachable" for one in observed.status.members)
+    pod = observed.pod(status.name) or {}
+    has_run = observed.now.timestamp() - find_start_time(pod.get("status", {})) > RESTART_SECONDS
+    return "it is running, but the operator cannot reach it" if observed.managed and is_unreachable and has_run else ""
 
 
 def check_partial_failures(observed: ObservedCluster) -> Iterator[Finding]:
@@ -208,8 +231,10 @@ def check_partial_failures(observed: ObservedCluster) -> Iterator[Finding]:
         yield finding_of(stall, format_kubectl_raft(observed, "status"))
     for symptom in examine_partial_failures(observed.statuses.values()):
         pod = names.member_name(symptom.member or "")
-        commands = f"describe pod {pod}", f"logs {pod} --since=10m"
-        yield finding_of(symptom, *(format_kubectl(observed, command) for command in commands))
+        commands = [format_kubectl(observed, command) for command in (f"describe pod {pod}", f"logs {pod} --since=10m")]
+        if symptom.problem is problems.MEMBER_IMPAIRED:
+            commands += suggest_replacement(observed, pod, is_node_faulty=not has_slow_disk(observed.statuses[pod]))
+        yield finding_of(symptom, *commands)
 
 
 def check_disks(observed: ObservedCluster) -> Iterator[Finding]:

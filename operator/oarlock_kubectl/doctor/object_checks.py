@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
-import json
-import shlex
 from collections.abc import Iterator
 from datetime import datetime
 
 from oarlock.cluster import problems
 from oarlock_kubectl.doctor.finding import Finding, finding_for, format_kubectl
+from oarlock_kubectl.doctor.remedies import (
+    suggest_more_memory,
+    suggest_pod_deletion,
+    suggest_replacement,
+    suggest_revert,
+)
 from oarlock_kubectl.observed_state import ObservedCluster, explain_pod_absence, is_ready
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.state.pod_status import (
     IMAGE_ERRORS,
     Crash,
+    blames_volume,
     find_member_container,
     find_member_crash,
     find_scheduling_obstacle,
@@ -33,15 +38,22 @@ def check_pods(observed: ObservedCluster) -> Iterator[Finding]:
         number = names.ordinal_of_pod(observed.name, name)
         if _find_unready_node(observed, pod) or _find_recent_crash(observed, pod):
             continue  # `check_nodes` or `check_crashes` reports the cause.
+        if pod is not None and suggest_pod_deletion(pod, observed.now):
+            continue  # `check_terminating_pods` reports it.
         if not why or (pod is None and (number is None or number >= observed.replicas)):
             continue
         if why.startswith(IMAGE_ERRORS):
             image = find_member_container(pod or {}).get("image", "")
-            rollout = observed.status.rollout
-            patch = json.dumps({"spec": {"image": rollout.good_image}}) if rollout and rollout.good_image else ""
-            rollback_command = f"patch raft/{observed.name} --type=merge -p {shlex.quote(patch)}"
-            fix_command = format_kubectl(observed, rollback_command if patch else f"edit raft/{observed.name}")
-            yield finding_for(problems.IMAGE_NOT_PULLED, f"{name} cannot pull {image}.", why, fix_command)
+            running = {find_member_container(other).get("image") for other in observed.pods if is_ready(other)}
+            fixes = (
+                (
+                    format_kubectl(observed, f"describe pod {name}"),
+                    *suggest_replacement(observed, name, is_node_faulty=True),
+                )
+                if image in running
+                else (suggest_revert(observed),)
+            )
+            yield finding_for(problems.IMAGE_NOT_PULLED, f"{name} cannot pull {image}.", why, *fixes)
             continue
         if pod is None:
             claim = observed.claim(name)
@@ -69,9 +81,44 @@ def check_pods(observed: ObservedCluster) -> Iterator[Finding]:
             "PodNotRunning",
             f"{name} is not running.",
             why,
-            (inspect_command,),
+            (inspect_command, *_suggest_placement(observed, pod)),
             "docs/reference/conditions.md#progressing",
         )
+
+
+def _suggest_placement(observed: ObservedCluster, pod: ReadOnlyManifest) -> Iterator[str]:
+    """Suggests how a Pod that finds no Node can get one. A new volume helps only if the old one ties the Pod down."""
+    name, obstacle = pod["metadata"]["name"], find_scheduling_obstacle(pod.get("status", {}))
+    if obstacle is None:
+        return
+    if cordoned := [
+        node["metadata"]["name"] for node in observed.surroundings.nodes if node["spec"].get("unschedulable")
+    ]:
+        yield f"kubectl uncordon {' '.join(cordoned)}  # only the Nodes whose maintenance is over"
+    if "volumeName" not in (observed.claim(name) or {}).get("spec", {}) or not blames_volume(obstacle.message):
+        return
+    yield from suggest_replacement(observed, name)
+    if observed.standings.spare >= 0 and name not in map(names.member_name, observed.standings.members):
+        yield format_kubectl(observed, f"delete pvc data-{name} --wait=false  # only if you need none of its old data")
+
+
+def check_terminating_pods(observed: ObservedCluster) -> Iterator[Finding]:
+    """Reports each Pod that cannot terminate. Such a Pod must stay while it keeps a member's PVC from being deleted."""
+    members = {member.node_id for member in observed.status.members} | observed.standings.members.keys()
+    for pod in observed.pods:
+        name, deletion = pod["metadata"]["name"], suggest_pod_deletion(pod, observed.now)
+        claim = (observed.claim(name) or {}).get("metadata", {})
+        is_held = "deletionTimestamp" in claim and name in map(names.member_name, members)
+        if deletion is not None and not is_held:
+            why = "Its grace period is over. The usual causes are a Node that is off, a hung volume and a finalizer."
+            commands = [
+                format_kubectl(observed, f"describe pod {name}"),
+                f"{deletion.command}  # only if {deletion.precondition}",
+            ]
+            if not _find_unready_node(observed, pod) and not pod["metadata"].get("finalizers"):  # The disk may hang.
+                commands += suggest_replacement(observed, name)
+            section = "docs/run/kubernetes-tasks.md#remove-a-pod-that-cannot-terminate"
+            yield Finding("PodNotRunning", f"{name} cannot terminate.", why, tuple(commands), section)
 
 
 def check_nodes(observed: ObservedCluster) -> Iterator[Finding]:
@@ -81,7 +128,13 @@ def check_nodes(observed: ObservedCluster) -> Iterator[Finding]:
         if node := _find_unready_node(observed, pod):
             commands = (f"kubectl describe node {node}", f"kubectl delete node {node}  # only if it is permanently off")
             what = f"Node {node}, which runs {name}, is not ready."
-            yield finding_for(problems.NODE_NOT_READY, what, problems.NODE_NOT_READY.cause, *commands)
+            yield finding_for(
+                problems.NODE_NOT_READY,
+                what,
+                problems.NODE_NOT_READY.cause,
+                *commands,
+                *suggest_replacement(observed, name),
+            )
 
 
 def check_crashes(observed: ObservedCluster) -> Iterator[Finding]:
@@ -91,16 +144,17 @@ def check_crashes(observed: ObservedCluster) -> Iterator[Finding]:
         if crash is None or _find_unready_node(observed, pod):
             continue
         why = f"Its container ended with {crash.description}, and has exited {max(crash.restarts, 1)} times in total."
+        fixes = suggest_replacement(observed, name) if crash.has_disk_failed else ()
         if crash.problem in (problems.OUT_OF_MEMORY, problems.NODE_OUT_OF_MEMORY):
             limit = crash.memory_limit
             what = f"{name} ran out of memory{f' with a limit of {limit}' if limit else ', although it has no limit'}."
-            yield finding_for(crash.problem, what, why, format_kubectl(observed, f"edit raft/{observed.name}"))
+            yield finding_for(crash.problem, what, why, suggest_more_memory(observed, pod))
         elif crash.is_from_signal:
             what = f"{name} was {'stopped' if crash.is_clean else 'killed'}."
-            yield finding_for(crash.problem, what, why, format_kubectl(observed, f"describe pod {name}"))
+            yield finding_for(crash.problem, what, why, format_kubectl(observed, f"describe pod {name}"), *fixes)
         else:
             logs = format_kubectl(observed, f"logs {name} --previous")
-            yield finding_for(crash.problem, f"{name} has crashed.", why, logs)
+            yield finding_for(crash.problem, f"{name} has crashed.", why, logs, *fixes)
 
 
 def explain_deeper_cause(observed: ObservedCluster, pod: ReadOnlyManifest | None) -> str:
@@ -153,6 +207,7 @@ def check_claims(observed: ObservedCluster) -> Iterator[Finding]:
                 f"{why}.",
                 (inspect_command,),
                 "docs/runbook.md#lost-disks-and-volumes",
+                problems.VOLUME_MISSING.on_kubernetes if phase == "Pending" else "",
             )
 
 
@@ -160,7 +215,7 @@ def _waits_for_its_pod(observed: ObservedCluster, claim: ReadOnlyManifest) -> bo
     """Returns whether the PVC's Pod cannot be scheduled for another reason. A volume may be created only afterward."""
     pod = observed.pod(claim["metadata"]["name"].removeprefix("data-"))
     obstacle = find_scheduling_obstacle((pod or {}).get("status", {}))
-    return obstacle is not None and not any(word in obstacle.message.lower() for word in ("volume", "storage"))
+    return obstacle is not None and not blames_volume(obstacle.message)
 
 
 def check_clocks(observed: ObservedCluster) -> Iterator[Finding]:

@@ -1,4 +1,8 @@
-"""Suggests commands for a RaftCluster condition that reports a problem. This module is pure."""
+"""Suggests the commands that fix a problem. This module is pure.
+
+A command that cannot be undone, or that is not always right, ends with a shell comment that gives its precondition.
+tests/operator/kubectl/test_advice.py applies the commands, and requires a healthy cluster afterward.
+"""
 
 from __future__ import annotations
 
@@ -6,11 +10,16 @@ import json
 import re
 import shlex
 from collections.abc import Iterator
+from datetime import datetime
 
+from oarlock.cluster.quorum_size import quorum
 from oarlock_kubectl.doctor.finding import format_kubectl, format_kubectl_raft
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator import names
-from oarlock_operator.api.status import NO_LASTING_EFFECT, Condition
+from oarlock_operator.api.base import ReadOnlyManifest
+from oarlock_operator.api.status import NO_LASTING_EFFECT, REVERT_SPEC, Condition, RolloutStatus
+from oarlock_operator.remedies import PodDeletion, advise_on_stuck_pod, double_size
+from oarlock_operator.state.pod_status import RESTART_SECONDS, find_member_container, parse_timestamp
 
 
 def suggest_remedies(observed: ObservedCluster, condition: Condition) -> tuple[str, ...]:
@@ -20,6 +29,63 @@ def suggest_remedies(observed: ObservedCluster, condition: Condition) -> tuple[s
         format_kubectl(observed, f"describe raft/{observed.name}"),
         *_suggest_fixes(observed, condition),
     )
+
+
+def suggest_replacement(observed: ObservedCluster, pod: str, *, is_node_faulty: bool = False) -> tuple[str, ...]:
+    """Returns the commands that replace the member in this Pod, or nothing unless the others are a quorum.
+
+    The annotation resets a member in place if it responds and has a healthy disk. To leave a faulty Node, the member
+    therefore has to lose its PVC.
+    """
+    node_id = next((id_ for id_ in observed.standings.members if names.member_name(id_) == pod), None)
+    staying, claim = observed.standings.ids - {node_id}, observed.claim(pod)
+    if node_id is None or len(staying & observed.standings.working) < quorum(len(staying)):
+        return ()
+    listed = names.parse_declared_lost(observed.annotations) & observed.standings.members.keys()
+    if node_id in listed or "deletionTimestamp" in (claim or {}).get("metadata", {}):
+        return ()
+    if is_node_faulty and (node := (observed.pod(pod) or {}).get("spec", {}).get("nodeName")):
+        move = f"kubectl cordon {node} && {format_kubectl(observed, f'delete pvc data-{pod} --wait=false')}"
+        return (f"{move}  # only if the Node cannot be repaired; replaces {pod} on another Node",)
+    annotate = f"annotate raft/{observed.name} {names.REPLACE_ANNOTATION}={','.join(sorted({*listed, node_id}))}"
+    return (format_kubectl(observed, f"{annotate} --overwrite  # only if {pod} cannot be repaired; discards its data"),)
+
+
+def suggest_more_memory(observed: ObservedCluster, pod: ReadOnlyManifest) -> str:
+    """Doubles the member's memory limit, or its request if it has no limit."""
+    resources = find_member_container(pod).get("resources", {})
+    for kind in ("limits", "requests"):
+        if memory := resources.get(kind, {}).get("memory"):
+            # The other values are repeated, because the defaults apply only while spec.resources is unset.
+            doubled = {**resources, kind: {**resources[kind], "memory": double_size(memory)}}
+            return format_patch(observed, {"resources": doubled}, "doubles the memory")
+    return format_patch(observed, {"resources": {"requests": {"memory": "512Mi"}}}, "reserves memory")
+
+
+def suggest_revert(observed: ObservedCluster) -> str:
+    """The status records only the image and the resources of the last good template."""
+    rollout, spec = observed.status.rollout or RolloutStatus(), observed.cluster["spec"]
+    if rollout.good_image and spec.get("image", rollout.good_image) != rollout.good_image:
+        return format_patch(observed, {"image": rollout.good_image}, "reverts to the previous image")
+    return format_kubectl(observed, f"edit raft/{observed.name}  # revert the last change, or run helm rollback")
+
+
+def suggest_pod_deletion(pod: ReadOnlyManifest, now: datetime) -> PodDeletion | None:
+    """Returns None unless the Pod has long exceeded its grace period."""
+    meta = pod["metadata"]
+    if (
+        "deletionTimestamp" not in meta
+        or now.timestamp() - parse_timestamp(meta["deletionTimestamp"]) <= RESTART_SECONDS
+    ):
+        return None
+    return advise_on_stuck_pod(
+        meta["name"], meta["namespace"], pod["spec"].get("nodeName", ""), meta.get("finalizers") or ()
+    )
+
+
+def format_patch(observed: ObservedCluster, spec: ReadOnlyManifest, effect: str) -> str:
+    patch = shlex.quote(json.dumps({"spec": spec}))
+    return format_kubectl(observed, f"patch raft/{observed.name} --type=merge -p {patch}  # {effect}")
 
 
 def _has_reason(condition: Condition, *reasons: str) -> bool:
@@ -59,23 +125,22 @@ def _suggest_fixes(observed: ObservedCluster, condition: Condition) -> Iterator[
         yield format_kubectl(observed, f"edit raft/{observed.name}")
     if _has_reason(condition, "RecoveryBlocked") or (condition.reason == "Stuck" and _is_recovering(observed)):
         yield f"{format_kubectl_raft(observed, 'recover')} --cancel"
-    if _has_reason(condition, "RecoveryBlocked", "WaitingForMembers", "CatchingUp"):
+    if _has_reason(condition, "RecoveryBlocked"):
         given_up = format_kubectl(
             observed, f"annotate raft/{observed.name} {names.REPLACE_ANNOTATION}=NODE-ID --overwrite"
         )
         yield f"{given_up}  # only for a member whose disk is permanently lost"
-    if condition.reason != "Stuck" or status.operation is None:
-        return
-    if status.operation.type in ("ScaleOut", "ScaleIn") and status.replicas not in (0, observed.replicas):
+    has_stopped = condition.reason in ("Stuck", "PodsRefused")
+    operation = status.operation.type if has_stopped and status.operation is not None else ""
+    if operation in ("ScaleOut", "ScaleIn") and status.replicas not in (0, observed.replicas):
         yield format_kubectl(observed, f"scale raft/{observed.name} --replicas={status.replicas}  # cancels the change")
-    if status.operation.type == "ChangeStorageClass":
+    if operation == "ChangeStorageClass":
         yield "kubectl get storageclasses"
-    good = status.rollout.good_image if status.rollout is not None else ""
-    if status.operation.type == "RollingUpdate" and good and observed.cluster["spec"].get("image", good) != good:
-        patch = shlex.quote(json.dumps({"spec": {"image": good}}))
-        yield format_kubectl(
-            observed, f"patch raft/{observed.name} --type=merge -p {patch}  # returns to the previous image"
-        )
+        bound = {claim["spec"].get("storageClassName") for claim in observed.claims if "volumeName" in claim["spec"]}
+        if len(bound) == 1 and (old := bound.pop()):
+            yield format_patch(observed, {"storage": {"storageClassName": old}}, "cancels the change")
+    if operation == "RollingUpdate" or REVERT_SPEC in condition.message:
+        yield suggest_revert(observed)
 
 
 def _is_recovering(observed: ObservedCluster) -> bool:

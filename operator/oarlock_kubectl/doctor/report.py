@@ -38,6 +38,7 @@ CHECKS: tuple[Check, ...] = (
     operator_checks.check_definition,
     operator_checks.check_pause,
     object_checks.check_pods,
+    object_checks.check_terminating_pods,
     object_checks.check_claims,
     eviction_checks.check_drains,
     member_checks.check_certificates,
@@ -52,6 +53,7 @@ CHECKS_WITHOUT_MEMBERS: tuple[Check, ...] = (
     operator_checks.check_duplicates,
     operator_checks.check_definition,
     operator_checks.check_pause,
+    object_checks.check_terminating_pods,
 )
 """The checks that apply to a hibernated cluster, or to a copied cluster before `kubectl raft detach`."""
 

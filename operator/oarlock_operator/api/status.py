@@ -25,6 +25,8 @@ from .spec import Resources
 # `kubectl raft doctor` recognizes a repeated step by this phrase in a message, also from older operators.
 WAIT_ENDS = "the wait ends when"  # Progressing contains this text if a request waits for a lasting fault.
 NO_LASTING_EFFECT = "no lasting effect"
+BLOCKED = "its process is blocked, because it accepts connections but does not respond"
+REVERT_SPEC = "correct the spec or revert it"  # Progressing contains this text if an update may have broken a member.
 
 
 class CatchUp(StrEnum):

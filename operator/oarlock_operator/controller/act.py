@@ -16,6 +16,7 @@
 | Recover or unfreeze | The members check each attempt's request ID. See safety rule 37 (quorum recovery). |
 | Evict a Ready Pod | The UID and the PodDisruptionBudget. |
 | Delete a Pod that is not Ready | The UID and resourceVersion, which prove that it is still not Ready. |
+| Force-delete a terminating Pod | The UID. |
 """
 
 from __future__ import annotations
@@ -206,8 +207,8 @@ async def perform_action(action: Action, world: ObservedState, kube: Kube, membe
             return await quorum_recovery.unfreeze_members(action, world, members)
         case Reset(lost=str()):
             return await quorum_recovery.quarantine_member(action, world, members)
-        case RemovePod(pod=removed):
-            await remove_pod(removed, world, kube)
+        case RemovePod():
+            await remove_pod(action, world, kube)
             return action.why
         case Bootstrap(pod=pod, intent=operation_field):
             # The seed may remember a cluster whose last PVC the user has deleted since. The planner has verified that

@@ -75,6 +75,8 @@ def describe_action(action: Action | TakeSnapshot | ReconcileAuth) -> list[Statu
             return [StatusChange("RecoveryStarted", f"The recovery has started: {action.why}.{lost}", type="Warning")]
         case WriteBootstrap(intent=bootstrap) if bootstrap.recovered_from:
             return [StatusChange("ClusterRecovered", f"{action.why}.", type="Warning")]
+        case RemovePod(force=True):
+            return [StatusChange("PodForceDeleted", f"{action.why}.", type="Warning")]
         case RemovePod(warning=""):
             return [StatusChange("PodRestarted", f"{action.why}.")]
         case RemovePod(warning=warning):

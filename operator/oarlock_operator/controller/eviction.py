@@ -10,7 +10,7 @@ from .. import names
 from ..api.base import Manifest
 from ..k8s.client import Kube, KubeError
 from ..label_selectors import selects
-from ..planner.actions import Wait
+from ..planner.actions import RemovePod, Wait
 from ..state.observed import ObservedState, Pod
 
 
@@ -22,16 +22,16 @@ class ActionDeferred(Exception):
         self.wait = wait
 
 
-async def remove_pod(pod: Pod, world: ObservedState, kube: Kube) -> None:
+async def remove_pod(action: RemovePod, world: ObservedState, kube: Kube) -> None:
     """Evicts or deletes the Pod.
 
     Raises ActionDeferred if a PodDisruptionBudget forbids the eviction, and KubeError for other API errors.
     """
-    namespace = world.cluster.namespace
+    pod, namespace = action.pod, world.cluster.namespace
     meta = {"name": pod.name, "namespace": namespace, "uid": pod.uid, "resourceVersion": pod.resource_version}
     manifest = {"apiVersion": "v1", "kind": "Pod", "metadata": meta}
-    if not pod.ready:
-        await kube.delete(manifest, unchanged=True)
+    if action.force or not pod.ready:
+        await kube.delete(manifest, unchanged=not action.force, force=action.force)
         return
     try:
         await kube.evict(manifest)
@@ -41,7 +41,9 @@ async def remove_pod(pod: Pod, world: ObservedState, kube: Kube) -> None:
         budgets = await _list_budgets(pod, namespace, kube)
         if len(budgets) == 1:
             await _refresh_budget(budgets[0], world, kube)
-        raise ActionDeferred(Wait("EvictionRefused", _explain_refusal(pod, world, error.why, budgets))) from error
+        awaited = frozenset(range(world.live_replicas or 0) if len(budgets) == 1 else ()) - {pod.ordinal}
+        why = _explain_refusal(pod, world, error.why, budgets)
+        raise ActionDeferred(Wait("EvictionRefused", why, ordinals=awaited)) from error
 
 
 async def _list_budgets(pod: Pod, namespace: str, kube: Kube) -> list[Manifest]:

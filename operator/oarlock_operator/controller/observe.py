@@ -40,7 +40,6 @@ from ..state.observed import (
     Volume,
 )
 from ..state.pod_status import (
-    describe_deletion,
     describe_unready_sidecar,
     explain_not_running,
     find_container_error,
@@ -247,7 +246,7 @@ async def query_members(members: MemberClient, world: ObservedState) -> Observed
             status = await members.status(world.endpoint(pod))
         except MemberError as error:
             refused |= error.status == 401
-            return MemberObservation(pod, None, pod.why or error.why)
+            return MemberObservation(pod, None, pod.why or error.why, error.is_blocked and not pod.why)
         if status.name != pod.name or status.pod_uid != pod.uid:
             why = f"a different Pod, {status.name} with UID {status.pod_uid}, responds at its IP address"
             return MemberObservation(pod, None, why)
@@ -312,7 +311,9 @@ async def read_surroundings(kube: Kube, world: ObservedState) -> Surroundings | 
     if (
         len(answered) >= replicas
         and not any(pod.is_overdue(world.now) for pod in world.pods)
-        and not any(volume.terminating or needs_new_class(world, volume) for volume in world.volumes)
+        and not any(
+            volume.terminating or volume.is_discarded or needs_new_class(world, volume) for volume in world.volumes
+        )
     ):
         return None
     warnings = await _read_warnings(kube, world)
@@ -364,14 +365,15 @@ async def _read_nodes(kube: Kube, world: ObservedState, known: list[KubeNode]) -
 async def _read_warnings(kube: Kube, world: ObservedState) -> dict[str, str]:
     """Returns the warning events that explain missing Pods, unbound PVCs and Pods that cannot mount a volume."""
     cluster = world.cluster
-    subjects = [("PersistentVolumeClaim", volume.name) for volume in world.volumes if volume.pending]
-    if len(world.pods) < (world.live_replicas or 0):
-        subjects.append(("StatefulSet", cluster.name))
-    uids = {pod.name: pod.uid for pod in world.pods if pod.node and not pod.ip and pod.is_overdue(world.now)}
-    subjects += [("Pod", name) for name in uids]
+    subjects = [("PersistentVolumeClaim", volume.name, volume.uid) for volume in world.volumes if volume.pending]
+    if world.statefulset is not None and len(world.pods) < (world.live_replicas or 0):
+        subjects.append(("StatefulSet", cluster.name, world.statefulset["metadata"]["uid"]))
+    subjects += [
+        ("Pod", pod.name, pod.uid) for pod in world.pods if pod.node and not pod.ip and pod.is_overdue(world.now)
+    ]
     warnings = {}
-    for kind, name in subjects:
-        events = await read_warnings(kube, cluster, kind, name, uids.get(name, ""))
+    for kind, name, uid in subjects:
+        events = await read_warnings(kube, cluster, kind, name, uid)
         if events is None:
             break
         if events:
@@ -499,7 +501,7 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
         unready_since=0.0 if is_ready else changed or created,
         unready_message=readiness.get("message", ""),
         deletion_due=parse_timestamp(meta.get("deletionTimestamp")),
-        deletion=describe_deletion(raw) if "deletionTimestamp" in meta else "",
+        finalizers=tuple(meta.get("finalizers") or ()),
         crash=find_member_crash(raw),
         pull_error=find_pull_error(member),
         sidecar_crash=next(crashes, ""),

@@ -21,7 +21,7 @@ KILL_SECONDS = 120.0  # This covers the failures that a liveness probe tolerates
 MIN_PROBE_FAILURES = 3  # Single probes also fail while a member stops for a different reason.
 
 
-async def read_warnings(kube: Kube, cluster: Cluster, kind: str, name: str, uid: str = "") -> list[Manifest] | None:
+async def read_warnings(kube: Kube, cluster: Cluster, kind: str, name: str, uid: str) -> list[Manifest] | None:
     """Returns an object's Warning events, newest first, or None if they cannot be read.
 
     `uid` excludes the events of an earlier object with this name, which remain for an hour.
@@ -32,7 +32,7 @@ async def read_warnings(kube: Kube, cluster: Cluster, kind: str, name: str, uid:
     except KubeError as error:
         log.warning("events_not_read", cluster=cluster.name, why=error.why)
         return None
-    own = [event for event in events if uid in ("", event["involvedObject"].get("uid"))]
+    own = [event for event in events if event["involvedObject"].get("uid") == uid]
     return sorted(own, key=_read_time, reverse=True)
 
 

@@ -10,10 +10,13 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from oarlock.cluster import problems
+from oarlock.wire.health_rules import examine_storage, has_slow_disk
+
 from .. import names
 from ..api.base import Manifest
 from ..state.disk_evidence import DiskEvidence, DiskLoss, prove_disk_loss
-from ..state.observed import ObservedState, Pod, Volume
+from ..state.observed import MemberObservation, ObservedState, Pod, Volume
 from .storage_class import needs_new_class
 
 NODE_NAME = "metadata.name"
@@ -65,7 +68,8 @@ def explain_replacement(world: ObservedState, ordinal: int) -> str:
 
     Call this only for ordinals that have no member in the confirmed configuration. If the member in this ordinal's Pod
     responds, the operator normally keeps the PVC and resets the member. The reset moves the old data to quarantine. The
-    operator replaces the PVC of a responding member only if the PVC is terminating or needs a different storage class.
+    operator replaces the PVC of a responding member only if the PVC is terminating, is discarded, or needs a different
+    storage class.
     """
     volume, observation = world.volume(ordinal), world.member_at(ordinal)
     if volume is None:
@@ -74,15 +78,30 @@ def explain_replacement(world: ObservedState, ordinal: int) -> str:
         return f"PVC {volume.name} is being deleted"
     if needs_new_class(world, volume):
         return f"PVC {volume.name} does not have storage class {world.cluster.spec.storage.storage_class_name}"
+    if volume.is_discarded:
+        return f"PVC {volume.name} was slow, hung or failing when the replacement of {volume.member} was requested"
     if observation is not None and observation.status is not None:
         return ""
-    # Compare the node ID in the PVC's annotation, so that the new, empty PVC at the same ordinal is not deleted too.
-    if volume.member in world.cluster.given_up and world.ordinal(volume.member) == ordinal:
+    if is_replacement_requested(world, volume):
         return (
             f"PVC {volume.name} belongs to {volume.member}, which is listed in the annotation "
             f"{names.REPLACE_ANNOTATION}"
         )
     return explain_stranded(world, observation.pod if observation is not None else None, volume)
+
+
+def is_replacement_requested(world: ObservedState, volume: Volume) -> bool:
+    """Compares the node ID in the PVC's annotation, because the request outlives the PVC that it applies to."""
+    is_listed = volume.member in world.cluster.given_up and world.ordinal(volume.member) == volume.ordinal
+    return is_listed or volume.is_discarded
+
+
+def has_bad_disk(seen: MemberObservation) -> bool:
+    """Returns True if the member's disk is slow, hung or failing. A full disk does not count."""
+    if seen.status is None:
+        return seen.is_blocked and not seen.pod.ready
+    has_failed = any(symptom.problem is problems.STORAGE_FAILED for symptom in examine_storage(seen.status))
+    return has_failed or has_slow_disk(seen.status)
 
 
 def explain_stranded(world: ObservedState, pod: Pod | None, volume: Volume) -> str:

@@ -13,9 +13,10 @@ from oarlock.wire.voters import Assessment, Standing, Voters
 
 from .. import names
 from ..api.status import WAIT_ENDS
-from ..state.observed import RESTART_SECONDS, MemberObservation, ObservedState
+from ..state.observed import MemberObservation, ObservedState
+from ..state.pod_status import RESTART_SECONDS
 from .isolation import ELECTION_GRACE_SECONDS, has_health_drain
-from .pod_diagnostics import explain_unreachable, find_unready_node
+from .pod_diagnostics import explain_unreachable, find_unready_node, lacks_volume
 
 
 class Fault(StrEnum):
@@ -42,12 +43,12 @@ _FAULTS = {
 _ENDINGS: dict[Fault | None, str] = {
     Fault.NODE: "its Node is ready again, or you delete the Node because it is permanently off",
     Fault.MISSING: "Kubernetes creates its Pod, for example after you have raised a quota",
-    Fault.TERMINATING: "its Pod has terminated, which may need the removal of a finalizer or a restart of its Node",
+    Fault.TERMINATING: "its Pod has terminated",
     Fault.UNSCHEDULED: "Kubernetes can schedule its Pod, for example after kubectl uncordon",
     Fault.PULL: "its Node can pull the image",
     Fault.DOWN: "its member keeps running. To see why it does not, run: kubectl -n {namespace} describe pod {pod}",
     Fault.DISABLED: "its member can vote again, or has been replaced",
-    Fault.IMPAIRED: "its disk or its network has recovered",
+    Fault.IMPAIRED: "its disk or its network has recovered, or you have replaced the member",
     Fault.STORAGE: "its storage has been repaired or expanded",
     Fault.CUT_OFF: "the network between it and the leader works again",
     None: "the operator can reach port 2380 of its Pod",  # for a member that only the leader hears
@@ -109,6 +110,8 @@ def describe_endings(
         else:
             why = explain_unreachable(world, ordinal).rstrip(".")
         ending = _ENDINGS[faults.get(ordinal)].format(namespace=world.cluster.namespace, pod=name)
+        if lacks_volume(world, ordinal):
+            ending = f"a volume is bound to PVC {names.claim(world.cluster.name, ordinal)}"
         cause = (
             "" if f"{name} ({why}" in known or f"{name}: {why}" in known else f"{name} is unavailable, because {why}. "
         )

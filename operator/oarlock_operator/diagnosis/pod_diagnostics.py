@@ -14,7 +14,7 @@ from oarlock.wire.admin_models import State
 
 from .. import names
 from ..state.observed import KubeNode, ObservedState, Pod
-from ..state.pod_status import Crash
+from ..state.pod_status import Crash, blames_volume
 
 
 def explain_unreachable(world: ObservedState, ordinal: int) -> str:
@@ -30,7 +30,9 @@ def explain_unreachable(world: ObservedState, ordinal: int) -> str:
         return ": ".join(filter(None, ("its Pod does not exist yet", claim_warning or warnings.get(cluster, ""))))
     if node := find_unready_node(world, ordinal):
         return f"its Node {node} is not ready"
-    pod, why = observation.pod, observation.why
+    pod, why = observation.pod, observation.why.rstrip(".")
+    if lacks_volume(world, ordinal):
+        why = f"no volume is bound to PVC {claim}, and {why}"
     if pod.terminating and pod.is_overdue(world.now):
         why = pod.deletion
     elif pod.name in warnings:
@@ -120,10 +122,22 @@ def _list_remedies(world: ObservedState, ordinal: int) -> Iterator[str]:
     observation = world.member_at(ordinal)
     if find_unready_node(world, ordinal):
         yield problems.NODE_NOT_READY.on_kubernetes
+    elif lacks_volume(world, ordinal):
+        yield problems.VOLUME_MISSING.on_kubernetes
+    elif observation is not None and observation.is_blocked:
+        yield problems.MEMBER_BLOCKED.on_kubernetes
     elif observation is not None and observation.pod.pull_error is not None:
         yield problems.IMAGE_NOT_PULLED.on_kubernetes
     elif observation is not None and (crash := _find_recent_crash(world, observation.pod)) is not None:
         yield crash.problem.on_kubernetes
+
+
+def lacks_volume(world: ObservedState, ordinal: int) -> bool:
+    """Returns True if the Pod waits for a volume. A PVC also stays unbound while its Pod finds no Node."""
+    seen, volume = world.member_at(ordinal), world.volume(ordinal)
+    if seen is None or volume is None or not volume.pending or seen.pod.node:
+        return False
+    return blames_volume(seen.pod.why) if seen.pod.is_unschedulable else seen.pod.is_overdue(world.now)
 
 
 def _find_recent_crash(world: ObservedState, pod: Pod) -> Crash | None:

@@ -138,9 +138,11 @@ class CachingClient:
         require_direct_reads()
         return await self._kube.merge(manifest)
 
-    async def delete(self, manifest: Manifest, *, unchanged: bool, orphan: bool = False, wait: bool = False) -> None:
+    async def delete(
+        self, manifest: Manifest, *, unchanged: bool, orphan: bool = False, wait: bool = False, force: bool = False
+    ) -> None:
         require_direct_reads()
-        await self._kube.delete(manifest, unchanged=unchanged, orphan=orphan, wait=wait)
+        await self._kube.delete(manifest, unchanged=unchanged, orphan=orphan, wait=wait, force=force)
 
     async def evict(self, manifest: Manifest) -> None:
         require_direct_reads()

@@ -111,7 +111,7 @@ class Kube(Protocol):
     async def replace(self, manifest: Manifest) -> Manifest: ...
     async def merge(self, manifest: Manifest) -> Manifest: ...
     async def delete(
-        self, manifest: Manifest, *, unchanged: bool, orphan: bool = False, wait: bool = False
+        self, manifest: Manifest, *, unchanged: bool, orphan: bool = False, wait: bool = False, force: bool = False
     ) -> None: ...
     async def evict(self, manifest: Manifest) -> None: ...
     async def served(self, plural: str = names.PLURAL) -> bool: ...
@@ -209,15 +209,19 @@ class KubeClient:
         kind = "application/merge-patch+json"
         return await self._request("patch", _path_of(manifest), body=manifest, content_type=kind)
 
-    async def delete(self, manifest: Manifest, *, unchanged: bool, orphan: bool = False, wait: bool = False) -> None:
+    async def delete(
+        self, manifest: Manifest, *, unchanged: bool, orphan: bool = False, wait: bool = False, force: bool = False
+    ) -> None:
         """Deletes the object with the manifest's UID. An object that is already gone is not an error.
 
         With `unchanged`, the resourceVersion must match too. With `orphan`, the object's dependents are kept. With
-        `wait`, the object remains until its dependents are deleted (foreground deletion).
+        `wait`, the object remains until its dependents are deleted (foreground deletion). With `force`, a Pod has no
+        grace period, and disappears even if its processes are still running.
         """
         meta = manifest["metadata"]
         preconditions = {"uid": meta["uid"]} | ({"resourceVersion": meta["resourceVersion"]} if unchanged else {})
-        body = {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": preconditions}
+        body: Manifest = {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": preconditions}
+        body |= {"gracePeriodSeconds": 0} if force else {}
         if orphan or wait:
             body["propagationPolicy"] = "Orphan" if orphan else "Foreground"
         try:

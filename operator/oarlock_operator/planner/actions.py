@@ -133,6 +133,7 @@ class RemovePod:
     pod: Pod
     why: str
     warning: str = ""  # describes the outage, if this restart causes one
+    force: bool = False  # Delete a terminating Pod without waiting for its kubelet.
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,6 +26,7 @@ from .. import names
 from ..api.base import Manifest
 from ..diagnosis import copies
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis
+from ..diagnosis.disk_loss import has_bad_disk
 from ..diagnosis.hibernation import is_resuming, list_ordinals, replicas_before
 from ..diagnosis.rotation import can_skip
 from ..diagnosis.storage_class import has_different_class, has_unrecorded_substitute
@@ -58,6 +59,7 @@ class PatchMetadata:
     """Change labels and annotations with a merge patch."""
 
     manifest: Manifest
+    optional: bool = True  # as in `Apply`
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,9 +96,9 @@ ChildStep: TypeAlias = (
 
 def is_optional(step: ChildStep) -> bool:
     """Returns True if no action depends on this step, so that the action need not be planned again after it."""
-    if isinstance(step, Apply | DeleteChild | TakeFields):
+    if isinstance(step, Apply | DeleteChild | TakeFields | PatchMetadata):
         return step.optional
-    return isinstance(step, ReplaceSecret | PatchMetadata)
+    return isinstance(step, ReplaceSecret)
 
 
 def find_target(world: ObservedState, step: ChildStep) -> tuple[str, str]:
@@ -319,6 +321,7 @@ def _plan_claim(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> I
     """
     if (patch := pvc.build_common_patch(world.cluster, volume)) is not None:
         yield PatchMetadata(patch)  # It comes first, because a policy may reject any write without these labels.
+    yield from _plan_discard(world, diagnosis, volume)
     joining_id = _find_joining_member(world, diagnosis, volume)
     member = joining_id or _find_member_on(world, diagnosis, volume)
     new = bool(joining_id) and world.never_held_data(volume)
@@ -330,6 +333,20 @@ def _plan_claim(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> I
         manifest := pvc.build_expansion_patch(world.cluster, volume, member, new=new)
     ):
         yield Apply(manifest, optional=True)
+
+
+def _plan_discard(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> Iterator[ChildStep]:
+    """Records that a requested replacement needs a new volume, or that the request was withdrawn in time.
+
+    The record precedes the removal, because a removed member writes nothing, and so no longer reports its slow disk.
+    """
+    seen, is_requested = world.member_at(volume.ordinal), volume.member in world.cluster.given_up
+    if not diagnosis.confirmed or volume.member not in diagnosis.voters.members or volume.terminating:
+        return
+    is_discarded = is_requested and (volume.is_discarded or (seen is not None and has_bad_disk(seen)))
+    if is_discarded != volume.is_discarded and pvc.is_managed(world.cluster, volume):
+        changes = {"annotations": {names.DISCARD_ANNOTATION: volume.member if is_discarded else None}}
+        yield PatchMetadata(build_merge_patch(volume.manifest, changes), optional=not is_discarded)
 
 
 def _needs_expansion(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> bool:

@@ -13,7 +13,8 @@ from oarlock.wire.voters import Standing, is_isolated
 from ..diagnosis.diagnose import Diagnosis, list_blocked_claims
 from ..diagnosis.faults import Fault
 from ..diagnosis.isolation import has_health_drain
-from ..state.observed import RESTART_SECONDS, MemberObservation, ObservedState, Pod, voters_of
+from ..state.observed import MemberObservation, ObservedState, Pod, voters_of
+from ..state.pod_status import RESTART_SECONDS
 from .rules.rolling_update import find_exempt_pod
 from .rules.scale_up import find_next_voters
 

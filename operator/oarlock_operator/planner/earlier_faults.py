@@ -12,7 +12,8 @@ from .. import names
 from ..api.status import RolloutStatus
 from ..diagnosis.diagnose import Diagnosis
 from ..diagnosis.faults import Fault
-from ..state.observed import RESTART_SECONDS, ObservedState, Pod
+from ..state.observed import ObservedState, Pod
+from ..state.pod_status import RESTART_SECONDS
 from . import pod_templates
 
 ERROR_DEADLINE_SECONDS = 120.0
@@ -55,6 +56,8 @@ def collect(world: ObservedState, diagnosis: Diagnosis) -> dict[str, str]:
     running = [seen.pod for seen in world.observations if seen.status and seen.pod.ordinal not in diagnosis.faults]
     proven = {pod.revision for pod in running} | {rollout.revision}
     is_returning = rollout.good_hash == pod_templates.choose_desired(world).hash
+    if any(pod not in outdated and has_stayed_ready(world, pod) for pod in running):  # No rollback needs the evidence.
+        proven |= {pod.revision for pod in outdated}
     for pod in running:
         if diagnosis.is_working(pod) and (pod in outdated or has_stayed_ready(world, pod)):
             record.pop(pod.name, None)

@@ -69,7 +69,7 @@ def plan(world: ObservedState, diagnosis: Diagnosis) -> Decision:
             break
     is_at_rest = rule is RULES[-1]
     if decision is None or isinstance(decision, Wait):
-        decision = _join_waits(world, diagnosis, waits)
+        decision = join_waits(world, diagnosis, waits)
     decision = with_drain(world, diagnosis, decision)
     if not isinstance(decision, Wait):
         return decision
@@ -85,7 +85,8 @@ def plan_instead(world: ObservedState, diagnosis: Diagnosis) -> WriteTokens | Ta
     return step if isinstance(step, WriteTokens) else plan_snapshot(world, diagnosis, IDLE)
 
 
-def _join_waits(world: ObservedState, diagnosis: Diagnosis, waits: list[Wait]) -> Wait:
+def join_waits(world: ObservedState, diagnosis: Diagnosis, waits: list[Wait]) -> Wait:
+    """Returns one `Wait` with all messages, and with the faults of the members that they wait for."""
     if not waits:
         return IDLE
     text, ordinals = " ".join(wait.message for wait in waits), {n for wait in waits for n in wait.ordinals}

@@ -4,6 +4,7 @@
 |---|---|
 | The Secrets and the NetworkPolicy of a new cluster, and the Secrets and Pods of a copy | Everything. |
 | The annotation of a PVC | The bootstrap, and adding members. |
+| The annotation that discards a PVC | The removal of its member. |
 | A higher `minAvailable` in the budget | Adding members. |
 | A missing headless Service | The bootstrap, adding members, and disruptions. |
 | A missing StatefulSet, or a missing Secret that the Pods mount | The bootstrap, and disruptions. |
@@ -38,7 +39,7 @@ from .actions import (
     WriteTokens,
 )
 from .certificates import WriteCertificate
-from .children import Apply, ChildStep, DeleteChild, find_target, is_optional
+from .children import Apply, ChildStep, DeleteChild, PatchMetadata, find_target, is_optional
 from .restored_field_ownership import TakeFields
 from .secret_lifecycle import replace_inherited_secrets
 
@@ -76,6 +77,9 @@ def _needs(world: ObservedState, diagnosis: Diagnosis, step: ChildStep, action: 
     live = world.children.get(f"{kind}/{name}")
     bootstraps, adds = isinstance(action, Bootstrap), _adds_members(diagnosis, action)
     match kind:
+        case "PersistentVolumeClaim" if isinstance(step, PatchMetadata):
+            node_id = step.manifest["metadata"]["annotations"][names.DISCARD_ANNOTATION]
+            return isinstance(action, Configure) and node_id not in _list_members(action)
         case "PersistentVolumeClaim":
             return bootstraps or adds
         case "PodDisruptionBudget" if isinstance(step, Apply):

@@ -19,7 +19,7 @@ from ..api.base import Manifest
 from ..api.spec import Spec
 from ..api.status import Status
 from .archiver import ObservedArchiver
-from .pod_status import Crash
+from .pod_status import RESTART_SECONDS, Crash, describe_deletion
 from .timing import DEFAULT_TIMING, Timing, slowest_timing
 from .tls_stage import TlsStage
 from .users import ObservedAuth
@@ -84,9 +84,6 @@ class Endpoint:
     timing: Timing = DEFAULT_TIMING  # determines the timeouts of the calls
 
 
-RESTART_SECONDS = 60.0  # A planned restart that takes longer is reported as a problem.
-
-
 @dataclass(frozen=True, slots=True)
 class Pod:
     name: str
@@ -109,7 +106,7 @@ class Pod:
     unready_since: float = 0.0  # Unix seconds; meaningful only while the Pod is not Ready
     unready_message: str = ""  # why the Pod is not Ready, as reported by Kubernetes
     deletion_due: float = 0.0  # the end of a terminating Pod's grace period, in Unix seconds
-    deletion: str = ""  # a clause that says what a terminating Pod waits for
+    finalizers: tuple[str, ...] = ()
     crash: Crash | None = None  # the last crash of the member's container
     pull_error: str | None = None  # why the member's image cannot be pulled; empty if the cause is unknown
     sidecar_crash: str = ""  # how another container last crashed, and its name
@@ -128,6 +125,11 @@ class Pod:
         The Pod's IP address indicates this, because a Pod gets its address only after its volumes are mounted.
         """
         return bool(self.ip) and not self.terminating
+
+    @property
+    def deletion(self) -> str:
+        """A clause that says what a terminating Pod waits for."""
+        return describe_deletion(self.finalizers) if self.terminating else ""
 
     def is_overdue(self, now: float) -> bool:
         """Returns whether the Pod has been terminating or unready for longer than in an ordinary restart."""
@@ -169,6 +171,11 @@ class Volume:
     def member(self) -> str:
         """The node ID of the member whose data is on this volume, or an empty string until the PVC is annotated."""
         return self._annotation(names.MEMBER_ANNOTATION)
+
+    @property
+    def is_discarded(self) -> bool:
+        """Whether the PVC is deleted once its member has been removed, even if that member responds."""
+        return bool(self.member) and self._annotation(names.DISCARD_ANNOTATION) == self.member
 
     @property
     def temporary(self) -> bool:
@@ -222,6 +229,7 @@ class MemberObservation:
     pod: Pod
     status: StatusResponse | None
     why: str = ""
+    is_blocked: bool = False  # The Pod accepted the connection, but its member did not respond.
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,7 @@ name. The failure of a sidecar makes the Pod unready, but does not show that the
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 
@@ -18,6 +19,7 @@ from .. import names
 from ..api.base import ReadOnlyManifest
 
 RECENT_SECONDS = 600.0
+RESTART_SECONDS = 60.0  # A planned restart that takes longer is reported as a problem.
 OUTPUT_CHARACTERS = 400
 IMAGE_ERRORS = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
 _PULL_PREFIX = re.compile(r'^(Back-off pulling|Failed to pull) image "[^"]*"(: )?(ErrImagePull: )?')
@@ -132,11 +134,15 @@ def describe_failing_init_container(status: ReadOnlyManifest) -> str:
     return ""
 
 
-def describe_deletion(pod: ReadOnlyManifest) -> str:
+def describe_deletion(finalizers: Sequence[str]) -> str:
     """Returns a clause that says what a terminating Pod waits for."""
-    if finalizers := pod["metadata"].get("finalizers"):
+    if finalizers:
         return f"its Pod is being deleted, and waits for the finalizers {', '.join(finalizers)}"
     return "its Pod is being deleted"
+
+
+def blames_volume(scheduler_message: str) -> bool:
+    return any(word in scheduler_message.lower() for word in ("volume", "storage"))
 
 
 def find_scheduling_obstacle(status: ReadOnlyManifest) -> StartObstacle | None:

@@ -11,7 +11,7 @@ separate requests, with different field managers.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 
 from oarlock.base.release_version import parse_release_version
@@ -43,6 +43,7 @@ from ..resources.admin_secret import request_of
 from ..state.observed import Cluster, MemberObservation, ObservedState
 from ..state.tls_stage import TlsStage
 from . import conditions, convergence, kstatus, stall_detection
+from .verdicts import describe_stuck_pods, join
 
 INTENT_FIELDS = (
     "bootstrap",
@@ -82,7 +83,12 @@ def build_status(
         diagnosis,
         stall or stall_detection.Stall(),
     )
-    condition_values = [available, progressing, conditions.report_degraded(world, diagnosis)]
+    degraded, advice = conditions.report_degraded(world, diagnosis), describe_stuck_pods(world, diagnosis)
+    if progressing.reason != "Idle":
+        progressing = replace(progressing, message=join(progressing.message, advice))
+    if degraded.status:
+        degraded = replace(degraded, message=join(degraded.message, advice))
+    condition_values = [available, progressing, degraded]
     archive = world.archiver.report if world.archiver is not None else None
     if archive is not None:
         condition_values.append(

@@ -33,7 +33,8 @@ from ..planner.rules import divergence, wait_for_detach
 from ..planner.rules.scale_up import is_waiting_learner
 from ..planner.rules.volume_replacement import find_obstacle
 from ..resources.pvc import explain_too_small, is_shrink_requested, read_requested_class
-from ..state.observed import RESTART_SECONDS, ObservedState, voters_of
+from ..state.observed import ObservedState, voters_of
+from ..state.pod_status import RESTART_SECONDS
 from .verdicts import (
     HIBERNATED,
     Verdict,
@@ -184,13 +185,17 @@ def _voters_missing(world: ObservedState, diagnosis: Diagnosis) -> Verdict | Non
     vacant = sorted(set(range(cluster.spec.replicas)) - set(map(world.ordinal, voters)))
     summary = f"The cluster has {len(voters)} of the {cluster.spec.replicas} voters that spec.replicas requests."
     learners = [ordinal for ordinal in vacant if is_waiting_learner(diagnosis, world.member_at(ordinal))]
-    return report(
-        problems.VOTERS_MISSING,
+    absent = [ordinal for ordinal in vacant if ordinal not in learners]
+    is_running = all((seen := world.member_at(ordinal)) and seen.status for ordinal in absent)
+    sentences = (
         summary,
         _describe_tolerance(diagnosis),
         *(f"{names.pod(cluster.name, ordinal)} is a learner until a further Pod can join." for ordinal in learners),
-        explain_absence(world, (ordinal for ordinal in vacant if ordinal not in learners)),
+        explain_absence(world, absent),
+        describe_partial_failures(world),
+        "" if is_running else problems.VOTERS_MISSING.on_kubernetes,
     )
+    return Verdict(True, problems.VOTERS_MISSING.reasons[0], join(*sentences))
 
 
 def _is_regrowing(world: ObservedState, voters: frozenset[str]) -> bool:

@@ -127,10 +127,9 @@ def mark_if_stalled(
     patience = _choose_deadline_seconds(world, diagnosis, condition)
     if stall.seconds < patience:
         return condition
-    ending = [f"Pod {pod.name} is still terminating." for pod in world.pods if pod.terminating]
     cause = [f"{condition.reason}: {condition.message}"] if condition.status else []
     since = f"{_describe_subject(world)} has made no progress for more than {patience // 60:.0f} minutes."
-    return replace(condition, status=False, reason=STUCK, message=" ".join((since, *cause, *ending)))
+    return replace(condition, status=False, reason=STUCK, message=" ".join((since, *cause)))
 
 
 def is_idle(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> bool:

@@ -8,9 +8,11 @@ from oarlock.cluster import problems
 from oarlock.cluster.problems import Problem
 from oarlock.wire.health_rules import Symptom, examine_commits, examine_partial_failures, examine_storage
 
+from .. import names
 from ..diagnosis.diagnose import Diagnosis, iter_statuses
+from ..diagnosis.hibernation import list_terminating_claims
 from ..diagnosis.pod_diagnostics import describe_unreachable
-from ..remedies import format_expansion_command
+from ..remedies import advise_on_stuck_pod, format_expansion_command
 from ..resources.pvc import describe_expansion
 from ..state.observed import ObservedState, Volume
 
@@ -72,6 +74,18 @@ def describe_full_disks(world: ObservedState, diagnosis: Diagnosis) -> str:
         or f"{problems.DISK_FULL.on_kubernetes} To double the size, run: {command}"
     )
     return join(*(symptom.text for symptom in symptoms), remedy)
+
+
+def describe_stuck_pods(world: ObservedState, diagnosis: Diagnosis) -> str:
+    """Gives the command for each Pod that cannot terminate, unless it keeps a member's PVC from being deleted."""
+    cluster, sentences = world.cluster, []
+    held = list_terminating_claims(world, diagnosis.configuration)
+    for pod in world.pods:
+        if pod.terminating and pod.is_overdue(world.now) and names.claim(cluster.name, pod.ordinal) not in held:
+            deletion = advise_on_stuck_pod(pod.name, cluster.namespace, pod.node, pod.finalizers)
+            effect = ", which delays the scale-in" if 0 < diagnosis.replicas <= pod.ordinal else ""
+            sentences.append(f"Pod {pod.name} cannot terminate{effect}. {deletion.sentence}")
+    return join(*sentences)
 
 
 def list_used_volumes(world: ObservedState, diagnosis: Diagnosis) -> list[Volume]:

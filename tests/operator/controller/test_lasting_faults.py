@@ -6,46 +6,30 @@ everything must finish without another edit.
 
 from __future__ import annotations
 
-import asyncio
-import copy
-import functools
 from contextlib import suppress
 from itertools import product
 
 import pytest
 from tests.operator import oracles
 from tests.operator.controller.support import condition_text, status
-from tests.operator.fake.cluster import Sim
-from tests.operator.lasting_faults import FAULTS, come_to_rest, heal, skip_time, spec_of, use_class
+from tests.operator.lasting_faults import (
+    FAULTS,
+    HEALTHY,
+    ROWS,
+    SICK,
+    come_to_rest,
+    fall_sick,
+    grow,
+    heal,
+    healthy_cluster,
+    spec_of,
+    use_class,
+)
 from tests.operator.status.support import outcome
 from tests.operator.wait_oracles import check_waits
 
 from oarlock_operator import names
 from oarlock_operator.k8s.client import KubeError
-
-SICK, HEALTHY = "demo-1", "demo-2"
-
-
-def grow(sim):
-    sim.scale(spec_of(sim)["replicas"] + 2)
-
-
-def sick_scale_out(fault):
-    def inject(sim, pod):
-        FAULTS[fault](sim, f"demo-{spec_of(sim)['replicas'] + 1}")
-        grow(sim)
-
-    return inject
-
-
-ROWS = {
-    "none": lambda sim, pod: None,
-    **{name: fault for name, fault in FAULTS.items() if name != "no free Node"},
-    "unschedulable scale-out": sick_scale_out("no free Node"),
-    "scale-out beyond quota": sick_scale_out("quota"),
-    "isolated learner": sick_scale_out("isolated"),
-    "misspelled class": lambda sim, pod: use_class(sim, "typo"),
-}
 
 
 async def update(sim, reconcile):
@@ -125,34 +109,9 @@ MUST_WAIT = {
 }
 
 
-@functools.cache
-def running(size, has_tls):
-    async def start():
-        sim = Sim(size, nodes=size + 5, spec={"image": "a:1", **({"tls": {}} if has_tls else {})})
-        await (await sim.run(25)).close()
-        return sim
-
-    return asyncio.run(start())
-
-
 @pytest.fixture
-def sim(size, request):
-    return copy.deepcopy(running(size, "rotate_ca" in request.node.name))
-
-
-async def fall_sick(sim, fault):
-    """Lets the fault last for seven minutes, and returns a function that reconciles once."""
-    operator = sim.reconciler()
-
-    async def reconcile():
-        await sim.run(1, operator)
-
-    ROWS[fault](sim, SICK)
-    for seconds in (20, 400, 0):
-        for _ in range(4):
-            await reconcile()
-        skip_time(sim, seconds)
-    return reconcile
+async def sim(size, request):
+    return await healthy_cluster(size, "rotate_ca" in request.node.name)
 
 
 def list_cells():

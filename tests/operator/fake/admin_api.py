@@ -19,6 +19,7 @@ from oarlock.wire.admin_models import Drain, MemberModel, Role, State
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.api.base import Manifest
+from oarlock_operator.api.status import BLOCKED
 from oarlock_operator.state.observed import Endpoint
 from oarlock_operator.state.tls_stage import stage_of_template
 
@@ -170,9 +171,11 @@ class FakeMembers(AccessCalls):
         pod, disk = self._at(endpoint)
         if disk.node_id != request.node_id:
             raise MemberError("another identity", "wrong_node", 409)
-        oracles.check_reset(self.sim, self.operator_view, disk)
         group = self.sim.groups.get(disk.cluster_id)
-        if group is not None and disk.node_id in group.ids() and not disk.corrupt:
+        is_member = group is not None and disk.node_id in group.ids() and not disk.corrupt
+        if not (is_member and self.sim.stale_reconciles_left):  # The member's own check covers a stale response.
+            oracles.check_reset(self.sim, self.operator_view, disk)
+        if is_member:
             raise MemberError("is a member still", "still_a_member", 409)
         ordinal = int(pod["metadata"]["name"].rpartition("-")[2])
         disk.node_id, disk.cluster_id, disk.corrupt = self.sim.incarnation(ordinal), "", False
@@ -223,6 +226,8 @@ class FakeMembers(AccessCalls):
                     raise MemberError("wrong token", "unauthorized", 401)
                 tls.check_handshake(self.sim, pod, endpoint)
                 return pod, disk
+        if endpoint.ip in map(self.sim.address, self.sim.frozen):
+            raise MemberError(BLOCKED, is_blocked=True)
         raise MemberError("connection refused")
 
     def _leader(self, endpoint: Endpoint) -> tuple[Group, Disk]:

@@ -199,7 +199,9 @@ class FakeKube:
         self.sim.maybe_crash()
         return self._respond(copied(live))
 
-    async def delete(self, manifest: Manifest, *, unchanged: bool, orphan: bool = False, wait: bool = False) -> None:
+    async def delete(
+        self, manifest: Manifest, *, unchanged: bool, orphan: bool = False, wait: bool = False, force: bool = False
+    ) -> None:
         meta = manifest["metadata"]
         key = (manifest["kind"], meta["name"])
         await self.sim.before("delete", *key)
@@ -209,9 +211,12 @@ class FakeKube:
         same = live["metadata"]["uid"] == meta["uid"]
         if not same or (unchanged and live["metadata"]["resourceVersion"] != meta["resourceVersion"]):
             raise KubeError(409, "precondition")
-        oracles.check_delete(self.sim, self.operator_view, live, orphan=orphan)
-        self.sim.delete(key, orphan=orphan)
-        self.sim.effect(f"delete {'/'.join(key)}", write=True)
+        if force:
+            oracles.check_forced_deletion(self.sim, self.operator_view, live)
+        else:
+            oracles.check_delete(self.sim, self.operator_view, live, orphan=orphan)
+        self.sim.delete(key, orphan=orphan, force=force)
+        self.sim.effect(f"{'force-' * force}delete {'/'.join(key)}", write=True)
         self.sim.maybe_crash()
         self._respond({})
 

@@ -76,6 +76,9 @@ class Sim:
         self.isolated_at: dict[str, float] = {}  # when each isolated member first reported that state
         self.one_pod_per_node = False  # as with a required anti-affinity
         self.stuck: set[str] = set()  # Pods that never finish terminating
+        self.frozen: set[str] = set()  # Pods that are `down`, although their port accepts connections
+        self.grace_seconds = 0.0  # the time from a deletion to its deletionTimestamp
+        self.has_free_volumes = True  # If this is False, no further PVC is bound, as with static provisioning.
         self.states: dict[str, State] = {}  # overrides of the state that a member reports, by Pod name
         self.nodes_off: dict[str, float] = {}  # when each powered-off Node lost its power
         self.network_disks = False
@@ -251,12 +254,8 @@ class Sim:
     def settle(self) -> None:
         """Runs the Kubernetes controllers and Raft until nothing changes, for at most 12 rounds."""
         self.past = copied(self.objects) if self.stale else {}
-        for name, uid in list(self.failing_volumes.items()):
-            if uid != self.objects.get(("PersistentVolumeClaim", f"data-{name}"), {}).get("metadata", {}).get("uid"):
-                del self.failing_volumes[name]
-                self.impaired.pop(name, None)
-                self.stuck.discard(name)
         for _ in range(12):
+            self._forget_replaced_volumes()
             moved = controllers.nodes(self)
             moved |= controllers.statefulset(self, NAME)
             for pod in [pod for (kind, _), pod in self.objects.items() if kind == "Pod"]:
@@ -266,6 +265,15 @@ class Sim:
                 moved |= self._raft(group)
             if not moved:
                 return
+
+    def _forget_replaced_volumes(self) -> None:
+        for name, uid in list(self.failing_volumes.items()):
+            if uid != self.objects.get(("PersistentVolumeClaim", f"data-{name}"), {}).get("metadata", {}).get("uid"):
+                del self.failing_volumes[name]
+                self.impaired.pop(name, None)
+                self.stuck.discard(name)
+                self.down -= self.frozen & {name}
+                self.frozen.discard(name)
 
     def _raft(self, group: Group) -> bool:
         disks, up = self.logs(group), self.up(group)
@@ -425,13 +433,13 @@ class Sim:
         return tag if tag[:1].isdigit() else "0.2.0"
 
     def mark_deleted(self, manifest: Manifest) -> None:
-        manifest["metadata"]["deletionTimestamp"] = self.stamp()
+        manifest["metadata"]["deletionTimestamp"] = self.stamp(self.now + self.grace_seconds)
         self.touch(manifest)
 
-    def delete(self, key: Key, *, orphan: bool = False) -> None:
+    def delete(self, key: Key, *, orphan: bool = False, force: bool = False) -> None:
         """Deletes an object as the API server does. A Pod or an object with finalizers only starts terminating."""
         live = self.objects[key]
-        if key[0] == "Pod" or live["metadata"].get("finalizers"):
+        if (key[0] == "Pod" and not force) or live["metadata"].get("finalizers"):
             if "deletionTimestamp" not in live["metadata"]:
                 self.mark_deleted(live)
             return

@@ -208,7 +208,7 @@ def kubelet(sim: Sim, pod: Manifest) -> bool:
     if ("Node", node) not in sim.objects or node in sim.nodes_off:
         return False  # No kubelet is running, so `nodes` handles this Pod.
     if "deletionTimestamp" in meta:
-        if name in sim.stuck:
+        if name in sim.stuck or meta.get("finalizers"):
             sim.unsynced.add(meta["uid"])
             return False
         del sim.objects[("Pod", name)]
@@ -235,6 +235,8 @@ def _schedule(sim: Sim, pod: Manifest) -> bool:
         why = f'persistentvolumeclaim "data-{name}" not found'
     elif "volumeName" not in claim["spec"] and claim["spec"]["storageClassName"] not in CLASSES:
         why = f'storageclass.storage.k8s.io "{claim["spec"]["storageClassName"]}" not found'
+    elif "volumeName" not in claim["spec"] and not sim.has_free_volumes:
+        why = "0/3 nodes are available: 3 node(s) didn't find available persistent volumes to bind."
     elif _needs_too_much(pod):
         why = "0/3 nodes are available: insufficient cpu."
     else:

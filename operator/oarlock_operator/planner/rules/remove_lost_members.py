@@ -11,7 +11,7 @@ from oarlock.cluster.transfer_reasons import TransferReason
 from oarlock.wire.admin_models import State
 
 from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, iter_statuses
-from ...diagnosis.storage_class import needs_new_class
+from ...diagnosis.disk_loss import explain_replacement
 from ...state.observed import ObservedState
 from .. import safety
 from ..actions import Decision, Reset, Transfer, Wait
@@ -67,8 +67,7 @@ def reset_leftover(world: ObservedState, diagnosis: Diagnosis) -> Decision | Non
     for observation, status in iter_statuses(world):
         if observation.pod.ordinal >= diagnosis.target or observation.pod.terminating or status.node_id in member_ids:
             continue
-        volume = world.volume(observation.pod.ordinal)
-        if volume is not None and needs_new_class(world, volume):
+        if explain_replacement(world, observation.pod.ordinal):
             continue  # Its volume is about to be replaced.
         bootstrap = world.cluster.status.bootstrap
         lost = bootstrap.recovered_from if bootstrap is not None else ""

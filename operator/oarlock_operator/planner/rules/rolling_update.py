@@ -23,7 +23,7 @@ from oarlock.wire.admin_models import State
 from oarlock.wire.voters import is_isolated
 
 from ...api.spec import Resources
-from ...api.status import OperationStatus, RolloutStatus
+from ...api.status import REVERT_SPEC, OperationStatus, RolloutStatus
 from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, list_blocked_claims
 from ...diagnosis.external_failures import count_starting_seconds, is_crash_external
 from ...diagnosis.faults import Fault
@@ -312,7 +312,7 @@ def _plan_next_pod(world: ObservedState, diagnosis: Diagnosis) -> RemovePod | Tr
     if not sick and not pods and not pod_templates.is_recorded(world):
         return None
     if obstacle := _find_obstacle(world, diagnosis, record):
-        return _wait(world, *obstacle)
+        return _wait(world, *_with_suspects(world, diagnosis, obstacle))
     if not sick and not pods:
         return None
     if is_postponed(world):
@@ -328,11 +328,7 @@ def _plan_next_pod(world: ObservedState, diagnosis: Diagnosis) -> RemovePod | Tr
         return _wait(world, why, [pod.ordinal for pod in pods])
     pod = max(next_pods, key=lambda pod: (pod.uid != leader.uid, pod.ordinal))
     if obstacle := safety.check_restart(world, diagnosis, pod):
-        why = obstacle.why
-        updated = [one.ordinal for one in world.pods if one not in pod_templates.list_outdated(world)]
-        if suspects := [ordinal for ordinal in updated if diagnosis.faults.get(ordinal) in CAUSED_BY_TEMPLATES]:
-            why += f". If the current template keeps {safety.join_pods(world, suspects)} from working, correct the spec"
-        return _wait(world, why, obstacle.ordinals)
+        return _wait(world, *_with_suspects(world, diagnosis, obstacle))
     if stale_names := explain_stale_names(world, pod.ordinal):
         return _wait(world, stale_names)
     voters, progress = diagnosis.voters.ids, _describe_progress(world)
@@ -399,6 +395,16 @@ def _describe_outage(voters: int, pod: Pod) -> str:
     if voters == 1:
         return f"{pod.name} is the only member, so the cluster is unavailable until it has restarted."
     return f"{pod.name} is one of two members, so no write is accepted until it has restarted." if voters == 2 else ""
+
+
+def _with_suspects(world: ObservedState, diagnosis: Diagnosis, obstacle: Obstacle) -> Obstacle:
+    """Suggests reverting if an updated member has a fault. A template that one member has proven is not rolled back."""
+    updated = [pod.ordinal for pod in world.pods if pod not in pod_templates.list_outdated(world)]
+    suspects = [ordinal for ordinal in updated if diagnosis.faults.get(ordinal) in CAUSED_BY_TEMPLATES]
+    if not suspects or pod_templates.has_failed(world):
+        return obstacle
+    hint = f"If the current template keeps {safety.join_pods(world, suspects)} from working, {REVERT_SPEC}"
+    return obstacle._replace(why=f"{obstacle.why.rstrip('.')}. {hint}")
 
 
 def _describe_progress(world: ObservedState) -> str:

@@ -19,7 +19,7 @@ from ... import names
 from ...diagnosis.diagnose import Diagnosis, iter_statuses
 from ...diagnosis.disk_loss import explain_replacement
 from ...diagnosis.pod_diagnostics import explain_unreachable
-from ...diagnosis.storage_class import is_changing_class, needs_new_class
+from ...diagnosis.storage_class import is_changing_class
 from ...diagnosis.tls_migration import collect_schemes
 from ...state.observed import MemberObservation, ObservedState, voters_of
 from ..actions import Configure, Decision, Wait
@@ -162,10 +162,7 @@ def wait_for_learners(world: ObservedState, diagnosis: Diagnosis) -> Decision | 
 
 def _is_idle(world: ObservedState, observation: MemberObservation) -> bool:
     """Returns True if the member is Idle, and neither its Pod nor its PVC is about to be deleted."""
-    volume = world.volume(observation.pod.ordinal)
-    ending = observation.pod.terminating or (
-        volume is not None and (volume.terminating or needs_new_class(world, volume))
-    )
+    ending = observation.pod.terminating or explain_replacement(world, observation.pod.ordinal)
     return observation.status is not None and observation.status.state is State.IDLE and not ending
 
 

@@ -3,8 +3,11 @@
     the member leaves the configuration --> delete the PVC --> remove the Pod --> the StatefulSet recreates both
 
 The PVC is deleted before the Pod. If the Pod were removed first, its replacement would mount the old PVC, which would
-then stay Terminating forever. If the member still responds, the operator normally keeps the PVC and resets the member,
-which moves its data to quarantine. A PVC is replaced only while the working voters are a quorum.
+then stay Terminating forever. If the member still responds and has a healthy disk, the operator keeps the PVC and
+resets the member, which moves its data to quarantine. A PVC is replaced only while the working voters are a quorum.
+
+A Pod cannot terminate while its disk hangs or its Node is off. The operator force-deletes it only if a user has
+requested the replacement. See safety rule 61 (requested replacements).
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ from oarlock.cluster.quorum_size import quorum
 
 from ... import names
 from ...diagnosis.diagnose import Diagnosis
-from ...diagnosis.disk_loss import explain_replacement
+from ...diagnosis.disk_loss import explain_replacement, is_replacement_requested
 from ...resources.pvc import is_managed
 from ...state.observed import ObservedState, Volume
 from ..actions import Decision, DeleteVolume, RemovePod
@@ -39,6 +42,10 @@ def replace_volumes(world: ObservedState, diagnosis: Diagnosis) -> Decision | No
         pod = next((pod for pod in world.pods if pod.ordinal == ordinal), None)
         if pod is not None and not pod.terminating:
             return RemovePod(pod, f"{why}, and the deletion cannot finish until the PVC's Pod is removed")
+        is_removed = ordinal not in member_ordinals and is_replacement_requested(world, volume)
+        if pod is not None and is_removed and world.now > pod.deletion_due and not pod.finalizers:
+            why = f"{pod.name} has not terminated within its grace period, and its member {volume.member} was removed"
+            return RemovePod(pod, why, force=True)
     return None
 
 
