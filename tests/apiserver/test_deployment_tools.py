@@ -19,6 +19,7 @@ from tests.apiserver.support import manifest
 from tests.operator.backups.support import BACKUP, CLUSTER, HOURLY, finish, hours, kubernetes, live
 from tests.operator.controller.support import AuthSim
 from tests.operator.fake.cluster import NAME, FakeKube, Sim
+from tests.operator.lasting_faults import fall_sick, healthy_cluster
 from tests.operator.status.support import outcome, wait_for_result
 from tools import helm
 
@@ -115,6 +116,20 @@ async def test_helm_waits_for_the_rollout_and_rolls_a_failed_one_back(
     assert history[-1]["spec"]["image"] == "good:1"
     results = [result for result, _ in itertools.groupby(assess_health(*history))]
     assert results == ["InProgress", "Current", "InProgress", "Failed", "InProgress", "Current"]
+
+
+async def test_a_sick_member_delays_only_a_change_that_needs_it(real: Port) -> None:
+    sim = await healthy_cluster(3)
+    await fall_sick(sim, "Node off")
+    assert await verdict(real, sim.objects[CLUSTER]) == "Current"
+    sim.edit(image="a:2")
+    await sim.run(5)
+    assert await verdict(real, sim.objects[CLUSTER]) == "InProgress"
+    sim.edit(image="a:1")
+    assert await wait_for_result(sim, sim.reconciler()) == await verdict(real, sim.objects[CLUSTER]) == "Current"
+    sim.down.add("demo-2")
+    await sim.run(2)
+    assert await verdict(real, sim.objects[CLUSTER]) == "InProgress"
 
 
 @pytest.mark.parametrize("hibernated", [True, False])

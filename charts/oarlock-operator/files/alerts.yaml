@@ -56,7 +56,7 @@ groups:
         annotations:
           summary: "Member {{ $labels.peer }} of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has not responded to the leader for 10 minutes."
           runbook_url: docs/runbook.md#oarlockmemberdown
-          description: "A member is not running, or the network does not reach it. On Kubernetes: Inspect the member's Pod and its Node. On hosts: Start the member, or restart it if its process hangs. If its host is permanently lost, replace the member."
+          description: "A member is not running, or the network does not reach it. On Kubernetes: Inspect the member's Pod and its Node. If they cannot be repaired, replace the member. On hosts: Start the member, or restart it if its process hangs. If its host is permanently lost, replace the member."
       - alert: OarlockMemberImpaired
         expr: |-
           (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_member_impaired, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
@@ -66,7 +66,7 @@ groups:
         annotations:
           summary: "Member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} has a slow or hung disk, or receives no entries, so it adds no fault tolerance."
           runbook_url: docs/runbook.md#oarlockmemberimpaired
-          description: "A member responds, but does not store new entries in time, so it adds no fault tolerance. On Kubernetes: Repair the member's volume or its Node's network, or move its Pod to a different Node. On hosts: Repair the member's disk or its network, or replace the member."
+          description: "A member responds, but does not store new entries in time, so it adds no fault tolerance. On Kubernetes: Repair the member's volume or its Node's network outside Kubernetes, or replace the member. On hosts: Repair the member's disk or its network, or replace the member."
       - alert: OarlockPeerUnreachable
         expr: |-
           max by (namespace, job, pod, instance, peer) (label_replace(label_replace(oarlock_member_peer_unreachable, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import time
 
@@ -23,15 +24,22 @@ pytestmark = pytest.mark.timeout(1800)
 NODE = "kt-2"
 
 
-def found_five(installed, found, name):
-    """Returns a cluster whose last member is the only one on `NODE`. The operator runs elsewhere too."""
+@contextlib.contextmanager
+def node_without_operator(installed):
+    """Moves the operator off `NODE`, which is cordoned during the block."""
     installed.kubectl("cordon", NODE)
     try:
         installed.kubectl("delete", "pods", "-n", operators.NAMESPACE, f"--field-selector=spec.nodeName={NODE}")
         installed.kubectl("rollout", "status", "-n", operators.NAMESPACE, "deployment/oarlock-operator")
-        cluster = found(name, replicas=4)
+        yield
     finally:
         installed.kubectl("uncordon", NODE)
+
+
+def found_five(installed, found, name):
+    """Returns a cluster whose last member is the only one on `NODE`."""
+    with node_without_operator(installed):
+        cluster = found(name, replicas=4)
     installed.kubectl("cordon", "kt-0", "kt-1")
     try:
         cluster.scale(5)

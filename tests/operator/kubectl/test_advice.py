@@ -239,7 +239,7 @@ async def test_the_pod_of_a_deleted_cluster_is_named_with_its_command():
     spec, pod = spec_of(sim), sim.pods()[SICK]
     sim.delete_cluster()
     sim.put(pod)["metadata"]["ownerReferences"] = []
-    advice = f"is powered off, or you have confirmed there that the Pod's process was killed, run `kubectl -n default delete pod {SICK} --force"
+    advice = f"the Pod's process was killed, run `kubectl -n default delete pod {SICK} --force"
     with pytest.raises(CommandError, match=advice):
         choose_cluster(FoundObjects(()), NAME, (), _list_leftovers([pod], sim.wall()))
     sim.make_cluster(3, spec)
