@@ -117,7 +117,7 @@ def check_terminating_pods(observed: ObservedCluster) -> Iterator[Finding]:
             ]
             if not _find_unready_node(observed, pod) and not pod["metadata"].get("finalizers"):  # The disk may hang.
                 commands += suggest_replacement(observed, name)
-            section = "docs/run/kubernetes-tasks.md#remove-a-pod-that-cannot-terminate"
+            section = "docs/runbook.md#a-pod-cannot-terminate"
             yield Finding("PodNotRunning", f"{name} cannot terminate.", why, tuple(commands), section)
 
 
