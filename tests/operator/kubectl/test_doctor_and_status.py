@@ -196,13 +196,13 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
     "a forgotten pause": (paused(7200), "PausedLong", "raft resume"),
     "a memory limit that is too small": (
         without_pod(1, crashed(exitCode=137, reason="OOMKilled")),
-        *("OutOfMemory", f"edit raft/{NAME}"),
+        *("OutOfMemory", f"patch raft/{NAME}"),
     ),
     "a kill": (without_pod(1, crashed(exitCode=137)), "MemberCrashed", f"describe pod {NAME}-1"),
     "a crash": (without_pod(1, crashed()), "MemberCrashed", f"logs {NAME}-1 --previous"),
     "a Node without power": (NODE_LOST, "NodeNotReady", "delete node node-1"),
     "a pod without a Node": (without_pod(1, UNSCHEDULABLE), "PodNotRunning", f"describe pod {NAME}-1"),
-    "an image that is not there": (without_pod(1, waiting("ErrImagePull")), "ImageNotPulled", f"edit raft/{NAME}"),
+    "an image that one Node cannot pull": (without_pod(1, waiting("ErrImagePull")), "ImageNotPulled", "cordon node-1"),
     "an evicted pod": (
         without_pod(1, {"phase": "Failed", "reason": "Evicted", "message": "low on memory"}),
         *("PodEvicted", f"delete pod {NAME}-1"),

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.operator.builders import UID, configuration, member, member_status, node_id, pod, volume, world
+from tests.operator.builders import NOW, UID, configuration, member, member_status, node_id, pod, volume, world
 from tests.operator.fake.cluster import NAME, Sim
 from tests.operator.planner.support import condition_of, decide, healthy, ids, reason, voters
 
@@ -211,7 +211,8 @@ def test_replacement_deletes_the_pvc_before_the_pod(replace_id: str) -> None:
     second = decide(removed(nodes=nodes, replace_id=replace_id, volumes=gone))
     assert isinstance(second, RemovePod)
     assert second.pod.ordinal == 1
-    third = decide(removed(nodes=nodes, replace_id=replace_id, volumes=gone, pods={1: {"terminating": True}}))
+    ending = {1: {"terminating": True, "deletion_due": NOW + 1}}
+    third = decide(removed(nodes=nodes, replace_id=replace_id, volumes=gone, pods=ending))
     assert reason(third) == "WaitingForPods"
 
 
