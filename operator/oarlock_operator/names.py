@@ -91,7 +91,7 @@ again."""
 MEMBER_ANNOTATION = f"{GROUP}/member"
 """On a PVC: the node ID of the member whose data is on the volume."""
 DISCARD_ANNOTATION = f"{GROUP}/discard"
-"""On a PVC: the node ID of a member whose replacement was requested while this volume was slow, hung or failing."""
+"""On a PVC: the node ID of a member whose replacement was requested while this volume was unusable or slow."""
 CLASS_ANNOTATION = f"{GROUP}/requested-class"
 """On a PVC: its storage class, if `spec.storage.storageClassName` has ever named that class."""
 SUBSTITUTE_ANNOTATION = f"{GROUP}/substitutes-class"
@@ -338,6 +338,16 @@ def labels(cluster: str) -> dict[str, str]:
 def selector(cluster: str) -> dict[str, str]:
     """Returns the immutable labels by which the Services, PodDisruptionBudget and StatefulSet select the Pods."""
     return {"app.kubernetes.io/name": "oarlock", CLUSTER_LABEL: cluster}
+
+
+def explain_invalid_replacement(cluster: str, annotations: Mapping[str, str]) -> str:
+    """Returns a message if the annotation `oarlock.dev/replace` lists something else than node IDs, such as a Pod."""
+    if all(ordinal_of_member(cluster, entry) is not None for entry in parse_declared_lost(annotations)):
+        return ""
+    return (
+        f"The annotation {REPLACE_ANNOTATION} has an entry that is not a node ID of this cluster, and has no effect. "
+        f"A node ID is the Pod's name with a suffix. `kubectl raft members {cluster}` lists them."
+    )
 
 
 def parse_declared_lost(annotations: Mapping[str, str]) -> frozenset[str]:

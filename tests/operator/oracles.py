@@ -158,7 +158,12 @@ def check_membership_change(
         # A user who withdraws the annotation cannot recall a request that is already in flight.
         given_up = operator_view.cluster.get("metadata", {}).get("annotations", {}).get(names.REPLACE_ANNOTATION)
         is_withdrawn = member in group.learners and _may_withdraw(operator_view, group, ordinal)
-        if ordinal < spec and member.id != given_up and not lost(sim, member.id) and not is_withdrawn:
+        if (
+            ordinal < spec
+            and member.id not in (given_up or "").split(",")
+            and not lost(sim, member.id)
+            and not is_withdrawn
+        ):
             if not _other_class(sim, operator_view, ordinal):
                 raise InvariantViolation(
                     f"N12: the operator removes {member.id}, whose data is intact and which is one of the {spec} "

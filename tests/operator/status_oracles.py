@@ -96,6 +96,9 @@ def _may_be_sick(view: OperatorView, pod: Manifest) -> bool:
     status = next((one for one in view.statuses.values() if one.pod_uid == pod["metadata"]["uid"]), None)
     if "deletionTimestamp" in pod["metadata"] or len(pod["spec"]["containers"]) > 1:
         return not ready(pod) or "deletionTimestamp" in pod["metadata"]
+    node = view.objects.get(("Node", pod["spec"].get("nodeName", "")), {})
+    if not ready(pod) and any(one["status"] != "True" for one in node.get("status", {}).get("conditions", [])):
+        return True
     if status is None:
         return not ready(pod) or pod["metadata"]["name"] not in map(names.member_name, _list_heard(view))
     return status.node_id not in view.participating() or status.node_id not in _list_heard(view)

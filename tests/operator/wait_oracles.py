@@ -189,7 +189,7 @@ def _check_annotations(facts: Facts) -> Iterator[Unfinished]:
 
 # Progressing must contain one of these words for each waiting request.
 WORDS = {
-    "update": ("update",),
+    "update": ("update", "Updating the Pods"),
     "scale-out": ("adding", "promoted", "scale-out"),
     "scale-in": ("scale-in",),
     "replacement": ("replacement",),

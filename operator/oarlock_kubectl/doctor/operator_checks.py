@@ -163,6 +163,17 @@ def check_pause(observed: ObservedCluster) -> Iterator[Finding]:
         )
 
 
+def check_replacement_request(observed: ObservedCluster) -> Iterator[Finding]:
+    if why := names.explain_invalid_replacement(observed.name, observed.annotations):
+        yield Finding(
+            "InvalidReplacement",
+            "A requested replacement names no member.",
+            why,
+            (format_kubectl_raft(observed, "members"),),
+            "docs/run/kubernetes-tasks.md#replace-a-member-with-a-lost-disk",
+        )
+
+
 def _estimate_pause_time(cluster: ReadOnlyManifest) -> datetime | None:
     """Estimates when the cluster was paused.
 

@@ -37,6 +37,7 @@ CHECKS: tuple[Check, ...] = (
     operator_checks.check_duplicates,
     operator_checks.check_definition,
     operator_checks.check_pause,
+    operator_checks.check_replacement_request,
     object_checks.check_pods,
     object_checks.check_terminating_pods,
     object_checks.check_claims,

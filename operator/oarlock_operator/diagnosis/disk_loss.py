@@ -11,12 +11,14 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from oarlock.cluster import problems
+from oarlock.wire.admin_models import State
 from oarlock.wire.health_rules import examine_storage, has_slow_disk
 
 from .. import names
 from ..api.base import Manifest
 from ..state.disk_evidence import DiskEvidence, DiskLoss, prove_disk_loss
 from ..state.observed import MemberObservation, ObservedState, Pod, Volume
+from .pod_diagnostics import find_unready_node
 from .storage_class import needs_new_class
 
 NODE_NAME = "metadata.name"
@@ -79,9 +81,12 @@ def explain_replacement(world: ObservedState, ordinal: int) -> str:
     if needs_new_class(world, volume):
         return f"PVC {volume.name} does not have storage class {world.cluster.spec.storage.storage_class_name}"
     if volume.is_discarded:
-        return f"PVC {volume.name} was slow, hung or failing when the replacement of {volume.member} was requested"
+        return f"PVC {volume.name} was unusable or slow when the replacement of {volume.member} was requested"
     if observation is not None and observation.status is not None:
-        return ""
+        # A member cannot be reset before it has started.
+        is_stuck = observation.status.state is State.REPLAYING and observation.pod.is_overdue(world.now)
+        if not (is_stuck and is_replacement_requested(world, volume)):
+            return ""
     if is_replacement_requested(world, volume):
         return (
             f"PVC {volume.name} belongs to {volume.member}, which is listed in the annotation "
@@ -94,6 +99,16 @@ def is_replacement_requested(world: ObservedState, volume: Volume) -> bool:
     """Compares the node ID in the PVC's annotation, because the request outlives the PVC that it applies to."""
     is_listed = volume.member in world.cluster.given_up and world.ordinal(volume.member) == volume.ordinal
     return is_listed or volume.is_discarded
+
+
+def must_discard(world: ObservedState, volume: Volume) -> bool:
+    """Returns True if the replacement of the volume's member is requested, and its successor needs a new volume."""
+    seen = world.member_at(volume.ordinal)
+    if volume.member not in world.cluster.given_up:
+        return False
+    if volume.is_discarded or seen is None:
+        return volume.is_discarded
+    return has_bad_disk(seen) or (seen.status is None and bool(find_unready_node(world, volume.ordinal)))
 
 
 def has_bad_disk(seen: MemberObservation) -> bool:

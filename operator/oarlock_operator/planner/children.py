@@ -26,7 +26,7 @@ from .. import names
 from ..api.base import Manifest
 from ..diagnosis import copies
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis
-from ..diagnosis.disk_loss import has_bad_disk
+from ..diagnosis.disk_loss import must_discard
 from ..diagnosis.hibernation import is_resuming, list_ordinals, replicas_before
 from ..diagnosis.rotation import can_skip
 from ..diagnosis.storage_class import has_different_class, has_unrecorded_substitute
@@ -340,10 +340,9 @@ def _plan_discard(world: ObservedState, diagnosis: Diagnosis, volume: Volume) ->
 
     The record precedes the removal, because a removed member writes nothing, and so no longer reports its slow disk.
     """
-    seen, is_requested = world.member_at(volume.ordinal), volume.member in world.cluster.given_up
     if not diagnosis.confirmed or volume.member not in diagnosis.voters.members or volume.terminating:
         return
-    is_discarded = is_requested and (volume.is_discarded or (seen is not None and has_bad_disk(seen)))
+    is_discarded = must_discard(world, volume)
     if is_discarded != volume.is_discarded and pvc.is_managed(world.cluster, volume):
         changes = {"annotations": {names.DISCARD_ANNOTATION: volume.member if is_discarded else None}}
         yield PatchMetadata(build_merge_patch(volume.manifest, changes), optional=not is_discarded)

@@ -65,7 +65,11 @@ def report_progressing(world: ObservedState, diagnosis: Diagnosis, decision: Dec
         return make_condition(not decision.blocked, decision.reason, message)
     live, waits = (
         world.live_replicas,
-        join(decision.message * (decision != IDLE), describe_expansions(world, diagnosis)),
+        join(
+            decision.message * (decision != IDLE),
+            describe_expansions(world, diagnosis),
+            names.explain_invalid_replacement(world.cluster.name, world.cluster.annotations),
+        ),
     )
     if live != diagnosis.replicas or len(world.pods) != diagnosis.replicas:
         ordinals = sorted({pod.ordinal for pod in world.pods} ^ set(range(diagnosis.replicas)))

@@ -6,6 +6,7 @@ import pytest
 from tests.operator.controller.support import condition_text
 from tests.operator.fake import admin_api
 from tests.operator.fake.cluster import NAME, Crash
+from tests.operator.kubectl.test_advice import observe
 from tests.operator.lasting_faults import (
     CLAIM,
     FAULTS,
@@ -17,6 +18,8 @@ from tests.operator.lasting_faults import (
     healthy_cluster,
 )
 
+from oarlock.wire.admin_models import State
+from oarlock_kubectl.doctor.report import examine
 from oarlock_operator import names
 from oarlock_operator.k8s.client import KubeError
 
@@ -191,3 +194,45 @@ async def test_event_of_an_earlier_statefulset_is_not_blamed(sim):
     await fall_sick(sim, "none")
     assert SICK not in sim.pods()
     assert "quota" not in str(sim.objects[names.KIND, NAME]["status"])
+
+
+@pytest.mark.parametrize("fault", [FAULTS["Node off"], freeze_disk], ids=["Node off", "frozen disk"])
+async def test_replacement_finishes_if_the_annotation_is_overwritten_after_the_removal(sim, fault) -> None:
+    reconcile, node_id = await fall_sick(sim, fault), sim.disk_of(SICK).node_id
+    request_replacement(sim)
+    for _ in range(30):
+        if node_id in sim.group().ids():
+            await reconcile()
+    assert node_id not in sim.group().ids()
+    sim.annotate(names.REPLACE_ANNOTATION, None)
+    assert await come_to_rest(sim, reconcile)
+    assert_repaired(sim)
+
+
+async def test_member_that_never_finishes_starting_gets_a_new_volume(sim) -> None:
+    reconcile = await fall_sick(sim, lambda sim, pod: sim.states.update({pod: State.REPLAYING}))
+    sim.watch.append(lambda what: what == f"delete {CLAIM}/data-{SICK}" and sim.states.clear())
+    request_replacement(sim)
+    assert await come_to_rest(sim, reconcile)
+    assert_repaired(sim)
+
+
+async def test_slow_voter_stays_while_its_pvc_cannot_be_deleted(sim) -> None:
+    reconcile = await fall_sick(sim, "slow disk")
+    sim.hold_claim(1)
+    request_replacement(sim)
+    assert await come_to_rest(sim, reconcile)
+    assert len(sim.group().voters) == 3
+    assert "has the finalizer" in condition_text(sim, "Progressing")
+    sim.hold_claim(1, None)
+    assert await come_to_rest(sim, reconcile)
+    assert_repaired(sim)
+
+
+@pytest.mark.parametrize("value", [SICK, "true"])
+async def test_request_without_a_node_id_is_reported(sim, value) -> None:
+    sim.annotate(names.REPLACE_ANNOTATION, value)
+    await sim.run(3)
+    assert "not a node ID" in condition_text(sim, "Progressing")
+    assert "matches its spec" not in condition_text(sim, "Progressing")
+    assert "InvalidReplacement" in [finding.code for finding in examine(observe(sim))]

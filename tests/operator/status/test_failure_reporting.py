@@ -246,10 +246,12 @@ async def test_a_write_that_is_always_undone_backs_off_and_is_reported(services:
 async def test_pods_that_the_statefulset_cannot_create_are_reported() -> None:
     sim = Sim(1, spec={"pod": {"priorityClassName": "missing"}})
     why = 'pods "demo-0" is forbidden: no PriorityClass with name missing was found'
-    warning = {"type": "Warning", "reason": "FailedCreate", "involvedObject": {"kind": "StatefulSet", "name": NAME}}
+    operator = await sim.run(2)
+    involved = {"kind": "StatefulSet", "name": NAME, "uid": sim.objects["StatefulSet", NAME]["metadata"]["uid"]}
+    warning = {"type": "Warning", "reason": "FailedCreate", "involvedObject": involved}
     message = f"create Pod demo-0 in StatefulSet demo failed error: {why}"
     sim.put({"kind": "Event", "metadata": {"name": "e", "namespace": NAMESPACE}, "message": message, **warning})
-    operator = await sim.run(4 + int(stall_detection.REFUSED_SECONDS))
+    await sim.run(2 + int(stall_detection.REFUSED_SECONDS), operator)
     assert progress(sim) == ("False", "PodsRefused")
     assert why in condition_of(sim, "Progressing").message
     sim.edit(pod=None)

@@ -11,11 +11,12 @@ from oarlock.cluster.transfer_reasons import TransferReason
 from oarlock.wire.admin_models import State
 
 from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, iter_statuses
-from ...diagnosis.disk_loss import explain_replacement
+from ...diagnosis.disk_loss import explain_replacement, must_discard
+from ...resources.pvc import is_managed
 from ...state.observed import ObservedState
 from .. import safety
 from ..actions import Decision, Reset, Transfer, Wait
-from .volume_replacement import find_obstacle
+from .volume_replacement import explain_undeletable, find_obstacle
 
 
 def remove_lost(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
@@ -49,6 +50,11 @@ def _wait_if_unsafe(world: ObservedState, diagnosis: Diagnosis, leaving_id: str)
     if is_deleted and volume is not None and (why := find_obstacle(world, diagnosis, volume, leaving_id)):
         message = f"The replacement is waiting. PVC {volume.name} is being deleted while {leaving_id} uses it. {why}"
         return Wait("PodCreationBlocked", message, ordinals=frozenset(obstacle.ordinals if obstacle else ()))
+    if obstacle is None and volume is not None and leaving_id in diagnosis.participating:
+        # A slow voter still commits, so it stays until its successor can get a volume.
+        needs_volume = must_discard(world, volume) and is_managed(world.cluster, volume)
+        if needs_volume and volume.ordinal < diagnosis.target and (why := explain_undeletable(world, volume)):
+            return Wait("CannotReplace", f"The replacement of {leaving_id} is waiting for a new volume. {why}")
     return obstacle and obstacle.as_wait("CannotReplace", f"The replacement of {leaving_id} ({loss.why}) is waiting")
 
 
