@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TypeAlias
 
 from oarlock.embedded.lifecycle import POLL_SECONDS, Lifecycle
 from oarlock.raft.types import Configuration
+from oarlock.runtime.node import Node
 from oarlock.runtime.status import NodeStatus
 
 
@@ -82,19 +83,47 @@ Event: TypeAlias = StateChanged | RoleChanged | LeaderChanged | Committed | Memb
 
 
 async def follow(lifecycle: Lifecycle) -> AsyncGenerator[Event, None]:
-    """Yields a member's events until the member or its host server stops."""
+    """Yields a member's events until the member or its host server stops.
+
+    The whole status is read only after `Node.changed`, and regularly for the conditions that depend on the time. A
+    commit needs only the applied index, which is much cheaper.
+    """
+    node, wakeup = lifecycle.running_node(), asyncio.Event()
     previous = last_committed = None
-    while True:
-        node = lifecycle.running_node()
-        status = node.status()
-        for event in changes(previous, status, last_committed):
-            yield event
-        previous, last_committed = status, status if status.configuration_committed else last_committed
-        if node.stopping or lifecycle.draining:
-            return
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(POLL_SECONDS):
-                await node.changed.wait()
+    relay = node.loop.create_task(_relay_changes(node, wakeup))
+    node.subscribe(wakeup.set)
+    try:
+        while True:
+            changed, status = node.changed, lifecycle.running_node().status()
+            for event in changes(previous, status, last_committed):
+                yield event
+            previous, last_committed = status, status if status.configuration_committed else last_committed
+            if node.stopping or lifecycle.draining:
+                return
+            poll_at = node.loop.time() + POLL_SECONDS
+            while await _is_woken_before(wakeup, poll_at) and not changed.is_set() and node.driver is not None:
+                if (index := node.driver.replica.applied_index) > previous.commit_index:
+                    previous = replace(previous, commit_index=index)
+                    yield Committed(index)
+    finally:
+        node.unsubscribe(wakeup.set)
+        relay.cancel()
+
+
+async def _relay_changes(node: Node, wakeup: asyncio.Event) -> None:
+    while not node.stopping:
+        wakeup.set()
+        await node.changed.wait()
+    wakeup.set()
+
+
+async def _is_woken_before(wakeup: asyncio.Event, deadline: float) -> bool:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout_at(deadline):
+            await wakeup.wait()
+            wakeup.clear()
+            return asyncio.get_running_loop().time() < deadline
+    return False
 
 
 def changes(before: NodeStatus | None, current: NodeStatus, last_committed: NodeStatus | None) -> Iterator[Event]:

@@ -49,8 +49,8 @@ class KvMachine(WithoutVersions):
         return KvSession(trees)
 
     def head(self, trees: Trees) -> StateSummary:
-        head = read_metadata(trees)
-        return StateSummary(head.revision, head.digest + pack_number(head.floor) + lease_digest(trees))
+        head, leases = read_metadata(trees), lease_digest(trees)
+        return StateSummary(head.revision, head.digest + pack_number(head.floor) + leases, leader_digest=leases)
 
     def housekeeping(self, trees: Trees, time_ms: int, keep_revisions: int | None, keep_ms: int = 0) -> bytes | None:
         """Returns a command that compacts the expired history, or None if no compaction is due."""

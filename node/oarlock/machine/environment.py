@@ -215,6 +215,10 @@ class Environment:
         return self._committed.head.class_version
 
     @property
+    def leader_digest(self) -> bytes:
+        return self._committed.head.leader_digest
+
+    @property
     def failed_timers(self) -> int:
         return self._committed.head.failed_timers
 

@@ -90,6 +90,7 @@ class StateSummary(NamedTuple):
     commands: int = 0  # the command counter of a custom state machine
     has_failed_migration: bool = False  # whether the migration to `class_version` failed
     failed_timers: int = 0  # the number of timers that a custom state machine keeps as failed
+    leader_digest: bytes = b""  # changes whenever the `LeaderState` has something new to load
 
 
 class ContentSummary(NamedTuple):
@@ -143,6 +144,13 @@ class LeaderState(Protocol):
 
     def start_term(self, term: int, now: float) -> None:
         """Resets this object for a new term. It is called when the leader has committed the first entry of `term`."""
+
+    @property
+    def due_at(self) -> float:
+        """The time at which `due_commands` should be called in addition to the regular calls, or infinity."""
+
+    def load(self, trees: Trees, now: float, on_damage: OnDamage) -> None:
+        """Reads what is new in the state, such as leases. It is called when `StateSummary.leader_digest` changes."""
 
     def due_commands(self, trees: Trees, now: float, on_damage: OnDamage) -> list[bytes]:
         """Returns the commands that the leader should propose now, such as the revocations of expired leases.

@@ -74,12 +74,18 @@ class ForwardResult(Struct, frozen=True, array_like=True, gc=False):
 
 
 class ForwardReply(Struct, frozen=True, array_like=True, tag=15):
-    """The reply to the Forward whose number is `request`. It has one result for each command, in the same order."""
+    """The reply to the Forward whose number is `request`. It has one result for each command, in the same order.
+
+    A leader adds its `term` and its `commit` index, which have the effect of a CommitNotice. The receiver can then
+    apply its clients' writes at once. Releases up to 0.6.0 neither send nor read these fields.
+    """
 
     sender: NodeId
     to: NodeId
     request: int
     results: tuple[ForwardResult, ...]
+    term: int = 0
+    commit: int = 0
 
 
 class Report(Struct, frozen=True, array_like=True, tag=16):

@@ -45,6 +45,7 @@ from oarlock.raft.log import Log, base_of, size_of
 from oarlock.raft.messages import (
     Append,
     AppendReply,
+    CommitNotice,
     Heartbeat,
     HeartbeatReply,
     PreVote,
@@ -97,6 +98,7 @@ HANDLERS: dict[type, Callable[[RaftState, Any], None]] = {
     SnapshotRefusal: snapshots.on_refusal,
     ReadIndex: reads.on_read_index,
     ReadIndexReply: reads.on_read_index_reply,
+    CommitNotice: following.on_commit_notice,
 }
 
 # "term" is listed twice, because attrgetter does not return a tuple for a single field.
@@ -284,6 +286,13 @@ class Core:
     def set_impaired(self, is_impaired: bool) -> None:
         """Records the runtime's judgment, which heartbeat replies carry. See safety rule 58 (impaired members)."""
         self._state.is_impaired = is_impaired
+
+    def set_watched(self, is_watched: bool, now: float) -> None:
+        """Records whether a client of this member is waiting for changes. See safety rule 62 (commit notices)."""
+        state = self._state
+        state.now, state.is_watched = now, is_watched
+        if is_watched:
+            following.request_notices(state)
 
     def time_others(self, now: float) -> float | None:
         """Returns how long the others needed to commit this member's oldest unfinished write, or None if unknown.

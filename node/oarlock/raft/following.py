@@ -14,9 +14,9 @@ from collections.abc import Sequence
 
 from oarlock.raft.configurations import placed_in
 from oarlock.raft.errors import InvariantViolated, RemoteError
-from oarlock.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply
-from oarlock.raft.state import RaftState
-from oarlock.raft.types import Entry
+from oarlock.raft.messages import Append, AppendReply, CommitNotice, Heartbeat, HeartbeatReply
+from oarlock.raft.state import RaftState, Role
+from oarlock.raft.types import NOBODY, Entry
 
 
 def on_append(state: RaftState, message: Append) -> None:
@@ -98,9 +98,33 @@ def on_heartbeat(state: RaftState, message: Heartbeat) -> None:
         raise RemoteError("commit beyond the log")
     state.commit_to(message.commit)
     state.is_spare, state.is_starved = message.is_spare, message.is_starved
+    _report(state, message.round)
+
+
+def request_notices(state: RaftState) -> None:
+    """Asks the leader for commit notices, unless the last reply did. No read is confirmed by the round 0."""
+    if state.role is Role.FOLLOWER and state.leader != NOBODY and not state.has_reported_watchers:
+        _report(state, 0)
+
+
+def _report(state: RaftState, round_number: int) -> None:
     applied = state.applied if state.can_serve and state.installing is None else 0
-    flags = _is_idle(state), state.is_impaired
-    state.promise(HeartbeatReply(state.id, message.sender, state.term, message.round, applied, *flags))
+    state.has_reported_watchers = state.is_watched
+    flags = _is_idle(state), state.is_impaired, state.is_watched
+    state.promise(HeartbeatReply(state.id, state.leader, state.term, round_number, applied, *flags))
+
+
+def on_commit_notice(state: RaftState, message: CommitNotice) -> None:
+    if message.sender == state.leader:
+        learn_commit(state, message.index)
+
+
+def learn_commit(state: RaftState, index: int) -> None:
+    """Handles the leader's commit index from a message without a consistency check (safety rule 62, commit notices)."""
+    if index > state.commit:
+        state.record_leader_commit(index)
+        if state.log.term_at(index) == state.term:  # This leader sent the entry, so the logs match up to it.
+            state.commit_to(index)
 
 
 def _is_idle(state: RaftState) -> bool:

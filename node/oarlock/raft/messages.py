@@ -1,8 +1,7 @@
 """Defines the Raft messages that members exchange, each as a frozen Struct.
 
-`sender` and `to` are node IDs, and `term` is the sender's term. All messages except Append are small control messages.
-Control messages use a separate stream, so that they never wait behind log data (safety rule 11, heartbeats before
-data).
+`sender` and `to` are node IDs, and `term` is the sender's term. All messages except `DATA_MESSAGES` use a separate
+control stream, so that they never wait behind log data (safety rule 11, heartbeats before data).
 """
 
 from __future__ import annotations
@@ -100,12 +99,16 @@ class HeartbeatReply(Message, frozen=True, tag=8):
 
     `is_idle` means that the sender is neither receiving nor writing entries or a snapshot. Releases up to 0.5.0 neither
     send nor read this field or `is_impaired`. See safety rules 57 (slow members) and 58 (impaired members).
+
+    `is_watched` asks for a CommitNotice after each commit. A follower that starts to need them says so at once, in a
+    reply with the round 0. Releases up to 0.6.0 neither send nor read this field.
     """
 
     round: int
     applied: int | None = None
     is_idle: bool = False
     is_impaired: bool = False
+    is_watched: bool = False
 
 
 class SnapshotOffer(Message, frozen=True, tag=9):
@@ -143,6 +146,16 @@ class ReadIndexReply(Message, frozen=True, tag=13):
     index: int
 
 
+class CommitNotice(Message, frozen=True, tag=25):
+    """Tells a follower that the leader has committed the log up to `index`. It needs no reply.
+
+    Releases up to 0.6.0 cannot decode this message, so the leader sends it only to followers that request it with
+    `HeartbeatReply.is_watched`. See safety rule 62 (commit notices).
+    """
+
+    index: int
+
+
 RaftMessage: TypeAlias = (
     PreVote
     | PreVoteReply
@@ -157,7 +170,8 @@ RaftMessage: TypeAlias = (
     | TimeoutNow
     | ReadIndex
     | ReadIndexReply
+    | CommitNotice
 )
 
-DATA_MESSAGES = (Append,)
-"""The messages that use the data stream. All other Raft messages use the control stream."""
+DATA_MESSAGES = (Append, CommitNotice)
+"""The messages that use the data stream. A notice would be useless if it overtook its entries."""

@@ -31,7 +31,8 @@ class Options:
     commit_notice_seconds: float = 0.01
     """The delay before the leader announces a new commit index with an extra heartbeat. Under load, Append messages
     carry the commit index, so no extra heartbeat is sent. In an idle cluster, the extra heartbeat lets followers learn
-    of the commit without waiting for the next regular heartbeat."""
+    of the commit without waiting for the next regular heartbeat. A follower whose clients are waiting for changes gets
+    a CommitNotice instead, without any delay."""
 
     max_append_bytes: int = 256 * KIB
     """The size limit of one Append. An entry that exceeds the limit is sent alone."""

@@ -43,8 +43,9 @@ class PeerProgress:
     leave_at: float | None = None  # The time at which the leader stops trying to notify the removed peer.
     stalled: bool = False  # The peer is behind and made no progress between the last two regular heartbeats.
     match_at_heartbeat: int = 0
-    is_idle: bool = False  # This and the next flag are from the last `HeartbeatReply`.
+    is_idle: bool = False  # This and the next two flags are from the last `HeartbeatReply`.
     is_impaired: bool = False
+    is_watched: bool = False
     is_spare: bool = False  # The value of `Heartbeat.is_spare`, as of the last regular heartbeat.
     starved_since: float | None = None  # Since then, the peer has been idle although entries were sent to it.
     inflight: deque[tuple[int, int]] = field(default_factory=deque)  # (last index, bytes) of each unacknowledged append

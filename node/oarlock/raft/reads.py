@@ -22,6 +22,7 @@ from __future__ import annotations
 from oarlock.raft import quorum
 from oarlock.raft.effects import ReadReady
 from oarlock.raft.errors import Busy, NotLeader
+from oarlock.raft.following import learn_commit
 from oarlock.raft.messages import ReadIndex, ReadIndexReply
 from oarlock.raft.replication import send_heartbeats
 from oarlock.raft.state import RaftState, Read, Role, Round
@@ -75,10 +76,7 @@ def on_read_index_reply(state: RaftState, message: ReadIndexReply) -> None:
         oldest = next(iter(state.forwarded_reads))
         del state.forwarded_reads[oldest]
         state.reads.append(ReadReady(oldest, message.index))
-    if message.index > state.commit:
-        state.record_leader_commit(message.index)
-        if state.log.term_at(message.index) == state.term:  # This leader sent the entry, so the logs match up to it.
-            state.commit_to(message.index)
+    learn_commit(state, message.index)
 
 
 def advance(state: RaftState) -> None:

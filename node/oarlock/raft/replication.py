@@ -17,7 +17,7 @@ from oarlock.raft.configurations import placed_of
 from oarlock.raft.effects import LogRead
 from oarlock.raft.errors import RemoteError
 from oarlock.raft.log import batch_of, size_of
-from oarlock.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply
+from oarlock.raft.messages import Append, AppendReply, CommitNotice, Heartbeat, HeartbeatReply
 from oarlock.raft.progress import PeerProgress, ProgressState
 from oarlock.raft.state import RaftState
 from oarlock.raft.types import Entry, EntryKind, NodeId
@@ -37,7 +37,7 @@ def append_entry(state: RaftState, kind: int, data: bytes) -> Entry:
 
 
 def send_appends(state: RaftState) -> None:
-    """Sends each peer as many entries as flow control allows.
+    """Sends each peer as many entries as flow control allows, and the commit index if the peer is waiting for it.
 
     This function runs after every input, so it must be fast when there is nothing to send.
     """
@@ -45,6 +45,9 @@ def send_appends(state: RaftState) -> None:
         if peer.state is ProgressState.REPLICATE:
             if peer.next <= state.log.last_index:
                 _send_pipelined(state, peer)
+            if peer.is_watched and peer.sent_commit < state.commit < peer.next:
+                peer.sent_commit = state.commit
+                state.send(CommitNotice(state.id, peer.id, state.term, state.commit))
         elif peer.state is ProgressState.PROBE and not peer.paused:
             peer.paused = _send_append(state, peer, with_entries=True)
 
@@ -244,7 +247,7 @@ def on_heartbeat_reply(state: RaftState, message: HeartbeatReply) -> None:
         return
     if message.round > state.round:
         raise RemoteError("echoes a heartbeat that was never sent")
-    peer.is_idle, peer.is_impaired = message.is_idle, message.is_impaired
+    peer.is_idle, peer.is_impaired, peer.is_watched = message.is_idle, message.is_impaired, message.is_watched
     _note_starvation(state, peer)
     peer.contact_at = state.now
     peer.acked_round = max(peer.acked_round, message.round)
@@ -288,5 +291,6 @@ def peer_disconnected(state: RaftState, node: NodeId) -> None:
 
 
 def _restart_probing(peer: PeerProgress) -> None:
+    peer.is_watched = False  # The peer may return with an earlier release, which cannot decode a notice.
     if peer.state is not ProgressState.PROBE:  # A probe that is in progress keeps its position.
         peer.become_probe()

@@ -40,7 +40,7 @@ from oarlock.peers.transport import Transport
 from oarlock.raft.core import Core
 from oarlock.raft.errors import InvariantViolated
 from oarlock.raft.log import base_of
-from oarlock.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply
+from oarlock.raft.messages import Append, AppendReply, CommitNotice, Heartbeat, HeartbeatReply
 from oarlock.raft.options import Options
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, HardState, LogBase, NodeId, SnapshotMeta
@@ -59,6 +59,7 @@ from oarlock.runtime.leadership_reporter import LeadershipReporter
 from oarlock.runtime.local_data import DataCallbacks, LocalData
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.pause_recovery import shortest_pause_seconds
+from oarlock.runtime.replica.proposals import NEVER
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter, Waiter
 from oarlock.runtime.settings import NodeSettings
@@ -80,7 +81,7 @@ NOT_DETERMINISTIC = (
 
 
 _REPLY_TYPES = frozenset({AppendReply, HeartbeatReply})
-_URGENT_TYPES = _REPLY_TYPES | {Append, Heartbeat}
+_URGENT_TYPES = _REPLY_TYPES | {Append, Heartbeat, CommitNotice}
 """The types of peer message that a client's request may be waiting for.
 
 When such a message arrives, the driver normally runs an iteration immediately, so that the client is not delayed. The
@@ -316,6 +317,12 @@ class Driver:
         if not self.context.halted and not self.state.applier.idle:
             self.state.applier.run(is_urgent=True)
 
+    def note_subscribers(self) -> None:
+        """Call this method when the first client starts to wait for changes, and when the last one stops."""
+        self.core.set_watched(bool(self._callbacks.applied), self.now())
+        if self.core.has_ready():
+            self.wake()
+
     def halt(self, *, has_failed: bool = False) -> None:
         """Stops all participation in the cluster, and completes every pending request."""
         if self.context.halted:
@@ -387,6 +394,8 @@ class Driver:
                 applier.run(is_urgent=True)
             elif replica.core.delivered_index < replica.core.commit_index:  # A backlog needs no time to grow.
                 applier.run()
+            elif self._callbacks.applied and replica.core.commit_index == replica.core.last_index:
+                applier.run()  # No further entry is in sight that could share the transaction.
             else:
                 applier.run_later(watched=bool(self._callbacks.applied))
         for request in ready.log_reads:
@@ -426,7 +435,7 @@ class Driver:
             waiter.set_exception(error)
 
     def _deadline(self) -> float:
-        return self.replica.deadline
+        return min(self.replica.deadline, self._leader_requests.due_at)
 
     def _tick(self, now: float) -> None:
         if self.context.halted:
@@ -440,6 +449,8 @@ class Driver:
                 self._leader_requests.tick(now)
                 if self.execution is not None:
                     self.execution.tick(now)
+            elif now >= self._leader_requests.due_at:
+                self._leader_requests.tick(now)
         except Exception as e:
             self._halt_on_error(e)
             return
@@ -448,6 +459,8 @@ class Driver:
         else:
             self._changes.check_for_changes(self.core)
             self._timer.arm(self.replica.deadline)
+        if self._leader_requests.due_at < NEVER:
+            self._timer.arm(self._leader_requests.due_at)
 
     def _log_clock_skew(self, now: float) -> None:
         skew_seconds = self.replica.reports.clocks.skew_seconds(now)
@@ -511,8 +524,7 @@ class Driver:
         self._note_state(replica)
         self.data.applied(entries, results)
         self._deliver(replica.outputs.take())
-        if self._leader_requests.deferred:
-            self._leader_requests.retry()
+        self._leader_requests.applied()
         for callback in self._callbacks.applied:
             callback()
         if [e for e in entries if e.kind != EntryKind.COMMANDS]:
@@ -596,6 +608,7 @@ class Driver:
         replica.reports.states_alike = self.context.directory.identity.states_alike
         self._note_versions(replica)
         self._note_state(replica)
+        self.note_subscribers()
 
     def _note_state(self, replica: Replica) -> None:
         environment = self.state.environment

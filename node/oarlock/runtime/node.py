@@ -80,7 +80,7 @@ class Node:
         self.load = LoadTable(self.metrics, host.wall_ms)
         self.tokens = ClusterTokens(settings.token, *settings.accepted_tokens)
         self.credentials: Credentials | None = None  # for TLS
-        self.on_applied: list[Callable[[], None]] = []  # called after entries have been applied
+        self.on_applied: list[Callable[[], None]] = []  # see `subscribe`
         self.bootstrap_guard = BootstrapGuard(directory, settings, host.monotonic)
 
         identity_writer = IdentityWriter(directory, settings.effective_scope)
@@ -257,6 +257,20 @@ class Node:
         """Starts to apply committed entries without the usual delay, because a client needs their effects."""
         if (driver := self.lifecycle.driver) is not None:
             driver.apply_now()
+
+    def subscribe(self, callback: Callable[[], None]) -> None:
+        """Calls `callback` whenever entries have been applied, until `unsubscribe`.
+
+        A follower with a subscriber learns of each commit and applies it at once (safety rule 62, commit notices).
+        """
+        self.on_applied.append(callback)
+        if len(self.on_applied) == 1 and (driver := self.lifecycle.driver) is not None:
+            driver.note_subscribers()
+
+    def unsubscribe(self, callback: Callable[[], None]) -> None:
+        self.on_applied.remove(callback)
+        if not self.on_applied and (driver := self.lifecycle.driver) is not None:
+            driver.note_subscribers()
 
     def propose(
         self,

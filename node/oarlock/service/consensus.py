@@ -199,7 +199,7 @@ class Consensus:
             return
         applied: asyncio.Future[None] = node.loop.create_future()
         if not self._awaited_revisions:
-            node.on_applied.append(self._on_applied)  # This also shortens the apply delay of a follower.
+            node.subscribe(self._on_applied)
         self._awaited_revisions[applied] = revision
         try:
             await self.deadlines.wait(applied)
@@ -209,7 +209,7 @@ class Consensus:
         finally:
             del self._awaited_revisions[applied]
             if not self._awaited_revisions:
-                node.on_applied.remove(self._on_applied)
+                node.unsubscribe(self._on_applied)
 
     def _on_applied(self) -> None:
         applied_revision = self.node.revision

@@ -19,6 +19,7 @@ from oarlock.peers.messages import Forward, ForwardReply, PeerMessage
 from oarlock.raft.core import Core
 from oarlock.raft.messages import (
     AppendReply,
+    CommitNotice,
     PreVoteReply,
     ReadIndexReply,
     SnapshotOffer,
@@ -47,6 +48,7 @@ POINTS = (
         "raft: a new member learned of its first leader",
     ),
     *("raft: a snapshot was offered", "raft: a follower's read was confirmed"),
+    "raft: a watched follower was notified of a commit",
     *("storage: a torn tail was cut", "storage: a failed write ended the process"),
     *("log: member_recovered, reused", "log: member_recovered, rebuilt", "log: member_disabled, Corrupt"),
     *("log: disk_full", "log: snapshot_installed", "log: snapshot_compressed"),
@@ -210,6 +212,8 @@ def _point_of(message: PeerMessage) -> str:
             return "raft: a leader handed over"
         case ReadIndexReply():
             return "raft: a follower's read was confirmed"
+        case CommitNotice():
+            return "raft: a watched follower was notified of a commit"
         case Forward(commands=commands):
             return "runtime: many commands were forwarded at once" if len(commands) > 1 else "runtime: a forward"
         case ForwardReply():

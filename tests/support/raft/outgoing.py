@@ -11,6 +11,7 @@ from oarlock.raft.errors import InvariantViolated
 from oarlock.raft.messages import (
     Append,
     AppendReply,
+    CommitNotice,
     Heartbeat,
     HeartbeatReply,
     PreVote,
@@ -41,7 +42,7 @@ def check_durable(message: RaftMessage, stored: HardState, last_index: int) -> N
     if stored.term > message.term:
         return  # The sender can never act in the message's term again.
     match message:
-        case Append() | Heartbeat() | SnapshotOffer() | TimeoutNow() | Vote():
+        case Append() | Heartbeat() | CommitNotice() | SnapshotOffer() | TimeoutNow() | Vote():
             _require(stored.vote == message.sender, "the sender's vote for itself is not durable", message)
         case AppendReply(accepted=True):
             _require(message.index <= last_index, "the acknowledged entry is not durable", message)
@@ -78,6 +79,8 @@ class OutgoingMessages:
                 is_voter = any(voter.id == message.to for voter in core.placed.configuration.voters)
                 _require(is_voter, "the target is not among the new voters", message)
                 _require(acknowledged == core.last_index, "the target has not acknowledged the whole log", message)
+            case CommitNotice():
+                _require(message.index <= core.commit_index, "the index is not committed", message)
             case ReadIndexReply() if message.index >= core.first_index:
                 is_current = message.index <= core.commit_index and core.term_at(message.index) == message.term
                 _require(is_current, "the read index is not a committed entry of this term", message)

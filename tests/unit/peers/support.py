@@ -47,5 +47,6 @@ EXAMPLES: list[PeerMessage] = [
     StopWaiting(B, A, (7,)),
     StateCondition(A, B, 1, 9, True),
     WantState(B, A, 9),
+    raft.CommitNotice(A, B, 7, 102),
 ]
 EXAMPLE_IDS = [type(example).__name__ for example in EXAMPLES]

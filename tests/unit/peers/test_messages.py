@@ -41,7 +41,7 @@ def test_unknown_trailing_field_is_ignored(message: PeerMessage) -> None:
 def test_only_commands_travel_on_the_data_stream() -> None:
     """Rule 11: what keeps leadership, and the acknowledgements, never wait behind appended data."""
     on_data = {type(message) for message in EXAMPLES if KINDS[type(message)] is StreamKind.DATA}
-    assert on_data == {raft.Append, Forward, ForwardReply}
+    assert on_data == {raft.Append, raft.CommitNotice, Forward, ForwardReply}
 
 
 def test_message_tags_are_stable() -> None:

@@ -118,7 +118,9 @@ def test_permissions_are_checked_in_every_branch(step, allowed: bool) -> None:
 
 
 def lagging_node() -> SimpleNamespace:
-    return SimpleNamespace(revision=1, loop=asyncio.get_running_loop(), on_applied=[], apply_now=lambda: None)
+    node = SimpleNamespace(revision=1, loop=asyncio.get_running_loop(), on_applied=[], apply_now=lambda: None)
+    node.subscribe, node.unsubscribe = node.on_applied.append, node.on_applied.remove
+    return node
 
 
 async def test_applying_a_revision_wakes_exactly_its_waiters() -> None:

@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import heapq
 from itertools import islice
+from math import inf
 from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
@@ -39,6 +40,8 @@ MAX_EXAMINED: Final = 6_000  # the deadlines that one call examines, including t
 MAX_CLEARED: Final = 2_000  # the checkpoints that one call clears
 MAX_REVOKED: Final = 2_000  # the revocations in flight, for which every later write has to wait
 RECHECK_SECONDS: Final = 1.0  # the delay before checking whether a proposed revocation has taken effect
+LOOKAHEAD_SECONDS: Final = 0.2  # This is longer than the interval between regular calls to `due_commands`.
+BATCH_SECONDS: Final = 0.01  # After a revocation, the leases that expire within this time share a log entry.
 CHECKPOINT_ABOVE_MS: Final = 60_000  # Only leases with a longer TTL than this are checkpointed.
 CHECKPOINT_SECONDS: Final = 60.0  # the interval between checkpoints
 # If two calls to the lessor are further apart than this, the process was paused and could not read keepalives.
@@ -113,13 +116,17 @@ class Lessor:
             int, int
         ] = {}  # the order of each renewed lease whose checkpoint must be cleared
         self._unvisited: list[int] = []  # the leases that the current checkpoint round has not visited yet
+        self.due_at = inf
 
-    def due_commands(self, trees: Trees, now: float, on_damage: OnDamage = _raise) -> list[bytes]:
-        time = self._lease_time(now)
+    def load(self, trees: Trees, now: float, on_damage: OnDamage = _raise) -> None:
         try:
-            self._load_new_leases(trees, time, on_damage)
+            self._load_new_leases(trees, self._lease_time(now), on_damage)
         except StateDamaged as error:
             on_damage(error)
+
+    def due_commands(self, trees: Trees, now: float, on_damage: OnDamage = _raise) -> list[bytes]:
+        self.load(trees, now, on_damage)
+        time, self.due_at = self._lease_time(now), inf
         if not self._expiries:
             return []
         commands = self._revoke_expired(trees, time, on_damage)
@@ -252,20 +259,29 @@ class Lessor:
         self._loaded_order = granted[-1][0] if len(granted) == MAX_LOADED else metadata.order
 
     def _revoke_expired(self, trees: Trees, time: float, on_damage: OnDamage) -> list[bytes]:
+        """Returns the revocations that are due, and sets `due_at` if another one is due before the next regular call.
+
+        Renewed and revoked leases are sorted out in advance, so that only a real expiry wakes the member.
+        """
         commands: list[bytes] = []
         for _ in range(MAX_EXAMINED):
-            if not self._deadlines or self._deadlines[0][0] > time or len(self._revoking) >= MAX_REVOKED:
+            if not self._deadlines or len(self._revoking) >= MAX_REVOKED:
                 break
-            _, lease = heapq.heappop(self._deadlines)
+            deadline, lease = self._deadlines[0]
+            if deadline > time + LOOKAHEAD_SECONDS:
+                break
             expiry = self._expiries.get(lease)
-            if expiry is None:
+            if expiry is not None and expiry.deadline > max(deadline, time):
+                heapq.heapreplace(self._deadlines, (expiry.deadline, lease))
                 continue
-            if expiry.deadline > time:
-                heapq.heappush(self._deadlines, (expiry.deadline, lease))
+            if expiry is None or _has_ended(trees, lease, on_damage):
+                heapq.heappop(self._deadlines)
+                self._expiries.pop(lease, None)
                 continue
-            if _has_ended(trees, lease, on_damage):
-                del self._expiries[lease]
-                continue
+            if deadline > time:
+                self.due_at = self._paused_seconds + max(deadline, time + (BATCH_SECONDS if commands else 0))
+                break
+            heapq.heappop(self._deadlines)
             heapq.heappush(self._deadlines, (time + RECHECK_SECONDS, lease))
             if lease not in self._in_flight:
                 self._revoking.add(lease)

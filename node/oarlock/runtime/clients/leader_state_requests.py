@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from math import inf
 from typing import Final
 
 import msgspec
@@ -86,9 +87,24 @@ class LeaderRequests:
         self.deferred: deque[tuple[int, PendingWrite]] = deque()
         self._unvisited = 0  # the number of requests at the front of `deferred` that still have to be retried
         self._has_next_step = False
+        self._loaded_digest = b""  # the `leader_digest` of the state that the `LeaderState` has last loaded
+        self.due_at = inf  # when `tick` must be called, in addition to the regular calls
+
+    def applied(self) -> None:
+        """Call this method after entries have been applied."""
+        if self.deferred:
+            self.retry()
+        environment = self._environment()
+        if environment.leader_digest == self._loaded_digest:
+            return
+        self._loaded_digest = environment.leader_digest
+        leader_state, now = self._leader_state, self._context.now()
+        if leader_state and self._check_leadership(leader_state, now) and environment.applied.term == self._term:
+            with suppress(DamagedState), environment.reader() as trees:
+                leader_state.load(trees, now, environment.on_damage)
 
     def tick(self, now: float) -> None:
-        leader_state = self._leader_state
+        leader_state, self.due_at = self._leader_state, inf
         if self.deferred:
             self.retry()
         if leader_state is None or not self._check_leadership(leader_state, now):
@@ -100,6 +116,7 @@ class LeaderRequests:
         payloads: list[bytes] = []
         with suppress(DamagedState), self._environment().reader() as trees:
             payloads = leader_state.due_commands(trees, self._context.now(), self._environment().on_damage)
+            self.due_at = leader_state.due_at
         access = self._environment().access
         for payload in payloads:
             try:

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from msgspec.structs import replace
+
 from oarlock.machine.command import Result
-from oarlock.peers.messages import RESULT, ForwardResult, PeerMessage
+from oarlock.peers.messages import RESULT, ForwardReply, ForwardResult, PeerMessage
 from oarlock.raft.effects import Ready
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.replica.forwarding import ForwardSlot, to_wire
@@ -50,6 +52,12 @@ class Outputs:
     def read(self, waiters: Iterable[Waiter]) -> None:
         """Records that the linearizable reads of these waiters (pending requests) may now be served."""
         self.readable += waiters
+
+    def announce_commit(self, term: int, commit: int) -> None:
+        """Adds the leader's commit index to the queued replies. See safety rule 62 (commit notices)."""
+        for position, message in enumerate(self.outbox):
+            if message.__class__ is ForwardReply:
+                self.outbox[position] = replace(message, term=term, commit=commit)
 
     def take(self) -> IterationWork:
         """Removes and returns the outcomes of local requests. Messages to peers stay queued for the next iteration."""

@@ -79,7 +79,7 @@ class Proposals:
         self.queue: deque[PendingWrite] = deque()
         self.leader_requests: deque[PendingWrite] = deque()
         self._leader_requests_due = False  # whether the batch of leader-only requests is due to be sent
-        self._leader_requests_sent_at = -NEVER  # when the previous batch of leader-only requests was sent
+        self._leader_requests_sent_at = -NEVER  # when the previous batch was sent, if it had several requests
         self._batch_due = False  # whether the oldest queued write has waited long enough for a larger batch
         self._proposed: dict[int, ProposedBatch] = {}  # by index
         self._forwards = Forwards(first_number)
@@ -160,7 +160,7 @@ class Proposals:
             return
         requests_due = bool(self.leader_requests) and self._leader_requests_due
         if requests_due:
-            self._leader_requests_sent_at = now
+            self._leader_requests_sent_at = now if len(self.leader_requests) > 1 else -NEVER
         if self._core.role is not Role.LEADER:
             self._forward(self.queue, now)
             if requests_due:
@@ -225,7 +225,8 @@ class Proposals:
         """The time at which the queued leader-only requests, such as keepalives, may be sent.
 
         Batches are normally at least `leader_request_delay_seconds` apart, so that one batch carries many requests. A
-        batch that has reached `leader_request_batch` requests is sent immediately.
+        batch that has reached `leader_request_batch` requests is sent immediately. So is the one after a single
+        request, which shows that waiting would gain nothing.
         """
         if not self.leader_requests:
             return NEVER

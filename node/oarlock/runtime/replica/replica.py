@@ -19,6 +19,7 @@ from oarlock.machine.command import Result
 from oarlock.peers.messages import Compared, Diverged, Forward, ForwardReply, PeerMessage, Report, TakeState
 from oarlock.raft.core import Core
 from oarlock.raft.errors import Busy, NotLeader
+from oarlock.raft.messages import CommitNotice
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, Member, NodeId, SnapshotMeta
 from oarlock.runtime.errors import RequestError, no_leader, stopping
@@ -129,6 +130,8 @@ class Replica:
             self.writes.on_forward(message, now)
         elif isinstance(message, ForwardReply):
             self.writes.on_forward_reply(message)
+            if message.commit > self.core.commit_index:
+                self.core.step(CommitNotice(message.sender, message.to, message.term, message.commit), now)
         elif isinstance(message, Report):
             self.reports.on_report(message, now)
         elif isinstance(message, Compared):
@@ -274,6 +277,8 @@ class Replica:
             if self.pause.holds_writes:
                 self.pause.on_read_index(read.context, read.index)
             self.outputs.read(self._reads.confirmed(read.context, read.index, self.applied_index))
+        if self.outputs.outbox and self.core.role is Role.LEADER:
+            self.outputs.announce_commit(self.core.term, self.core.commit_index)
         return self.outputs.take_all(ready)
 
     # -- versions ---------------------------------------------------------------------------------------------------

@@ -45,8 +45,8 @@ class ReplicaLimits:
     small_batch_commands: int = 32
     batch_delay_seconds: float = 0.002
     # Leader-only requests are sent when `leader_request_batch` of them are queued, or `leader_request_delay_seconds`
-    # after the previous batch. They are batched because a message and a read round cost more than the requests
-    # themselves.
+    # after the previous batch, if that had several. They are batched because a message and a read round cost more than
+    # the requests themselves.
     leader_request_batch: int = 256
     leader_request_delay_seconds: float = 0.05
     batch_bytes: int = 1 << 20

@@ -42,6 +42,7 @@ PROGRESS_SECONDS: Final = 9.5  # the interval of progress messages, unless the s
 LOOP_SHARE: Final = 1 / 3
 # Shorter pauses are accumulated, because the event loop's timers are not precise enough for them.
 SHORTEST_PAUSE_SECONDS: Final = 0.002
+CREDIT_SECONDS: Final = 0.015  # This much idle time counts as a pause, so an occasional result is sent at once.
 
 
 class LiveQueryHub:
@@ -93,7 +94,7 @@ class LiveQueryHub:
         heartbeat_seconds = min(heartbeat_seconds or inf, PROGRESS_SECONDS)
         subscription = Subscription(query, subscriber, caller, flow, heartbeat_seconds, node.environment.applied.index)
         if not self._subscriptions:
-            node.on_applied.append(self._on_applied)
+            node.subscribe(self._on_applied)
             self._leader_seen_at = node.loop.time()
             self._tick = node.loop.call_later(TICK_SECONDS, self._on_tick)
         self._subscriptions[subscription] = query.subscriptions[subscription] = None
@@ -122,7 +123,7 @@ class LiveQueryHub:
         if not query.subscriptions:
             self._evaluator.remove(query)
         if not self._subscriptions:
-            self._node.on_applied.remove(self._on_applied)
+            self._node.unsubscribe(self._on_applied)
             assert self._tick is not None
             self._tick.cancel()
 
@@ -186,7 +187,7 @@ class LiveQueryHub:
                     break
         finally:
             seconds = scheduler.clock() - work_started_at + query_seconds
-            self._pause_until = max(self._pause_until, started_at) + seconds / LOOP_SHARE
+            self._pause_until = max(self._pause_until, started_at - CREDIT_SECONDS) + seconds / LOOP_SHARE
             if work:
                 self._schedule(flow)
             else:

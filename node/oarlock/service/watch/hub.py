@@ -128,7 +128,7 @@ class WatchHub:
     def _add_watcher(self, watcher: Watcher) -> None:
         node, stream = self._node, watcher.stream
         if not self._streams:
-            node.on_applied.append(self._delivery.on_applied)
+            node.subscribe(self._delivery.on_applied)
         self._streams[stream] = None
         if watcher.heartbeats or isinstance(watcher.subscriber, ChangeSignal):
             self._leader_bound[stream] = None
@@ -155,7 +155,7 @@ class WatchHub:
             del self._streams[stream]
             self._leader_bound.pop(stream, None)
             if not self._streams:
-                self._node.on_applied.remove(self._delivery.on_applied)
+                self._node.unsubscribe(self._delivery.on_applied)
 
     def _end_watches(self, error: RequestError) -> None:
         """Ends the watches that have heartbeats, and wakes the callers of `next_change`."""
