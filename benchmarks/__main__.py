@@ -29,12 +29,11 @@ def main() -> None:
     modes.add_argument("--write", action="store_true", help="replace the table of results in benchmarks/README.md")
     modes.add_argument("--quick", action="store_true", help="use tiny workloads to test the benchmark code")
     arguments = parser.parse_args()
-    etcds = programs.find().etcds
-    if not (shutil.which("wrk") and shutil.which("go") and etcds):
-        raise SystemExit("wrk, Go or etcd was not found: install Go, and run `python -m tools.ci.run --prepare bench`")
+    if not (shutil.which("wrk") and shutil.which("go")):
+        raise SystemExit("wrk or Go was not found: install Go, and run `python -m tools.ci.run --prepare bench`")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # A normal exit also stops the members.
     compile_sources()
-    scale, etcd = QUICK if arguments.quick else FULL, etcds[-1]
+    scale, etcd = QUICK if arguments.quick else FULL, programs.etcd()
     reports = [asyncio.run(http_api.measure(scale)), asyncio.run(restarts.measure(scale, etcd))]
     print(table(reports))
     if arguments.write:

@@ -1,7 +1,7 @@
-"""Compares Oarlock with etcd 3.4 and 3.6 through etcd's gRPC API, with the same clients, in at most 30 minutes.
+"""Compares Oarlock with etcd through etcd's gRPC API, with the same clients, in at most 30 minutes.
 
     python -m benchmarks.etcd_api --write                           measures all rows
-    python -m benchmarks.etcd_api put range --servers Oarlock 3.6   measures two rows, without etcd 3.4
+    python -m benchmarks.etcd_api put range --servers Oarlock       measures two rows, without etcd
     python -m benchmarks.etcd_api put --commits HEAD~5              also measures Oarlock of another commit
     python -m benchmarks.etcd_api --quick                           tests the benchmark code
 
@@ -16,6 +16,7 @@ import argparse
 import asyncio
 import contextlib
 import dataclasses
+import functools
 import signal
 import sys
 import time
@@ -29,7 +30,7 @@ from benchmarks.etcd_api.results import OARLOCK, Result, section, tables, target
 from benchmarks.etcd_api.schedule import OarlockWithHistory, Plan, oarlock_at
 from benchmarks.etcd_api.workloads import WORKLOADS, Kind, Setup
 from benchmarks.harness import production
-from benchmarks.harness.clusters import DATA, ClusterFactory, cluster_factories, compile_sources
+from benchmarks.harness.clusters import DATA, ClusterFactory, Etcd, compile_sources
 from benchmarks.harness.commits import commit_of
 from benchmarks.harness.rounds import MIN_ROUNDS
 from benchmarks.report import page
@@ -37,7 +38,7 @@ from tests.etcd import real_etcd
 from tests.etcd.suites.programs import etcdctl
 
 LIMIT_SECONDS = 1770  # The rest of the 30 minutes is for calibration and cleanup.
-USUAL_SERVERS = 3  # With more servers, the time limits grow in proportion.
+USUAL_SERVERS = 2  # With more servers, the time limits grow in proportion.
 EXTRA_SECONDS = 90  # A row is considered stuck if it exceeds its share of the time by this much.
 QUICK = Plan(fewest_rounds=1, most_rounds=1, size=0.05)
 STORED = DATA / "etcd_api.json"
@@ -92,7 +93,6 @@ def _stored() -> dict[str, Result]:
 
 def build(names: Sequence[str]) -> None:
     """Builds the programs that these rows need, unless they are cached."""
-    programs.build()
     clients.benchmark_tool()
     clients.load_program()
     if "check" in names:
@@ -103,10 +103,8 @@ def build(names: Sequence[str]) -> None:
 
 
 def find_servers(selected: Sequence[str] | None) -> dict[str, ClusterFactory]:
-    found = programs.find()
-    servers = {**cluster_factories(found.etcds), OARLOCK: OarlockWithHistory}
-    if not selected and found.missing:
-        raise SystemExit(f"Install {found.missing[0]}, or select the other servers with --servers.")
+    etcd = programs.etcd()
+    servers: dict[str, ClusterFactory] = {OARLOCK: OarlockWithHistory, etcd.name: functools.partial(Etcd, etcd)}
     for part in selected or ():
         if not any(part.lower() in name.lower() for name in servers):
             raise SystemExit(f"No server matches {part!r}. The available servers are {', '.join(servers)}.")
@@ -117,7 +115,7 @@ def find_servers(selected: Sequence[str] | None) -> dict[str, ClusterFactory]:
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("names", nargs="*", metavar="ROW", help=f"measure only these rows: {', '.join(WORKLOADS)}")
-    parser.add_argument("--servers", nargs="+", metavar="NAME", help="measure only these servers: Oarlock, 3.4, 3.6")
+    parser.add_argument("--servers", nargs="+", metavar="NAME", help="measure only these servers: Oarlock, etcd")
     parser.add_argument("--commits", nargs="+", type=commit_of, default=[], help="add Oarlock of these commits")
     parser.add_argument("--rounds", type=int, choices=range(1, 10), metavar="N", help="run exactly N rounds (1 to 9)")
     parser.add_argument("--quick", action="store_true", help="run one tiny round, and omit `check` unless it is named")

@@ -143,6 +143,22 @@ async def _store_values(system: System, sizes: str) -> str:
     return f"get --key-space-size={READ_KEYS} {sizes}"
 
 
+def reaction(arguments: str, members: str, count: int, *, is_latency: bool = False) -> Prepare:
+    """Runs a workload of go/reactions.go. `members` has a digit for each client: 0 for the leader, or else 1 or 2."""
+
+    async def load(system: System, size: float) -> Sample:
+        leader = await system.leader()
+        names = sorted(system.names, key=lambda name: name != leader)
+        urls = ",".join(system.url(names[int(digit)]) for digit in members)
+        flags = (f"--endpoints={urls}", f"--conns={len(members)}", f"--total={math.ceil(count * size)}")
+        sample = parse_load(await output_of(load_program(), *arguments.split(), *flags, *system.client_flags))
+        if await system.leader() != leader:
+            raise LoadFailed("the leader has changed during the load")
+        return dataclasses.replace(sample, value=1 / sample.value) if is_latency else sample
+
+    return lambda system: contextlib.nullcontext(lambda size: load(system, size))
+
+
 def bulk(count: int, *, alone: bool) -> Prepare:
     """Sends `count` transactions with the clients of the scenario `bulk` in benchmarks/noisy_clients."""
 

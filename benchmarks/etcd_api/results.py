@@ -1,4 +1,4 @@
-"""Formats the tables of results. The page compares with the better etcd, and the targets with the newest etcd."""
+"""Formats the tables of results for the page, and the table of targets for the terminal."""
 
 from __future__ import annotations
 
@@ -43,12 +43,9 @@ def _compare(
     return paired("", ours, theirs, str, target, baseline=baseline)
 
 
-def _ratio_to_best_etcd(result: Result, metric: Callable[[Sample], float], *, lowest: bool) -> str:
-    if result.rounds < MIN_ROUNDS:
-        return ""
-    etcds = [server for server in result.samples if server.startswith(ETCD)]
-    etcds.sort(key=lambda server: statistics.median(map(metric, result.samples[server])), reverse=not lowest)
-    return row.found if etcds and (row := _compare(result, etcds[0], metric)) else ""
+def _ratio_to_etcd(result: Result, metric: Callable[[Sample], float]) -> str:
+    etcd = next((server for server in result.samples if server.startswith(ETCD)), ETCD)
+    return row.found if result.rounds >= MIN_ROUNDS and (row := _compare(result, etcd, metric)) else ""
 
 
 def _format_cpu(kind: Kind, cpu_seconds: Sequence[float]) -> str:
@@ -85,13 +82,13 @@ def _cells(workload: Workload, result: Result, servers: Sequence[str]) -> list[s
     if result.failed:
         ratio = "The run failed"
     elif kind not in (Kind.CHECK, Kind.IDLE):
-        ratio = _ratio_to_best_etcd(result, _main_metric(kind), lowest=kind not in (Kind.RATE, Kind.SUSTAINED))
+        ratio = _ratio_to_etcd(result, _main_metric(kind))
     return [
         workload.title,
         *(figure(kind, result.samples.get(server, ())) for server in servers),
         str(result.rounds),
         ratio,
-        _ratio_to_best_etcd(result, _cpu, lowest=True),
+        _ratio_to_etcd(result, _cpu),
         _format_cpu(kind, [sample.cpu.leader_thread for sample in result.samples.get(OARLOCK, ())]),
     ]
 
@@ -113,9 +110,9 @@ def tables(results: Mapping[str, Result], servers: Sequence[str]) -> str:
 
 
 def targets(results: Mapping[str, Result], servers: Sequence[str]) -> str:
-    """Returns the terminal's table of the ratios to each server. The targets apply to the last etcd in `servers`."""
+    """Returns the terminal's table of the ratios to each server. The targets apply to etcd."""
     baselines, rows = [server for server in servers if server != OARLOCK], []
-    newest = next((server for server in reversed(servers) if server.startswith(ETCD)), ETCD)
+    etcd = next((server for server in servers if server.startswith(ETCD)), ETCD)
     for name, result in results.items():
         workload = WORKLOADS[name]
         metrics = (
@@ -123,10 +120,10 @@ def targets(results: Mapping[str, Result], servers: Sequence[str]) -> str:
         )
         for title, metric, target in (*metrics, (f"{name}: CPU time", _cpu, workload.cpu_target)):
             compared = {server: _compare(result, server, metric, target) for server in baselines}
-            met = ("Yes" if row.holds else "**No**") if target and (row := compared.get(newest)) else ""
+            met = ("Yes" if row.holds else "**No**") if target and (row := compared.get(etcd)) else ""
             if any(compared.values()):
                 rows.append([title, *(row.found if row else "" for row in compared.values()), str(target or ""), met])
-    return markdown(["Oarlock's ratio to", *baselines, f"Target for {newest}", "Met"], rows) if rows else ""
+    return markdown(["Oarlock's ratio to", *baselines, f"Target for {etcd}", "Met"], rows) if rows else ""
 
 
 def section(about: str, results: Mapping[str, Result], servers: Sequence[str]) -> str:

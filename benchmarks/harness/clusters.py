@@ -201,15 +201,6 @@ def compile_sources() -> None:
     subprocess.run([*python(), "-m", "compileall", "-q", str(tiers.ROOT / "node")], check=True)
 
 
-def cluster_factories(etcds: tuple[Program, ...]) -> dict[str, ClusterFactory]:
-    """Returns a cluster factory for each system by name, with Oarlock first."""
-
-    def of(program: Program) -> ClusterFactory:
-        return lambda root, members: Etcd(program, root, members)
-
-    return {"Oarlock": Oarlock, **{program.name: of(program) for program in etcds}}
-
-
 @contextlib.asynccontextmanager
 async def running(make: ClusterFactory, members: int = 3, parent: pathlib.Path = DATA) -> AsyncIterator[System]:
     """Runs a new cluster with an empty store. If the block fails, the logs are copied to `FAILED_LOGS`."""

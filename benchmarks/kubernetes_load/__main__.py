@@ -1,7 +1,7 @@
 """Measures three members under the synthetic store traffic of 5,000 nodes and 150,000 Pods. It requires root and Go.
 
-    python -m benchmarks.kubernetes_load                         measures Oarlock and etcd 3.6 in three rounds
-    python -m benchmarks.kubernetes_load --systems oarlock 3.4   compares with etcd 3.4 instead
+    python -m benchmarks.kubernetes_load                         measures Oarlock and etcd in three rounds
+    python -m benchmarks.kubernetes_load --systems oarlock       measures only Oarlock
     python -m benchmarks.kubernetes_load --saved --write         publishes the saved results
 
 In each round, each system runs for about six minutes on a new cluster. The results replace those of the same settings.
@@ -42,18 +42,15 @@ class KubernetesOarlock(OarlockWithHistory):
 
 
 class KubernetesEtcd(Etcd):
-    options = (*Etcd.options, "--experimental-watch-progress-notify-interval=5s")
+    options = (*Etcd.options, "--watch-progress-notify-interval=5s")
 
 
 def find_system(name: str) -> tuple[str, ClusterFactory]:
     if name == "oarlock":
         compile_sources()
         return OARLOCK, KubernetesOarlock
-    programs.build()
-    for program in programs.find().etcds:
-        if program.name.startswith(f"etcd {name}."):
-            return program.name, functools.partial(KubernetesEtcd, program)
-    sys.exit(f"etcd {name} was not found; install it as `etcd`, or omit it from --systems")
+    etcd = programs.etcd()
+    return etcd.name, functools.partial(KubernetesEtcd, etcd)
 
 
 async def run_once(make: ClusterFactory, profile: production.Profile | None, arguments: argparse.Namespace) -> Run:
@@ -84,13 +81,7 @@ def run_all(arguments: argparse.Namespace, file: pathlib.Path) -> bool:
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add = parser.add_argument
-    add(
-        "--systems",
-        nargs="+",
-        choices=("oarlock", "3.6", "3.4"),
-        default=("oarlock", "3.6"),
-        help="default: oarlock 3.6",
-    )
+    add("--systems", nargs="+", choices=("oarlock", "etcd"), default=("oarlock", "etcd"), help="default: both")
     add("--rounds", type=int, default=MIN_ROUNDS, help="the number of runs of each system (default: %(default)s)")
     add("--production", action="store_true", help="use mutual TLS, and delay the network and the disks (requires root)")
     add("--nodes", type=int, default=NODES, help="scale the store and the rates to this size (default: %(default)s)")

@@ -9,7 +9,7 @@ from benchmarks.harness.rounds import MIN_ROUNDS
 from benchmarks.kubernetes_load.model import Outcome, Plan
 from benchmarks.report.table import Row, at_least, markdown, milliseconds, paired, seconds
 
-OARLOCK, TARGET_BASELINE, TARGET_RATIO = "Oarlock", "etcd 3.6", 1.5
+OARLOCK, TARGET_BASELINE, TARGET_RATIO = "Oarlock", "etcd", 1.5
 GROUPS = ("writes", "reads", "events")
 
 

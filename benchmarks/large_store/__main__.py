@@ -1,6 +1,6 @@
 """Measures a large store of Kubernetes-like data on one member, one system at a time.
 
-    python -m benchmarks.large_store large --gb 3                  measures this checkout and etcd 3.6
+    python -m benchmarks.large_store large --gb 3                  measures this checkout and etcd
     python -m benchmarks.large_store large --gb 3 --systems 0.3.0  adds a column for release 0.3.0
     python -m benchmarks.large_store small --limited-disk          compares the puts of a small store with 0.3.0
     python -m benchmarks.large_store --write                       publishes the saved results

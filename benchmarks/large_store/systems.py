@@ -11,7 +11,7 @@ from benchmarks.harness.commits import python_at
 from tests.support import releases
 
 CHECKOUT, ETCD, RELEASE = "oarlock", "etcd", "0.3.0"
-TITLES = {CHECKOUT: "Oarlock", ETCD: "etcd 3.6", RELEASE: "Oarlock 0.3.0"}
+TITLES = {CHECKOUT: "Oarlock", ETCD: "etcd 3.7", RELEASE: "Oarlock 0.3.0"}
 LOOP_TIMER = pathlib.Path(__file__).parents[1] / "harness/loop_timer.py"
 
 

@@ -1,8 +1,13 @@
-"""Runs one process of a counter with an embedded Oarlock member, which uvicorn serves."""
+"""Runs one process of a counter with an embedded Oarlock member, which uvicorn serves.
+
+With the additional argument `leader` or `follower`, one member of that role measures its `Committed` events instead.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import random
+import sys
 import time
 
 import httpx
@@ -13,6 +18,7 @@ from benchmarks.machines.counter_process import Increments, arguments, next_load
 
 from oarlock import Member
 from oarlock.cluster.versions import EXECUTES_SINCE
+from oarlock.embedded.events import Committed
 
 TOKEN = "the-cluster-token-of-the-counter-benchmark"
 
@@ -28,6 +34,21 @@ async def load(member: Member[Counter], seconds: float, outstanding: int) -> tup
 
     await asyncio.gather(*[caller() for _ in range(outstanding)])
     return increments.figure()
+
+
+async def await_events(member: Member[Counter], seconds: float) -> tuple[float, float, float]:
+    """Measures the time from the start of an occasional command until the next `Committed` event."""
+    increments, events = Increments(seconds), (event async for event in member.events() if type(event) is Committed)
+    await anext(events)
+    while True:
+        committed = asyncio.ensure_future(anext(events))
+        await asyncio.sleep(random.uniform(0.02, 0.035))
+        if committed.done():  # The member has committed an entry of its own.
+            continue
+        sent_at = time.perf_counter()
+        total, _ = await asyncio.gather(member.do(Counter.add, 1), committed)
+        if not increments.add(total, sent_at):
+            return increments.figure()
 
 
 async def main() -> None:
@@ -48,8 +69,12 @@ async def main() -> None:
                 await asyncio.sleep(0.1)
         reply("ready")
         while request := await asyncio.to_thread(next_load):
-            is_leader = any(peer.leader and peer.id == member.id for peer in member.members)
-            reply(await load(member, *request) if is_leader else None)
+            role = sys.argv[4:]
+            chosen = min(peer.id for peer in member.members if peer.leader == (role != ["follower"]))
+            if chosen != member.id:
+                reply(None)
+            else:
+                reply(await (await_events(member, request[0]) if role else load(member, *request)))
     server.should_exit = True
     await serving
 

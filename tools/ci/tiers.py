@@ -221,14 +221,10 @@ def in_313(*command: object) -> list[str]:
 
 
 def benchmarks() -> None:
-    """Prepares Python 3.13, PySyncObj and two versions of etcd. If an etcd is unavailable, its rows are omitted."""
+    """Prepares Python 3.13, PySyncObj and etcd."""
     python313()
     prepare(PYTHON, "-m", "benchmarks.machines.pysyncobj_install")
-    for prepare_one in (lambda: install(("etcd-server",)), lambda: prepare(PYTHON, "-m", "benchmarks.programs")):
-        try:
-            prepare_one()
-        except (CannotRun, NotPrepared) as why:
-            print(why)
+    prepare(PYTHON, "-m", "benchmarks.programs")
 
 
 def python_313() -> list[str]:

@@ -54,6 +54,12 @@ var workloads = map[string]func(){
 	"configmaps":      createConfigMaps,
 	"first-write":     firstWrite,
 
+	"event":       event,
+	"controllers": controllers,
+	"lock":        lock,
+	"handover":    handover,
+	"expiry":      expiry,
+
 	"fill-objects":      fillObjects,
 	"overwrite-objects": overwriteObjects,
 	"delete-objects":    deleteObjects,

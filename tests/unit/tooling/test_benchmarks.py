@@ -122,14 +122,14 @@ def test_step_with_an_error_or_slow_events_or_no_samples_is_not_sustained() -> N
 
 
 @pytest.mark.parametrize(("rounds", "ratios"), [(2, " | "), (3, "0.50x (0.50 to 0.50) | 2.00x (2.00 to 2.00)")])
-def test_latency_is_compared_with_the_faster_etcd_and_only_after_three_rounds(rounds: int, ratios: str) -> None:
-    figures = {"Oarlock": (0.02, 2), "etcd 3.4": (0.08, 4), "etcd 3.6": (0.04, 1)}
+def test_latency_is_compared_with_etcd_only_after_three_rounds(rounds: int, ratios: str) -> None:
+    figures = {"Oarlock": (0.02, 2), "etcd 3.6": (0.04, 1)}
     samples = {name: [Sample(latency, cpu=CpuTime(cpu))] * rounds for name, (latency, cpu) in figures.items()}
     assert f"| {rounds} | {ratios} |" in tables({"follower-read": Result(samples)}, list(samples))
 
 
 def test_row_beside_a_quiet_client_leads_with_the_latency_of_that_client() -> None:
-    figures = {"Oarlock": (80, 50), "etcd 3.4": (300, 1000), "etcd 3.6": (200, 500)}
+    figures = {"Oarlock": (80, 50), "etcd 3.6": (200, 500)}
     samples = {name: [Sample(*figure)] * 3 for name, figure in figures.items()}
     text = tables({"bulk-shared": Result(samples)}, list(samples))
     assert "| 50.0 ms (beside 80/s" in text

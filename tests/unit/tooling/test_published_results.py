@@ -34,6 +34,6 @@ def test_partial_failure_in_the_readme_is_the_published_result() -> None:
     rows = [line.strip("| ").split(" | ") for line in page.read_table("partial-failures").splitlines()]
     failed = {row[2]: row[3:5] for row in rows if row[:2] == ["Hung disk", "leader"]}
     puts, reads = failed["Oarlock"]
-    theirs = " and ".join(cell.split()[0] for cell in failed["etcd 3.6"])
+    theirs = " and ".join(cell.split()[0] for cell in next(cells for name, cells in failed.items() if "etcd" in name))
     readme = " ".join((manual.DOCS.parent / "README.md").read_text().split())
     assert f"Oarlock failed {puts} puts and {reads} reads, whereas etcd failed {theirs}." in readme
