@@ -20,6 +20,7 @@ from tests.support.raft.reference_quorum import has_majorities
 
 from oarlock.raft.configurations import placed_of
 from oarlock.raft.errors import LocalError
+from oarlock.raft.messages import CommitNotice
 from oarlock.raft.options import Options
 from oarlock.raft.progress import ProgressState
 from oarlock.raft.quorum import halves
@@ -328,6 +329,18 @@ class DiskChaos(Chaos):
                     node.core.snapshot_deleted(meta)
 
 
+class WatchedChaos(Chaos):
+    """Also has watchers that come and go, so that commit notices meet every fault."""
+
+    def deliver(self) -> None:
+        cluster, rng = self.cluster, self.rng
+        for node in self.up():
+            if rng.random() < 0.05:
+                cluster.input(node, lambda core: core.set_watched(rng.random() < 0.8, cluster.now))
+        cluster.counts["notice"] += any(isinstance(message, CommitNotice) for message in cluster.network)
+        super().deliver()
+
+
 def provide_snapshot(cluster: CoreCluster, node: Node) -> None:
     if node.core.needs_snapshot:
         cluster.counts["snapshot needed"] += 1
@@ -460,6 +473,21 @@ def test_random_clusters_that_read_from_disk_keep_every_invariant_and_converge()
     reads = ("for a peer", "for the state machine", "failed", "outlived its leader")
     wanted = (*(f"log read {kind}" for kind in reads), "snapshot needed", "snapshot installed", "truncated")
     assert all(counts[what] for what in wanted), counts
+
+
+def test_random_clusters_with_commit_notices_keep_every_invariant_and_converge() -> None:
+    """Rule 62 (commit notices)."""
+    counts: Counter[str] = Counter()
+    for seed in range(SEEDS // 5):
+        chaos = WatchedChaos(seed)
+        try:
+            chaos.run()
+            converge(chaos)
+        except BaseException as error:
+            error.add_note(f"seed {seed}")
+            raise
+        counts.update(chaos.cluster.counts)
+    assert all(counts[what] for what in ("notice", "truncated", "reordered", "snapshot installed")), counts
 
 
 def smallest_majorities(cluster: CoreCluster) -> list[tuple[NodeId, ...]]:
