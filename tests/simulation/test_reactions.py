@@ -45,11 +45,11 @@ class Mailbox(Machine):
 
 
 @contextmanager
-def steady_cluster(size: int = 3, machine=None) -> Iterator[ScriptedCluster]:
+def steady_cluster(size: int = 3, machine=None, **settings) -> Iterator[ScriptedCluster]:
     with (
         patch.object(http_exchange, "TURN_SECONDS", (0, 0)),
         patch.object(query_threads, "DELAYS", (0,)),
-        running_cluster(1, size, machine) as cluster,
+        running_cluster(1, size, machine, **settings) as cluster,
     ):
         cluster.network.delay = lambda: HOP
         for member in cluster.members:
@@ -135,13 +135,16 @@ def test_watcher_that_arrives_while_a_write_is_being_committed(cluster: Scripted
         watch.disconnect()
 
 
-def test_watcher_after_a_change_of_the_leader(cluster: ScriptedCluster) -> None:
-    watcher, successor = cluster.followers
-    watch = open_stream(cluster, watcher, "/v1/watch?prefix=key")
-    cluster.transfer(successor)
-    for number in rounds(cluster):
-        cluster.send(successor, "PUT", f"/v1/kv/key{number}", b"value")
-        expect_line(cluster, COMMIT + HOP, watch, key=f"key{number}")
+def test_first_event_after_an_election() -> None:
+    with steady_cluster(5) as cluster:
+        watches = {member: open_stream(cluster, member, "/v1/watch?prefix=key") for member in cluster.followers}
+        cluster.sleep(1)
+        cluster.leader.kill()
+        cluster.until(lambda: cluster.leader.node.driver.core.noop_committed)
+        watch = next(watch for member, watch in watches.items() if member is not cluster.leader)
+        cluster.sleep(2 * COMMIT)
+        cluster.send(cluster.leader, "PUT", "/v1/kv/key", b"value")
+        expect_line(cluster, COMMIT + HOP, watch, key="key")
 
 
 def acquire(cluster: ScriptedCluster, member: Process, **fields: object) -> Call:
@@ -178,15 +181,46 @@ def test_keepalives_in_a_row(cluster: ScriptedCluster, hops: int) -> None:
         expect_success(cluster, (2 + 2 * hops) * HOP, cluster.send(member_at(cluster, hops), "POST", target))
 
 
-@ROLES
-def test_expiry_of_a_lease(cluster: ScriptedCluster, hops: int) -> None:
+@pytest.mark.parametrize(("hops", "heartbeat_seconds"), [(0, 0.1), (1, 0.1), (0, 1.0)])
+def test_expiry_of_a_lease(hops: int, heartbeat_seconds: float) -> None:
     """The TTL starts when the grant is committed. The event loop's timers are rounded up by a millisecond."""
-    watch = open_stream(cluster, member_at(cluster, hops), "/v1/watch?prefix=key")
+    timing = {"heartbeat_seconds": heartbeat_seconds, "election_timeout_seconds": 10 * heartbeat_seconds}
+    with steady_cluster(**timing) as cluster:
+        watch = open_stream(cluster, member_at(cluster, hops), "/v1/watch?prefix=key")
+        for number in rounds(cluster):
+            cluster.lease_key(f"key{number}", 2)
+            cluster.sleep(2 - COMMIT)
+            assert cluster.has_key(f"key{number}")
+            expect_line(cluster, 0.001 + 2 * COMMIT + hops * HOP, watch, key=f"key{number}", type="delete")
+
+
+@pytest.mark.parametrize("cause", ["slow network", "batch", "pause"])
+def test_expiry_waits_for_a_keepalive_that_has_reached_the_leader(cluster: ScriptedCluster, cause: str) -> None:
+    """Rule 29 (lease timing)."""
+    leader, other = cluster.leader, cluster.lease_key("other", 60)
     for number in rounds(cluster):
-        cluster.lease_key(f"key{number}", 2)
-        cluster.sleep(2 - COMMIT)
-        assert cluster.has_key(f"key{number}")
-        expect_line(cluster, 0.001 + 2 * COMMIT + hops * HOP, watch, key=f"key{number}", type="delete")
+        cluster.network.delay = lambda: HOP
+        lease = cluster.lease_key(f"key{number}", 2)
+        cluster.network.delay = lambda: HOP if cause == "batch" else 0.02
+        cluster.sleep(1.7 if cause == "pause" else 1.97)
+        for _ in range(2 * (cause == "batch")):
+            cluster.send(leader, "POST", f"/v1/leases/{other}/keepalive")
+        cluster.sleep(0.001)
+        keepalive = cluster.send(member_at(cluster, cause == "pause"), "POST", f"/v1/leases/{lease}/keepalive")
+        if cause == "pause":
+            cluster.pause(leader, 0.45)
+        assert cluster.finish(keepalive).status == 200
+
+
+def test_steady_keepalives_of_other_leases_delay_an_expiry_by_at_most_two_batches(cluster: ScriptedCluster) -> None:
+    other = cluster.lease_key("other", 60)
+    cluster.lease_key("key", 1)
+    end = cluster.now + 1 + 2 * (0.05 + 0.01)
+    while cluster.now < end:
+        for _ in range(2):
+            cluster.send(cluster.leader, "POST", f"/v1/leases/{other}/keepalive")
+        cluster.sleep(0.004)
+    assert not cluster.has_key("key")
 
 
 @ROLES

@@ -47,7 +47,10 @@ class LeaderChanged:
 
 @dataclass(frozen=True, slots=True)
 class Committed:
-    """All log entries up to the log index `index` are committed. One event may cover several entries."""
+    """All log entries up to the log index `index` are committed. One event may cover several entries.
+
+    The index increases within one iteration. After a restart, it starts from what the member has read from its disk.
+    """
 
     index: int
 
@@ -88,9 +91,9 @@ async def follow(lifecycle: Lifecycle) -> AsyncGenerator[Event, None]:
     The whole status is read only after `Node.changed`, and regularly for the conditions that depend on the time. A
     commit needs only the applied index, which is much cheaper.
     """
-    node, wakeup = lifecycle.running_node(), asyncio.Event()
+    node, wakeup, loop = lifecycle.running_node(), asyncio.Event(), asyncio.get_running_loop()
     previous = last_committed = None
-    relay = node.loop.create_task(_relay_changes(node, wakeup))
+    relay = loop.create_task(_relay_changes(node, wakeup))
     node.subscribe(wakeup.set)
     try:
         while True:
@@ -100,7 +103,7 @@ async def follow(lifecycle: Lifecycle) -> AsyncGenerator[Event, None]:
             previous, last_committed = status, status if status.configuration_committed else last_committed
             if node.stopping or lifecycle.draining:
                 return
-            poll_at = node.loop.time() + POLL_SECONDS
+            poll_at = loop.time() + POLL_SECONDS
             while await _is_woken_before(wakeup, poll_at) and not changed.is_set() and node.driver is not None:
                 if (index := node.driver.replica.applied_index) > previous.commit_index:
                     previous = replace(previous, commit_index=index)

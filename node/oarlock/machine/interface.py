@@ -152,11 +152,12 @@ class LeaderState(Protocol):
     def load(self, trees: Trees, now: float, on_damage: OnDamage) -> None:
         """Reads what is new in the state, such as leases. It is called when `StateSummary.leader_digest` changes."""
 
-    def due_commands(self, trees: Trees, now: float, on_damage: OnDamage) -> list[bytes]:
+    def due_commands(self, trees: Trees, now: float, on_damage: OnDamage, wait_seconds: float) -> list[bytes]:
         """Returns the commands that the leader should propose now, such as the revocations of expired leases.
 
         This method is called about ten times per second, but only after an entry of the leader's term has been applied.
-        It passes a damaged record to `on_damage`, and continues with the other records.
+        It passes a damaged record to `on_damage`, and continues with the other records. The requests of the last
+        `wait_seconds` may not have been passed to `handle_request` yet.
         """
 
     def handle_request(

@@ -444,6 +444,7 @@ class Core:
         state = self._state
         state.now = now
         replication.peer_connected(state, peer)
+        state.has_reported_watchers &= peer != state.leader
         election.on_connected(state)
         self._settle()
 

@@ -21,6 +21,8 @@ from oarlock.raft.types import NOBODY, Entry
 
 def on_append(state: RaftState, message: Append) -> None:
     _check(message)
+    if state.is_watched:
+        request_notices(state)
     commit = state.record_leader_commit(message.commit)
     previous, previous_term, entries = message.prev_index, message.prev_term, message.entries
     if previous < state.commit:

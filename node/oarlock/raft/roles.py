@@ -26,7 +26,7 @@ def become_follower(state: RaftState, term: int, leader: NodeId, cause: LossCaus
     if state.role is Role.LEADER or leader != state.leader:
         reads.fail_all(state)
     _leave_role(state)
-    state.role = Role.FOLLOWER
+    state.role, state.has_reported_watchers = Role.FOLLOWER, False
     _set_leader(state, leader)
     if leader != NOBODY:
         state.leader_contact_at = state.now

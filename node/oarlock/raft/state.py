@@ -91,7 +91,7 @@ class RaftState:
     receiving_at: float | None = None  # See `Core.receiving`.
     can_serve: bool = True  # See `Core.set_can_serve`.
     is_watched: bool = False  # See `Core.set_watched`.
-    has_reported_watchers: bool = False  # The value of `is_watched` in the last `HeartbeatReply`.
+    has_reported_watchers: bool = False  # The leader knows of `is_watched` from the last `HeartbeatReply`.
     leader_contact_at: float | None = None
     known_commit: int | None = None  # The highest commit index that a leader reported. It can be beyond the local log.
     removed: bool = False

@@ -59,7 +59,6 @@ from oarlock.runtime.leadership_reporter import LeadershipReporter
 from oarlock.runtime.local_data import DataCallbacks, LocalData
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.pause_recovery import shortest_pause_seconds
-from oarlock.runtime.replica.proposals import NEVER
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter, Waiter
 from oarlock.runtime.settings import NodeSettings
@@ -409,7 +408,7 @@ class Driver:
         self._changes.check_for_changes(replica.core)
         if replica.has_work():
             self.wake()
-        self._timer.arm(replica.deadline)
+        self._timer.arm(self._deadline())
 
     def _deliver(self, work: IterationWork) -> None:
         for waiter, result in work.results:
@@ -435,7 +434,8 @@ class Driver:
             waiter.set_exception(error)
 
     def _deadline(self) -> float:
-        return min(self.replica.deadline, self._leader_requests.due_at)
+        deadline, due_at = self.replica.deadline, self._leader_requests.due_at
+        return deadline if deadline < due_at else due_at
 
     def _tick(self, now: float) -> None:
         if self.context.halted:
@@ -458,9 +458,7 @@ class Driver:
             self.wake()
         else:
             self._changes.check_for_changes(self.core)
-            self._timer.arm(self.replica.deadline)
-        if self._leader_requests.due_at < NEVER:
-            self._timer.arm(self._leader_requests.due_at)
+            self._timer.arm(self._deadline())
 
     def _log_clock_skew(self, now: float) -> None:
         skew_seconds = self.replica.reports.clocks.skew_seconds(now)

@@ -40,7 +40,7 @@ MAX_EXAMINED: Final = 6_000  # the deadlines that one call examines, including t
 MAX_CLEARED: Final = 2_000  # the checkpoints that one call clears
 MAX_REVOKED: Final = 2_000  # the revocations in flight, for which every later write has to wait
 RECHECK_SECONDS: Final = 1.0  # the delay before checking whether a proposed revocation has taken effect
-LOOKAHEAD_SECONDS: Final = 0.2  # This is longer than the interval between regular calls to `due_commands`.
+LOOKAHEAD_SECONDS: Final = 0.2  # the longest time between calls to `due_commands` while leases exist
 BATCH_SECONDS: Final = 0.01  # After a revocation, the leases that expire within this time share a log entry.
 CHECKPOINT_ABOVE_MS: Final = 60_000  # Only leases with a longer TTL than this are checkpointed.
 CHECKPOINT_SECONDS: Final = 60.0  # the interval between checkpoints
@@ -123,13 +123,18 @@ class Lessor:
             self._load_new_leases(trees, self._lease_time(now), on_damage)
         except StateDamaged as error:
             on_damage(error)
+        if self._expiries:
+            self.due_at = min(self.due_at, now + LOOKAHEAD_SECONDS)
 
-    def due_commands(self, trees: Trees, now: float, on_damage: OnDamage = _raise) -> list[bytes]:
+    def due_commands(
+        self, trees: Trees, now: float, on_damage: OnDamage = _raise, wait_seconds: float = 0.0
+    ) -> list[bytes]:
+        self.due_at = inf
         self.load(trees, now, on_damage)
-        time, self.due_at = self._lease_time(now), inf
         if not self._expiries:
             return []
-        commands = self._revoke_expired(trees, time, on_damage)
+        time = self._lease_time(now)
+        commands = self._revoke_expired(trees, time, wait_seconds, on_damage)
         renewed = (item for item in self._checkpoints_to_clear.items() if item[0] not in self._in_flight)
         remaining = [(lease, order, 0) for lease, order in islice(renewed, MAX_CLEARED)]
         self._checkpoints_to_clear.clear()  # The other leases are added again when their keepalives are retried.
@@ -258,10 +263,11 @@ class Lessor:
         self._unloaded = unloaded
         self._loaded_order = granted[-1][0] if len(granted) == MAX_LOADED else metadata.order
 
-    def _revoke_expired(self, trees: Trees, time: float, on_damage: OnDamage) -> list[bytes]:
-        """Returns the revocations that are due, and sets `due_at` if another one is due before the next regular call.
+    def _revoke_expired(self, trees: Trees, time: float, wait_seconds: float, on_damage: OnDamage) -> list[bytes]:
+        """Returns the revocations that are due, and sets `due_at` if another one is due within LOOKAHEAD_SECONDS.
 
-        Renewed and revoked leases are sorted out in advance, so that only a real expiry wakes the member.
+        Renewed and revoked leases are sorted out in advance, so that only a real expiry wakes the member. A lease that
+        ended within the last `wait_seconds` is kept, because its keepalive may be waiting.
         """
         commands: list[bytes] = []
         for _ in range(MAX_EXAMINED):
@@ -271,15 +277,16 @@ class Lessor:
             if deadline > time + LOOKAHEAD_SECONDS:
                 break
             expiry = self._expiries.get(lease)
-            if expiry is not None and expiry.deadline > max(deadline, time):
+            if expiry is not None and expiry.deadline > deadline:
                 heapq.heapreplace(self._deadlines, (expiry.deadline, lease))
                 continue
             if expiry is None or _has_ended(trees, lease, on_damage):
                 heapq.heappop(self._deadlines)
                 self._expiries.pop(lease, None)
                 continue
-            if deadline > time:
-                self.due_at = self._paused_seconds + max(deadline, time + (BATCH_SECONDS if commands else 0))
+            if deadline > time - wait_seconds:
+                earliest = time + BATCH_SECONDS if commands or deadline <= time else time
+                self.due_at = self._paused_seconds + max(deadline, earliest)
                 break
             heapq.heappop(self._deadlines)
             heapq.heappush(self._deadlines, (time + RECHECK_SECONDS, lease))

@@ -89,6 +89,8 @@ class LeaderRequests:
         self._has_next_step = False
         self._loaded_digest = b""  # the `leader_digest` of the state that the `LeaderState` has last loaded
         self.due_at = inf  # when `tick` must be called, in addition to the regular calls
+        self._served_until = -inf  # Every request that had arrived at this time has been served.
+        self._sampled_at = -inf  # the next value of `_served_until`
 
     def applied(self) -> None:
         """Call this method after entries have been applied."""
@@ -102,6 +104,7 @@ class LeaderRequests:
         if leader_state and self._check_leadership(leader_state, now) and environment.applied.term == self._term:
             with suppress(DamagedState), environment.reader() as trees:
                 leader_state.load(trees, now, environment.on_damage)
+                self.due_at = leader_state.due_at
 
     def tick(self, now: float) -> None:
         leader_state, self.due_at = self._leader_state, inf
@@ -113,9 +116,13 @@ class LeaderRequests:
         leader_state.on_applied(applied.index)
         if applied.term != self._term:
             return
+        self._note_served(now)
         payloads: list[bytes] = []
         with suppress(DamagedState), self._environment().reader() as trees:
-            payloads = leader_state.due_commands(trees, self._context.now(), self._environment().on_damage)
+            wait_seconds = now - self._served_until
+            payloads = leader_state.due_commands(
+                trees, self._context.now(), self._environment().on_damage, wait_seconds
+            )
             self.due_at = leader_state.due_at
         access = self._environment().access
         for payload in payloads:
@@ -123,6 +130,14 @@ class LeaderRequests:
                 self._submit(access.build_command(MEMBER, payload), OwnCommandWaiter(leader_state, payload))
             except RequestError:
                 leader_state.on_settled(payload)
+
+    def _note_served(self, now: float) -> None:
+        """Advances `_served_until`. An arrival time would not do, because the request may have waited in a socket."""
+        oldest_at = self._replica.oldest_leader_request_at
+        if oldest_at == inf:
+            self._served_until = self._sampled_at = now
+        elif oldest_at > self._sampled_at:
+            self._served_until, self._sampled_at = self._sampled_at, now
 
     def _check_leadership(self, leader_state: LeaderState, now: float) -> bool:
         core = self._replica.core

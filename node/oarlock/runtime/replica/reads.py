@@ -39,13 +39,17 @@ class PendingLeaderRequest:
     decides whether the request must wait for the unapplied entries. See safety rule 29 (lease timing).
     """
 
-    __slots__ = ("_reject", "request")
+    __slots__ = ("_reject", "arrived_at", "request")
 
     def __init__(
-        self, request: PendingWrite | Forward, reject: Callable[[PendingWrite | Forward, RequestError], None]
+        self,
+        request: PendingWrite | Forward,
+        reject: Callable[[PendingWrite | Forward, RequestError], None],
+        now: float,
     ) -> None:
         """`request` is one request from a local client, or all the requests that a peer forwarded in one message."""
         self.request, self._reject = request, reject
+        self.arrived_at = request.at if isinstance(request, PendingWrite) else now
 
     def done(self) -> bool:
         return False
@@ -79,6 +83,10 @@ class Reads:
     def can_request_index(self) -> bool:
         """Whether `request_index` would send a request now."""
         return bool(self.queued) and self._core.leader not in (NOBODY, self._rejected_by)
+
+    def list_leader_requests(self) -> list[PendingLeaderRequest]:
+        groups = (self.queued, *[group for group, _ in self._in_flight.values()])
+        return [waiter for group in groups for waiter, _ in group if waiter.__class__ is PendingLeaderRequest]
 
     def add(self, waiter: Any, now: float) -> None:
         """Queues a read. Raises RequestError (`overloaded`) if too many are waiting (rule 33, bounded resources)."""

@@ -27,7 +27,7 @@ from oarlock.runtime.replica.forwarding import PendingWrite, unpack
 from oarlock.runtime.replica.outputs import Outputs
 from oarlock.runtime.replica.pause_recovery import PauseRecovery
 from oarlock.runtime.replica.peer_reports import PeerReports, remember
-from oarlock.runtime.replica.proposals import Proposals
+from oarlock.runtime.replica.proposals import NEVER, Proposals
 from oarlock.runtime.replica.reads import PendingLeaderRequest, Reads
 from oarlock.runtime.replica.types import IterationWork, ReplicaLimits, Waiter
 
@@ -121,6 +121,12 @@ class Replica:
     def waiting_reads(self) -> int:
         return len(self._reads)
 
+    @property
+    def oldest_leader_request_at(self) -> float:
+        """The arrival of the oldest leader-only request that waits for its batch or its read round, or NEVER."""
+        arrivals = [request.arrived_at for request in self._reads.list_leader_requests()]
+        return min([*arrivals, *[pending.at for pending in self.writes.leader_requests]], default=NEVER)
+
     def receive(self, message: PeerMessage, now: float) -> None:
         """Handles a peer message. Raises StateDiverged if the other members show that this member's state is wrong."""
         if message.__class__ not in _RUNTIME_MESSAGES:  # Raft messages are the most common, so they are checked first.
@@ -150,7 +156,7 @@ class Replica:
 
     def _queue_leader_request(self, request: PendingWrite | Forward, now: float) -> None:
         try:
-            self._reads.add(PendingLeaderRequest(request, self.reject_leader_request), now)
+            self._reads.add(PendingLeaderRequest(request, self.reject_leader_request, now), now)
         except RequestError as e:
             for waiter in (
                 [request.waiter] if isinstance(request, PendingWrite) else [slot for slot, *_ in unpack(request)]

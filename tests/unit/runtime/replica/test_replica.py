@@ -293,7 +293,7 @@ def test_unsent_forward_is_retried_as_soon_as_the_leader_handshakes() -> None:
 
 
 def test_leader_only_requests_are_forwarded_in_batches() -> None:
-    """The first after a pause at once; those that follow, when the pause is over or they are many."""
+    """Single requests go at once. After a batch of several, the next waits until the pause is over or it is large."""
     cluster = ReplicaCluster("abc")
     member = cluster[cluster.follower(cluster.elect())]
     limits, now = member.limits, cluster.now
@@ -305,7 +305,7 @@ def test_leader_only_requests_are_forwarded_in_batches() -> None:
             len(message.commands) for message in member.iterate(at, lambda: 0).messages if isinstance(message, Forward)
         )
 
-    assert forwarded(1, now) == 1
+    assert [forwarded(count, now) for count in (1, 1, 2)] == [1, 1, 2]
     assert forwarded(2, now + 0.001) == 0
     assert not member.has_work(), "the loop would spin"
     assert member.deadline <= now + limits.leader_request_delay_seconds
