@@ -325,7 +325,7 @@ VOTERS_MISSING: Final = Problem(
     "warning",
     "OarlockClusterDegraded",
     "The cluster has fewer voters than spec.replicas, because a new member has not joined.",
-    "Remove what keeps the new Pod from starting. It may need another Node.",
+    "If the new Pod does not start, remove the cause. It may need another Node.",
     reasons=("VotersMissing",),
 )
 VOLUME_MISSING: Final = Problem(

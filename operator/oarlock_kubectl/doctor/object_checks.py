@@ -126,14 +126,13 @@ def check_nodes(observed: ObservedCluster) -> Iterator[Finding]:
     for pod in observed.pods:
         name = pod["metadata"]["name"]
         if node := _find_unready_node(observed, pod):
-            commands = (f"kubectl describe node {node}", f"kubectl delete node {node}  # only if it is permanently off")
-            what = f"Node {node}, which runs {name}, is not ready."
             yield finding_for(
                 problems.NODE_NOT_READY,
-                what,
+                f"Node {node}, which runs {name}, is not ready.",
                 problems.NODE_NOT_READY.cause,
-                *commands,
+                f"kubectl describe node {node}",
                 *suggest_replacement(observed, name),
+                f"kubectl delete node {node}  # only if it is permanently off",
             )
 
 

@@ -110,6 +110,8 @@ def describe_endings(
         else:
             why = explain_unreachable(world, ordinal).rstrip(".")
         ending = _ENDINGS[faults.get(ordinal)].format(namespace=world.cluster.namespace, pod=name)
+        if faults.get(ordinal) is Fault.NODE and member is not None:
+            ending += ", or you have replaced the member"
         if lacks_volume(world, ordinal):
             ending = f"a volume is bound to PVC {names.claim(world.cluster.name, ordinal)}"
         cause = (

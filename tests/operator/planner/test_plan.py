@@ -191,7 +191,7 @@ def test_event_for_a_wait_ends_with_exactly_one_period() -> None:
     """What a decision says is a sentence where it waits, and a phrase where it acts."""
     found = world(spec=5, idle=[3], config=configuration(range(3)))
     (event,) = events.describe_action(with_operation_record(found, diagnose(found), decide(found)))
-    assert event.message.endswith(" before adding them as members.")
+    assert event.message.endswith(" before adding members.")
 
 
 def test_missing_member_is_added_without_waiting_for_the_scale_out_pods() -> None:

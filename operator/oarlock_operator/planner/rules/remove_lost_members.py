@@ -50,7 +50,8 @@ def _wait_if_unsafe(world: ObservedState, diagnosis: Diagnosis, leaving_id: str)
     if is_deleted and volume is not None and (why := find_obstacle(world, diagnosis, volume, leaving_id)):
         message = f"The replacement is waiting. PVC {volume.name} is being deleted while {leaving_id} uses it. {why}"
         return Wait("PodCreationBlocked", message, ordinals=frozenset(obstacle.ordinals if obstacle else ()))
-    if obstacle is None and volume is not None and leaving_id in diagnosis.participating:
+    seen = world.member_at(volume.ordinal) if volume is not None else None
+    if obstacle is None and volume is not None and seen is not None and seen.status is not None:
         # A slow voter still commits, so it stays until its successor can get a volume.
         needs_volume = must_discard(world, volume) and is_managed(world.cluster, volume)
         if needs_volume and volume.ordinal < diagnosis.target and (why := explain_undeletable(world, volume)):

@@ -42,7 +42,7 @@ def add_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if not ready and not raises_quorum:
         return Wait(
             "WaitingForPods",
-            f"Waiting for {_describe_pending_pods(world, diagnosis, missing)} before adding them as members.",
+            f"Waiting for {_describe_pending_pods(world, diagnosis, missing)} before adding members.",
             ordinals=frozenset(missing),
         )
     newcomers = [observation for observation in ready if _is_idle(world, observation)]
