@@ -27,7 +27,7 @@ from benchmarks.machines.sample_cluster import roles, sample_cluster
 from benchmarks.report import page
 from benchmarks.report.table import Report, Row, Target, at_most, milliseconds, paired, table
 
-from oarlock import AsyncClient
+from oarlock.client import AsyncClient
 
 ROUNDS, REPEATS = 5, 20
 ROLES = ("follower", "leader")

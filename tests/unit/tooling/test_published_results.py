@@ -10,7 +10,7 @@ from tests.support import manual
 MARKERS = (page.COMPARISON, "kubernetes-load", "bench", "loads", "noisy-clients", "machines", "large-store")
 
 
-@pytest.mark.parametrize("marker", [*MARKERS, "archive-log", "archive-large"])
+@pytest.mark.parametrize("marker", [*MARKERS, "reactions", "archive-log", "archive-large"])
 def test_benchmark_has_a_place_for_its_tables(marker: str) -> None:
     assert "|---|" in page.read_table(marker)
 
