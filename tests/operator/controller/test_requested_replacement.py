@@ -6,7 +6,7 @@ import pytest
 from tests.operator.controller.support import condition_text
 from tests.operator.fake import admin_api
 from tests.operator.fake.cluster import NAME, Crash
-from tests.operator.kubectl.test_advice import observe
+from tests.operator.kubectl.support import observe
 from tests.operator.lasting_faults import (
     CLAIM,
     FAULTS,

@@ -13,6 +13,8 @@ from typing import Any
 import pytest
 from rich.console import Console
 from tests.operator.builders import NAME, NAMESPACE, configuration, member_status
+from tests.operator.fake import admin_api
+from tests.operator.fake.cluster import Sim
 
 from oarlock_kubectl.observed_state import ObservedCluster, OutsideNamespace
 from oarlock_kubectl.render import render_tree
@@ -188,3 +190,21 @@ def put(root: Path, one: CatalogEntry) -> Path:
 
 TIMES = {"observedGeneration": 1, "lastTransitionTime": "2026-01-01T00:00:00Z"}
 AVAILABLE = {"type": "Available", "status": "True", "reason": "QuorumHealthy", "message": "It leads.", **TIMES}
+
+
+def observe(sim: Sim) -> ObservedCluster:
+    """Returns what the plugin would read from the fake cluster."""
+
+    def of(kind):
+        return tuple(item for (item_kind, _), item in sorted(sim.objects.items()) if item_kind == kind)
+
+    return ObservedCluster(
+        cluster=sim.objects[names.KIND, NAME],
+        now=sim.wall(),
+        pods=of("Pod"),
+        claims=of("PersistentVolumeClaim"),
+        lease={"spec": {"holderIdentity": "operator", "renewTime": sim.stamp()}},
+        statuses={pod["metadata"]["name"]: admin_api.status(sim, pod, disk) for pod, disk in sim.running()},
+        query_errors=dict.fromkeys(sim.down, "kubectl exec timed out"),
+        surroundings=replace(HEALTHY.surroundings, nodes=of("Node"), heartbeats=()),
+    )

@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import json
 import shlex
-from dataclasses import replace
 
 import pytest
 from tests.operator.controller.support import condition_text
-from tests.operator.fake import admin_api, controllers
+from tests.operator.fake import controllers
 from tests.operator.fake.api_server import merge
 from tests.operator.fake.cluster import NAME, Sim
-from tests.operator.kubectl.support import HEALTHY
+from tests.operator.kubectl.support import observe
 from tests.operator.lasting_faults import (
     CLAIM,
     FAULTS,
@@ -33,7 +32,6 @@ from oarlock.cli.output import CommandError
 from oarlock_kubectl.doctor.report import examine
 from oarlock_kubectl.kubectl import FoundObjects
 from oarlock_kubectl.observe import _list_leftovers, choose_cluster
-from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator import names
 
 INSPECTIONS = ("describe", "get", "logs", "raft", "annotate statefulset")
@@ -46,22 +44,6 @@ OUTSIDE_KUBERNETES = {
     *("isolated", "unheard", "hidden", "slow disk", "hung disk", "unkillable", "no registry", "Node off"),
     *("isolated learner", "frozen disk", "large packets are lost"),
 }
-
-
-def observe(sim: Sim) -> ObservedCluster:
-    def of(kind):
-        return tuple(item for (item_kind, _), item in sorted(sim.objects.items()) if item_kind == kind)
-
-    return ObservedCluster(
-        cluster=sim.objects[names.KIND, NAME],
-        now=sim.wall(),
-        pods=of("Pod"),
-        claims=of(CLAIM),
-        lease={"spec": {"holderIdentity": "operator", "renewTime": sim.stamp()}},
-        statuses={pod["metadata"]["name"]: admin_api.status(sim, pod, disk) for pod, disk in sim.running()},
-        query_errors=dict.fromkeys(sim.down, "kubectl exec timed out"),
-        surroundings=replace(HEALTHY.surroundings, nodes=of("Node"), heartbeats=()),
-    )
 
 
 def list_commands(sim: Sim) -> list[str]:
