@@ -179,7 +179,7 @@ async def test_the_timeline_names_the_time_zone_of_the_browser(browser: Browser,
 async def test_a_runbook_section_has_an_address_and_links_to_other_sections(console: Console, store: Served) -> None:
     page = await console.open(store.url, "overview?runbook=oarlockquorumatrisk")
     await page.get_by_role("dialog").get_by_role("link", name="OarlockMemberDown").click()
-    await expect(page.get_by_role("dialog", name="Runbook: OarlockMemberDown")).to_contain_text("kubectl describe pod")
+    await expect(page.get_by_role("dialog", name="Runbook: OarlockMemberDown")).to_contain_text("kubectl raft doctor")
     await expect(page.locator("dialog pre:visible").first).to_have_text(re.compile("^oarlock "))
     await page.get_by_text("Commands for Kubernetes").first.click()
     await expect(page.locator("dialog details pre").first).to_be_visible()
