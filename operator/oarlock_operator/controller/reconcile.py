@@ -210,7 +210,10 @@ class Reconciler:
         except WritesStopped:
             is_blocked = True
         except ActionDeferred as later:
-            planned, refused = replace(planned, decision=plan.join_waits(world, planned.diagnosis, [later.wait])), True
+            planned, refused = (
+                replace(planned, decision=plan.explain_refusal(world, planned.diagnosis, later.wait)),
+                True,
+            )
         except (KubeError, MemberError, TimeoutError) as failed:
             error, is_conflict = reconcile_errors.explain(activity, failed), reconcile_errors.is_conflict(failed)
         except Exception as failed:  # The cluster was observed, so the rest of the status is still correct.

@@ -29,6 +29,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from itertools import takewhile
 from typing import TypeAlias
 
 from .. import names
@@ -83,6 +84,13 @@ def plan_instead(world: ObservedState, diagnosis: Diagnosis) -> WriteTokens | Ta
         return None
     step = rotate_token(world, diagnosis)
     return step if isinstance(step, WriteTokens) else plan_snapshot(world, diagnosis, IDLE)
+
+
+def explain_refusal(world: ObservedState, diagnosis: Diagnosis, refusal: Wait) -> Wait:
+    """Returns the `Wait` of a refused action, together with those of the rules that yielded to that action."""
+    decisions = filter(None, (rule(world, diagnosis) for rule in RULES))
+    yielded = takewhile(lambda decision: isinstance(decision, Wait), decisions)
+    return join_waits(world, diagnosis, [refusal, *(one for one in yielded if isinstance(one, Wait))])
 
 
 def join_waits(world: ObservedState, diagnosis: Diagnosis, waits: list[Wait]) -> Wait:

@@ -193,6 +193,10 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
         "ImageKept",
         "edit",
     ),
+    "a Pod's name instead of a node ID": (
+        changed(metadata={"annotations": {names.REPLACE_ANNOTATION: f"{NAME}-1"}}),
+        *("InvalidReplacement", "raft members"),
+    ),
     "a forgotten pause": (paused(7200), "PausedLong", "raft resume"),
     "a memory limit that is too small": (
         without_pod(1, crashed(exitCode=137, reason="OOMKilled")),
