@@ -111,12 +111,13 @@ async def test_decision_outlasts_a_crash_of_the_operator_and_the_annotation(sim,
     assert claim_of(sim)["uid"] != before
 
 
-async def test_member_stays_until_the_decision_is_recorded(sim):
+@pytest.mark.parametrize("fault", ["slow disk", freeze_disk])
+async def test_member_stays_until_the_decision_is_recorded(sim, fault):
     def reject(manifest):
         if names.DISCARD_ANNOTATION in manifest["metadata"].get("annotations", {}):
             raise KubeError(403, "denied by a policy")
 
-    reconcile = await fall_sick(sim, "slow disk")
+    reconcile = await fall_sick(sim, fault)
     sim.policies.append(reject)
     request_replacement(sim)
     for _ in range(12):
