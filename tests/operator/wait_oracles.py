@@ -101,7 +101,7 @@ class Facts:
 
 
 def _check_update(facts: Facts) -> Iterator[Unfinished]:
-    outdated = {n for n in facts.working | (facts.hidden & facts.voters) if not facts.is_updated(n)}
+    outdated = {n for n in facts.working | (facts.hidden & facts.voters - facts.stuck) if not facts.is_updated(n)}
     is_recorded = (facts.cluster["status"].get("operation") or {}).get("type") == "RollingUpdate"
     if not outdated and not is_recorded:
         return
@@ -125,7 +125,10 @@ def _check_size(facts: Facts) -> Iterator[Unfinished]:
         able = {n for n in facts.vacant if facts.is_healthy(n)}
         is_leftover = len(able) == 1 and len(facts.voters) % 2 == 1
         is_withdrawn = facts.statefulset["spec"]["replicas"] < facts.size
-        if is_withdrawn:
+        lacks_node = any(not pod["spec"].get("nodeName") for n, pod in facts.pods.items() if n in facts.voters)
+        if is_withdrawn and lacks_node and facts.is_restart_unfinished():
+            yield Unfinished("scale-out", "earlier step")
+        elif is_withdrawn:
             yield Unfinished("scale-out", "Kubernetes" if facts.voters - facts.pods.keys() else "")
         elif able != facts.vacant and (not able or is_leftover):
             yield Unfinished("scale-out", "new member")
