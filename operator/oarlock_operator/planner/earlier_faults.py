@@ -6,6 +6,8 @@ lost, the update only waits for longer, or is rolled back. See safety rule 60 (o
 
 from __future__ import annotations
 
+from math import inf
+
 from oarlock.wire.voters import Standing
 
 from .. import names
@@ -46,7 +48,8 @@ def refresh(world: ObservedState, diagnosis: Diagnosis, rollout: RolloutStatus) 
 def collect(world: ObservedState, diagnosis: Diagnosis) -> dict[str, str]:
     """Returns the faults that the update cannot have caused, by Pod name.
 
-    While the update is recorded, it adds no voter that it may have restarted.
+    An unfinished update adds no voter that it may have restarted. If another operation has taken the update's record,
+    an outdated member that has worked ever since that restart shows that the update is unfinished.
     """
     rollout = world.cluster.status.rollout or RolloutStatus()
     record = dict(rollout.earlier_faults or {})
@@ -61,9 +64,12 @@ def collect(world: ObservedState, diagnosis: Diagnosis) -> dict[str, str]:
     for pod in running:
         if diagnosis.is_working(pod) and (pod in outdated or has_stayed_ready(world, pod)):
             record.pop(pod.name, None)
+    working_since = min((pod.ready_since for pod in outdated if pod.ready and diagnosis.is_working(pod)), default=inf)
     for ordinal, fault in diagnosis.faults.items():
         seen, is_voter = world.member_at(ordinal), ordinal in diagnosis.voter_ordinals
         is_untouched = not is_voter or not is_running or (seen and not seen.pod.terminating and seen.pod in outdated)
+        if is_voter and seen and seen.pod not in outdated and working_since < seen.pod.created:
+            is_untouched = False
         # A Pod that never had a Node is more likely to lack a Node than to have a bad template.
         is_suspect = fault in CAUSED_BY_TEMPLATES and (is_voter or fault is not Fault.UNSCHEDULED)
         if is_untouched and (is_returning or not is_suspect or (seen and seen.pod.revision in proven)):
