@@ -8,9 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from enum import IntEnum
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from oarlock.runtime.sharing.memory import Account
+
+PAUSED_STREAM_SECONDS: Final = 1800.0
+"""The client of a finite response stream has stopped if it accepts no output for this long.
+
+A client that reads steadily can be silent for minutes: grpc-go buffers up to 16 MiB, and asks for more only after its
+application has consumed a quarter of that. kube-apiserver may call a conversion webhook for each object in the buffer.
+"""
 
 
 class Code(IntEnum):

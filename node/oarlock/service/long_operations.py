@@ -125,6 +125,9 @@ class LongOperation(WaitingClient):
 
     def __exit__(self, *_: object) -> None:
         super().__exit__()
+        self.release_memory()
+
+    def release_memory(self) -> None:
         if self._grant is not None:
             self._grant.release()
             self._grant, self.usage.has_grant = None, False

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from asyncio import to_thread
 
+import pytest
 from tests.integration.support.served_cluster import eventually, served_pair
 from tests.support.etcd_client import EtcdClient, status_of
 from tests.support.raw_http2 import connect, message
@@ -12,6 +13,8 @@ from oarlock.api.etcd import kv_output
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.etcd_messages.healthpb import HealthCheckRequest, HealthCheckResponse
+from oarlock.runtime.clients import pins
+from oarlock.service.reads.views import WORKING_BYTES
 
 ALL = {"key": b"k", "range_end": b"l"}
 VARIANTS = [
@@ -60,6 +63,7 @@ async def test_slow_range_stream_keeps_its_revision_and_a_stalled_one_ends(tmp_p
         with EtcdClient(member.url) as client:
             await to_thread(fill, client)
             monkeypatch.setattr(kv_output, "STALLED_SECONDS", 0)
+            monkeypatch.setattr(kv_output, "PAUSED_STREAM_SECONDS", 0)
             stalled = await slow.call(*request)
             await slow.until(lambda: stalled.status)
             await eventually(lambda: member.node.memory.used_bytes < 1 << 20)
@@ -73,6 +77,28 @@ async def test_slow_range_stream_keeps_its_revision_and_a_stalled_one_ends(tmp_p
             await to_thread(client.call, "Compact", revision=deleted.header.revision)
             await slow.open_window(response)
             assert ((await slow.closed(response)).code, response.body.count(b"v" * 3000)) == (Code.OK, 600)
+
+
+@pytest.mark.parametrize("fields", [{}, {"sort_order": "DESCEND"}, {"min_mod_revision": 1}], ids=str)
+async def test_paused_range_stream_frees_its_memory_and_lasts_until_a_compaction(tmp_path, monkeypatch, fields) -> None:
+    monkeypatch.setattr(pins, "MAX_PIN_SECONDS", 0)
+    monkeypatch.setattr(kv_output, "STALLED_SECONDS", 0)
+    request = "/etcdserverpb.KV/RangeStream", message(pb.RangeRequest(**ALL, **fields).SerializeToString())
+    async with served_pair(tmp_path) as (member, _), connect(member.ports[0], window=0) as slow:
+        with EtcdClient(member.url) as client:
+            await to_thread(fill, client)
+            complete, compacted = await slow.call(*request), await slow.call(*request)
+            await slow.until(lambda: complete.status and compacted.status)
+            await eventually(lambda: member.node.memory.used_bytes < WORKING_BYTES)
+            deleted = await to_thread(client.call, "DeleteRange", **ALL)
+            await slow.open_window(complete)
+            assert ((await slow.closed(complete)).code, complete.body.count(b"v" * 3000)) == (Code.OK, 600)
+
+            await to_thread(client.call, "Compact", revision=deleted.header.revision, physical=True)
+            await slow.open_window(compacted)
+            assert (await slow.closed(compacted)).code is Code.OUT_OF_RANGE
+            assert compacted.text == "etcdserver: mvcc: required revision has been compacted"
+            await eventually(lambda: member.node.memory.used_bytes < 100_000)
 
 
 async def test_health_watch_follows_readiness_and_ends_in_a_drain(tmp_path) -> None:

@@ -183,7 +183,7 @@ class KvService:
                 previous, page = page, encode_items(items)
                 if previous:
                     check_still_valid(self._node, rpc.context.caller)
-                    await send_message(rpc, range_stream_response(previous))
+                    await send_message(rpc, range_stream_response(previous), reader, 2 * (len(previous) + len(page)))
             return range_stream_response(page, self._header(revision), selection.count, more=selection.more)
 
     async def put(self, rpc: Rpc, request: pb.PutRequest) -> bytes | None:

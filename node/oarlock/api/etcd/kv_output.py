@@ -10,17 +10,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 from oarlock.api.etcd.errors import own_error
 from oarlock.api.etcd.kv_responses import DeferredItems, EncodedRead, EncodeItems, Piece, join_pieces
 from oarlock.api.etcd.request import Rpc
-from oarlock.api.rpc import Code
+from oarlock.api.rpc import PAUSED_STREAM_SECONDS, Code
 from oarlock.runtime.sharing.memory import OPTIONAL
 from oarlock.runtime.sharing.scheduler import Scheduler
 from oarlock.service.errors import ResultTooLarge
 from oarlock.service.long_operations import share_loop
 from oarlock.service.reads.selections import Selection
+from oarlock.service.reads.views import WORKING_BYTES, PinnedReader
 
 KEPT_BYTES: Final = 8 << 20  # the encoded keys that one response keeps, if the memory budget allows it
 KEPT_PAGE_BYTES: Final = 64 << 20  # the same for a page of a list, if memory is plentiful; Kubernetes reads 10,000 keys
@@ -113,16 +115,31 @@ class Output:
         await share_loop(self._scheduler, self._rpc.usage)
 
 
-async def send_message(rpc: Rpc, message: bytes) -> None:
-    """Sends one message of a streamed read, and waits until the client is ready for the next message."""
+async def send_message(rpc: Rpc, message: bytes, reader: PinnedReader, kept_bytes: int) -> None:
+    """Sends one message of a streamed read, and waits until the client is ready for the next message.
+
+    During a long wait, other reads can use the working memory, except for the `kept_bytes` of the next page.
+    """
     rpc.call.send(message)
     rpc.usage.response_bytes += len(message)
-    try:
-        async with asyncio.timeout(STALLED_SECONDS):
+    if await _becomes_writable(rpc, STALLED_SECONDS):
+        return
+    reader.release_memory()
+    rpc.usage.hold(kept_bytes)
+    if not await _becomes_writable(rpc, PAUSED_STREAM_SECONDS - STALLED_SECONDS):
+        reason = f"oarlock: the client did not read the next keys within {PAUSED_STREAM_SECONDS:g} s; read with a limit"
+        raise own_error(Code.UNAVAILABLE, reason)
+    if not reader.request_memory(max(WORKING_BYTES, kept_bytes)):
+        await reader.wait_for_memory()
+    rpc.usage.hold(-kept_bytes)
+
+
+async def _becomes_writable(rpc: Rpc, seconds: float) -> bool:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
             await rpc.wait_until_writable()
-    except TimeoutError:
-        reason = f"oarlock: the client did not read the next keys within {STALLED_SECONDS:g} s; read with a limit"
-        raise own_error(Code.UNAVAILABLE, reason) from None
+            return True
+    return False
 
 
 def _check_size(size: int) -> None:

@@ -75,7 +75,7 @@ class ListRoutes:
         if query.count_only and streamed:
             raise bad_request("count_only cannot be streamed; remove the header Accept: application/x-ndjson")
         reader, selection, _ = await self._ranges.begin(
-            headers.context, query, freshness, disconnect_of(request.receive), outlasts_pin=True
+            headers.context, query, freshness, disconnect_of(request.receive)
         )
         with reader:
             common = app.common_with_cluster(headers)  # The revision may advance before the first page is read.

@@ -99,7 +99,7 @@ class TxnRoutes:
             plan = await run_steps(scheduler, context.usage, self._plan(body, context))
         if plan.payload and plan.steps > DEFAULT_TXN_OPERATIONS:  # An idempotency record must hold the whole result.
             check_large_request(self._app.node)
-        with await self._transactions.run(context, plan, disconnect_of(request.receive), outlasts_pin=True) as finished:
+        with await self._transactions.run(context, plan, disconnect_of(request.receive)) as finished:
             result, reads = finished.result, await self._encode_reads(finished, context.usage)
         encoded = collect(_result_json(step, reads) for step in result.branch.steps)
         results = await run_steps(scheduler, context.usage, encoded)

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from oarlock.kv import compaction, encode_compact
+from oarlock.kv import RevisionUnavailable, compaction, encode_compact
 from oarlock.kv.metadata import read_metadata
 from oarlock.kv.reads.revision_hash import RevisionHasher
 from oarlock.machine import Status
@@ -16,7 +15,7 @@ from oarlock.runtime.sharing.scheduler import SWEEPING
 from oarlock.service.auth import audit
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
-from oarlock.service.errors import ServiceError, check_ok
+from oarlock.service.errors import ServiceError, check_ok, revision_error
 from oarlock.service.long_operations import LongOperation, WaitForDisconnect, WaitingClient
 from oarlock.service.reads.ranges import check_revision
 
@@ -72,7 +71,7 @@ class History:
     async def hash(self, context: RequestContext, revision: int, disconnect: WaitForDisconnect) -> RevisionHash:
         """Hashes this member's own state at `revision`, or at its current revision if `revision` is not positive.
 
-        The method needs no leader. Raises RevisionCompacted, RevisionInFuture, PinEnded or Disconnected.
+        The method needs no leader. Raises RevisionCompacted, RevisionInFuture or Disconnected.
         """
         context.caller.check_admin()
         node = self._node
@@ -87,11 +86,14 @@ class History:
         ):
             while True:
                 await operation.share_loop()
-                with pin.reader() as trees, suppress(ReadInterrupted):  # The hasher keeps its progress.
-                    if interruptible(budget.check, hasher.step, trees):
-                        return RevisionHash(hasher.value, hasher.revision, floor, current)
-                    continue
-                await operation.check_connection()  # Page faults have used up this iteration.
+                try:
+                    with pin.reader(optional=True) as trees:
+                        if interruptible(budget.check, hasher.step, trees):
+                            return RevisionHash(hasher.value, hasher.revision, floor, current)
+                except ReadInterrupted:  # Page faults have used up this iteration. The hasher keeps its progress.
+                    await operation.check_connection()
+                except RevisionUnavailable as error:
+                    raise revision_error(error) from None
 
     def _compact_revision(self) -> int:
         with self._node.environment.reader() as trees:

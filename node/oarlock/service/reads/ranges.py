@@ -33,15 +33,9 @@ class Ranges:
         self._counts = RangeCounts()
 
     async def begin(
-        self,
-        context: RequestContext,
-        query: RangeQuery,
-        freshness: Freshness,
-        disconnect: WaitForDisconnect,
-        *,
-        outlasts_pin: bool = False,
+        self, context: RequestContext, query: RangeQuery, freshness: Freshness, disconnect: WaitForDisconnect
     ) -> RangeRead:
-        """Starts to read a range of keys. For `outlasts_pin`, see `PinnedReader`."""
+        """Starts to read a range of keys."""
         context.usage.key = query.key
         context.caller.check_read_range(query.key, query.end)
         await self._consensus.wait_until_fresh(context, freshness)
@@ -49,16 +43,14 @@ class Ranges:
         if query.revision is not None:
             revision = query.revision
             check_revision(self._node, revision)
-        reader = self.reader(context, revision, disconnect, outlasts_pin=outlasts_pin)
+        reader = self.reader(context, revision, disconnect)
         return RangeRead(reader, self.select(View(reader, revision), query), current)
 
-    def reader(
-        self, context: RequestContext, revision: int, disconnect: WaitForDisconnect, *, outlasts_pin: bool = False
-    ) -> PinnedReader:
+    def reader(self, context: RequestContext, revision: int, disconnect: WaitForDisconnect) -> PinnedReader:
         """Returns a reader. While it is open, compaction cannot delete `revision` or any later revision."""
         pin = self._node.pins.hold(revision)
         self._counts.use_state(pin.lineage)
-        return PinnedReader(self._node, pin, context.usage, disconnect, outlasts_pin=outlasts_pin)
+        return PinnedReader(self._node, pin, context.usage, disconnect)
 
     def select(self, view: View, query: RangeQuery) -> Selection:
         return Selection(view, query, self._counts)

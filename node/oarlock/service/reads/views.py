@@ -2,7 +2,7 @@
 
 Invariants:
 * A request pins its revision, which keeps that revision readable even if it is compacted (see
-  `runtime/clients/pins.py`). Every read uses this pin, so a compaction during the request cannot make the read fail.
+  `runtime/clients/pins.py`). Every read uses this pin, so a compaction cannot make it fail while the pin lasts.
 * A request reads one page in each step of the scheduler (safety rule 25, short read transactions). A small read
   therefore never has to wait until a large read has finished.
 * A large read holds no page while it waits for memory (safety rule 53, fair sharing).
@@ -44,16 +44,13 @@ class PinnedReader(LongOperation):
     The resources are the request's working memory and a pin. The pin prevents compaction from deleting the revision
     that is being read.
 
-    A pin ends after a time limit, or when the member installs a snapshot. A read then raises PinEnded. With
-    `outlasts_pin`, the read continues instead, and fails only if its revision has been compacted. `/v1` needs this,
-    because it has no time limit for a streamed list. A read can also raise Disconnected or another RequestError.
+    A pin ends after a time limit, or when the member installs a snapshot. The read then continues for as long as it
+    takes, unless its revision is compacted. A read can also raise Disconnected or a RequestError.
     """
 
-    def __init__(
-        self, node: Node, pin: Pin, usage: RequestUsage, disconnect: WaitForDisconnect, *, outlasts_pin: bool
-    ) -> None:
+    def __init__(self, node: Node, pin: Pin, usage: RequestUsage, disconnect: WaitForDisconnect) -> None:
         super().__init__(node.scheduler, usage, disconnect)
-        self._pin, self._outlasts_pin = pin, outlasts_pin
+        self._pin = pin
         self.cold_reads = node.cold_reads
         self.load = node.load
         self.sorted_bytes = self._read_bytes = 0
@@ -65,7 +62,7 @@ class PinnedReader(LongOperation):
 
     def trees(self) -> AbstractContextManager[Trees]:
         """Opens a read transaction, which must be closed before the next `await`."""
-        return self._pin.reader(optional=self._outlasts_pin)
+        return self._pin.reader(optional=True)
 
     @property
     def is_short(self) -> bool:
@@ -163,7 +160,10 @@ class View(NamedTuple):
         reader, position = self.reader, 0
         while position < len(items):
             await reader.share_loop()
-            page = await reader.cold_reads.run(self._read_values, reader.trees, items, position)
+            try:
+                page = await reader.cold_reads.run(self._read_values, reader.trees, items, position)
+            except kv.RevisionUnavailable as error:
+                raise revision_error(error) from None
             if reader.may_keep(page):
                 position += len(page)
                 yield page

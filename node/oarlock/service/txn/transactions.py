@@ -123,12 +123,11 @@ class Transactions:
         disconnect: WaitForDisconnect,
         *,
         reported_revision: int = 0,
-        outlasts_pin: bool = False,
     ) -> FinishedTxn:
         """Runs a transaction.
 
         `reported_revision` is the highest revision that this member has reported to clients. Even a transaction with
-        only stale reads waits until the member has applied that revision. For `outlasts_pin`, see `PinnedReader`.
+        only stale reads waits until the member has applied that revision.
         """
         check_version(self._node)
         if not plan.payload:
@@ -137,7 +136,7 @@ class Transactions:
         elif not plan.reads:
             return FinishedTxn(await self._propose(context, plan), None)
         oldest = self._oldest_needed_revision(plan.queries)
-        reader = self._reads.reader(context, oldest, disconnect, outlasts_pin=outlasts_pin)
+        reader = self._reads.reader(context, oldest, disconnect)
         try:
             result = await (self._propose(context, plan) if plan.payload else self._evaluate(plan, reader))
             if result.reads:

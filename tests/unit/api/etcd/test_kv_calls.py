@@ -106,15 +106,24 @@ async def test_a_client_that_disconnects_releases_its_pin(kv: KvCaller) -> None:
     await until(kv.node, lambda: not kv.node.pins.held)
 
 
+async def test_reads_outlast_their_pins(kv: KvCaller, monkeypatch: pytest.MonkeyPatch) -> None:
+    await put_large_values(kv)
+    monkeypatch.setattr(pins, "MAX_PIN_SECONDS", 0)
+    assert values((await kv.call("Range", **EVERYTHING)).kvs) == LARGE_VALUES
+    assert values((await kv.call("DeleteRange", prev_kv=True, **EVERYTHING)).prev_kvs) == LARGE_VALUES
+
+
 async def test_an_applied_write_that_loses_its_pin_has_an_unknown_outcome(
     kv: KvCaller, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await kv.call("Put", key=b"a", value=b"1")
+    await put_large_values(kv)
     monkeypatch.setattr(pins, "MAX_PIN_SECONDS", 0)
-    assert await kv.start("Put", key=b"a", value=b"2", prev_kv=True).status() == (*TIMED_OUT, "unknown")
-    unchanged = kv.start("Txn", success=[get(b"a")], failure=[put(b"a")])
-    assert await unchanged.status() == (*TIMED_OUT, "not_applied")
-    assert values((await kv.call("Range", key=b"a")).kvs) == [b"2"]
+    call = kv.start("DeleteRange", slow=True, prev_kv=True, **EVERYTHING)
+    await call.stalled.wait()
+    await kv.call("Compact", revision=kv.node.revision)
+    call.resume()
+    assert await call.status() == (*TIMED_OUT, "unknown")
+    assert not (await kv.call("Range", **EVERYTHING)).kvs
 
 
 async def test_an_oversized_response_is_a_rejection_only_if_nothing_was_written(

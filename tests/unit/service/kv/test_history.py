@@ -90,7 +90,7 @@ async def test_a_transaction_reads_although_a_compaction_follows_it_immediately(
     context, read = RequestContext(), RangeQuery(b"a")
     plan = complete(plan_transaction(TxnRequest((), (read, RangePut(b"a", b"4"), read)), context, PREFIX_FORMAT))
     finished, _ = await asyncio.gather(
-        store.transactions.run(context, plan, stays_connected, outlasts_pin=True),
+        store.transactions.run(context, plan, stays_connected),
         store.history.compact(RequestContext(), 4),
     )
     with finished:
@@ -102,7 +102,7 @@ async def test_a_transaction_reads_although_a_compaction_follows_it_immediately(
 
 async def test_a_list_outlasts_its_pin_until_its_revision_is_compacted(store, node, tmp_path):
     query = RangeQuery(b"a", b"b", revision=2)
-    read = await store.ranges.begin(RequestContext(), query, LINEARIZABLE, stays_connected, outlasts_pin=True)
+    read = await store.ranges.begin(RequestContext(), query, LINEARIZABLE, stays_connected)
     with read.reader:
         install(node, tmp_path / "first.mdb", kv.encode_compact(2))
         assert (await read.selection.page()).items[0].value == b"2"
@@ -136,6 +136,17 @@ async def test_the_hash_of_a_revision_survives_writes_and_a_concurrent_compactio
     versions_after_a_sweep(node)
     monkeypatch.setattr(revision_hash, "PAGE_STEPS", 4)
     assert (await hashing).value == before.value
+
+
+async def test_the_hash_outlasts_its_pin_until_its_revision_is_compacted(store, monkeypatch):
+    expected = await store.history.hash(RequestContext(), 2, stays_connected)
+    monkeypatch.setattr(pins, "MAX_PIN_SECONDS", 0)
+    assert await store.history.hash(RequestContext(), 2, stays_connected) == expected
+    monkeypatch.setattr(revision_hash, "PAGE_STEPS", 0)
+    hashing = asyncio.ensure_future(store.history.hash(RequestContext(), 2, stays_connected))
+    await store.history.compact(RequestContext(), 3)
+    with pytest.raises(RevisionCompacted):
+        await hashing
 
 
 async def test_the_hash_rejects_unavailable_revisions_and_other_callers(store):

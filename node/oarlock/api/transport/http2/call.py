@@ -12,9 +12,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import inf
 from typing import Final, Protocol
 
-from oarlock.api.rpc import Code, Listener, Method, RpcError
+from oarlock.api.rpc import PAUSED_STREAM_SECONDS, Code, Listener, Method, RpcError
 from oarlock.api.transport.http2.encoding import (
     NOT_APPLIED,
     OK_TRAILERS,
@@ -513,12 +514,19 @@ class GrpcCall:
             message = f"oarlock: the request made too little progress in {seconds:g} s"
             self.reject(Rejected("slow_body", Code.UNAVAILABLE, message))
 
+    def _allowed_stall_seconds(self) -> float:
+        """A running stream has no limit here, because it waits for `is_writable`, so its output cannot keep growing."""
+        if self._method.server_streams and not self.ended:
+            return inf
+        if self._method.server_streams and not self._method.client_streams:
+            return PAUSED_STREAM_SECONDS  # A slow client must still get the last messages and the status.
+        return self._owner.port.limits.stalled_write_seconds
+
     def _check_output(self, now: float) -> None:
         """Resets the stream if the client has stopped reading the response for too long.
 
-        This time limit does not apply to a server-streaming call that is still running. Its procedure waits for
-        `is_writable`, so its queued output cannot keep growing. A stalled call of this kind is reset only if its caller
-        holds most of the memory budget. A stream that only waits behind other streams is not stalled.
+        The time is short if the caller holds most of the memory budget. A stream that only waits behind other streams
+        is not stalled.
         """
         owner, port = self._owner, self._owner.port
         backlog = owner.session.backlog(self._stream)
@@ -531,7 +539,7 @@ class GrpcCall:
         if self._stalled_since is None or waits_for_others or accepted - self._stalled_at_bytes >= PROGRESS_BYTES:
             self._stalled_since, self._stalled_at_bytes = now, accepted
         stalled = now - self._stalled_since
-        if stalled > port.limits.stalled_write_seconds and (self.ended or not self._method.server_streams):
+        if stalled > self._allowed_stall_seconds():
             reason = "stalled_answer"
         elif stalled > EVICTION_SECONDS and backlog > SMALL_BYTES and owner.account.is_heavy:
             reason = "too_many_response_bytes"

@@ -265,6 +265,21 @@ async def test_unary_response_is_discarded_if_the_window_stays_shut() -> None:
         assert (server.rejected_calls, server.counts.grpc_transport.queued_bytes) == ({"stalled_answer": 1}, 0)
 
 
+async def test_end_of_a_response_stream_waits_for_a_slow_client_but_not_forever() -> None:
+    async with serving() as server, connect(server.port, window=0) as client:
+        slow, stopped = [await client.call(RESPONSES, message(b"")) for _ in range(2)]
+        await server.started(2)
+        for recorded in server.calls:
+            recorded.call.reply(bytes(100_000))
+        await client.synchronize()
+        server.sweep(0, 1790)
+        await client.open_window(slow)
+        assert (await client.closed(slow)).code is Code.OK
+        server.sweep(1810)
+        assert (await client.closed(stopped)).reset == ErrorCode.INTERNAL_ERROR
+        assert server.counts.grpc_transport.queued_bytes == 0
+
+
 async def test_slow_watcher_outlasts_every_time_limit() -> None:
     async with serving() as server, connect(server.port, window=0) as client:
         response = await client.call(DUPLEX, message(b"watch"), end=False)
