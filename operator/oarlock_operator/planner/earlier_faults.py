@@ -68,10 +68,10 @@ def collect(world: ObservedState, diagnosis: Diagnosis) -> dict[str, str]:
     for ordinal, fault in diagnosis.faults.items():
         seen, is_voter = world.member_at(ordinal), ordinal in diagnosis.voter_ordinals
         is_untouched = not is_voter or not is_running or (seen and not seen.pod.terminating and seen.pod in outdated)
-        if is_voter and seen and seen.pod not in outdated and working_since < seen.pod.created:
-            is_untouched = False
         # A Pod that never had a Node is more likely to lack a Node than to have a bad template.
         is_suspect = fault in CAUSED_BY_TEMPLATES and (is_voter or fault is not Fault.UNSCHEDULED)
+        if is_voter and is_suspect and seen and seen.pod not in outdated and working_since < seen.pod.created:
+            continue
         if is_untouched and (is_returning or not is_suspect or (seen and seen.pod.revision in proven)):
             record[names.pod(world.cluster.name, ordinal)] = fault.value
     return record
