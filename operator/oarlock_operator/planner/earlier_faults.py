@@ -70,7 +70,8 @@ def collect(world: ObservedState, diagnosis: Diagnosis) -> dict[str, str]:
         is_untouched = not is_voter or not is_running or (seen and not seen.pod.terminating and seen.pod in outdated)
         # A Pod that never had a Node is more likely to lack a Node than to have a bad template.
         is_suspect = fault in CAUSED_BY_TEMPLATES and (is_voter or fault is not Fault.UNSCHEDULED)
-        if is_voter and is_suspect and seen and seen.pod not in outdated and working_since < seen.pod.created:
+        is_restarted = is_voter and seen and seen.pod not in outdated and working_since < seen.pod.created
+        if is_restarted and fault is not Fault.IMPAIRED:  # An impaired member has returned, and votes.
             continue
         if is_untouched and (is_returning or not is_suspect or (seen and seen.pod.revision in proven)):
             record[names.pod(world.cluster.name, ordinal)] = fault.value
