@@ -197,7 +197,7 @@ class Core:
             if now >= state.next_heartbeat:
                 replication.regular_heartbeat(state)
             if state.notice_at is not None and now >= state.notice_at:
-                replication.notice_commit(state)
+                replication.send_commit_heartbeats(state)
         elif now >= state.election_deadline:
             election.on_timeout(state)
         self._settle()

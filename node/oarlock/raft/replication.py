@@ -160,7 +160,7 @@ def _find_spare_peers(state: RaftState) -> None:
         peer.is_spare = quorum.agreed(state.halves, (working - {peer.id}).__contains__)
 
 
-def notice_commit(state: RaftState) -> None:
+def send_commit_heartbeats(state: RaftState) -> None:
     """Sends extra heartbeats to announce the commit index, if a follower has not received that index yet."""
     state.notice_at = None
     if state.owes_notice():
