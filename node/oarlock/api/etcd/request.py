@@ -160,8 +160,10 @@ class Rpc:
             if self.call.is_writable:
                 return
             started_at = perf_counter()
-            await self._next_event()
-            self.usage.client_seconds += perf_counter() - started_at
+            try:
+                await self._next_event()
+            finally:
+                self.usage.client_seconds += perf_counter() - started_at
         raise Disconnected
 
     def when_writable(self, callback: Callable[[], None]) -> None:
