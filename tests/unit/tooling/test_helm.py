@@ -10,6 +10,7 @@ import pytest
 from tools import helm
 
 find_helm = helm.path.__wrapped__  # This bypasses the cache.
+real_download = helm._download
 
 
 @pytest.fixture(autouse=True)
@@ -47,3 +48,14 @@ def test_other_platforms_download_nothing_and_name_the_remedy(
     with pytest.raises(helm.HelmUnavailable, match=r"only for linux/amd64\. Install Helm"):
         find_helm()
     assert downloads == []
+
+
+def test_a_wheel_with_a_different_hash_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def pip(command: list[str], **_: object) -> None:
+        Path(command[command.index("--dest") + 1], "other.whl").write_bytes(b"other")
+
+    monkeypatch.setattr(helm, "pip", list)
+    monkeypatch.setattr(subprocess, "run", pip)
+    with pytest.raises(helm.HelmUnavailable, match="pinned SHA-256"):
+        real_download(tmp_path / "cache/helm")
+    assert list((tmp_path / "cache").iterdir()) == []
