@@ -5,3 +5,10 @@ updates:
     directory: /
     schedule:
       interval: monthly
+  - package-ecosystem: docker-compose
+    directory: /examples/compose
+    schedule:
+      interval: monthly
+    allow:
+      - dependency-name: prom/prometheus
+      - dependency-name: grafana/grafana

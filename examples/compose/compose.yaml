@@ -11,6 +11,7 @@ x-container: &container
   pull_policy: never
   init: true
   secrets: [token]
+  security_opt: [label=disable]  # SELinux would otherwise deny access to the files that are mounted from the host.
 
 x-member: &member
   <<: *container
@@ -71,7 +72,8 @@ services:
       OARLOCK_TOKEN_FILE: /run/secrets/token
 
   prometheus:
-    image: prom/prometheus:v3.5.0
+    image: prom/prometheus:v3.13.7
+    security_opt: [label=disable]
     profiles: [monitoring]
     restart: unless-stopped
     ports: ["127.0.0.1:${PROMETHEUS_PORT:-9090}:9090"]
@@ -82,7 +84,8 @@ services:
 
   # Anyone who can reach the port can view the dashboard. The login form and basic authentication are disabled.
   grafana:
-    image: grafana/grafana:12.1.1
+    image: grafana/grafana:13.4.0
+    security_opt: [label=disable]
     profiles: [monitoring]
     restart: unless-stopped
     ports: ["127.0.0.1:${GRAFANA_PORT:-3000}:3000"]
