@@ -1,4 +1,4 @@
-"""Runs a real etcd 3.6 on loopback, to compare Oarlock with it.
+"""Runs a real etcd 3.7 on loopback, to compare Oarlock with it.
 
 The server is part of the program that tools/kube/build.sh builds, so CI does not compile it a second time.
 """

@@ -125,7 +125,7 @@ class SnapshotReader:
         if magic != layout.MAGIC or checksum != layout.meta_checksum(data[: META.size]):
             raise DamagedSnapshot("a meta page does not match its checksum")
         if version != layout.FORMAT_VERSION:
-            raise UnusableSnapshot(f"the file has bbolt format {version}; use a snapshot of etcd 3.4 to 3.6")
+            raise UnusableSnapshot(f"the file has bbolt format {version}; use a snapshot of etcd 3.4 to 3.7")
         if page_bytes not in _PAGE_SIZES:
             raise DamagedSnapshot(f"its page size is {page_bytes} bytes")
         return _Meta(transaction, page_bytes, pages, root)

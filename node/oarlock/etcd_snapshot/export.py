@@ -81,7 +81,7 @@ def _warnings(trees: Trees, size_bytes: int) -> Iterator[str]:
     if count := sum(lease >= _MAX_INT64 for lease, _ in leases_of(trees)):
         yield (
             "etcd 3.4 does not load leases with a negative ID or the highest possible ID, so their keys would never"
-            f" expire. The number of such leases in this store is {count}. Restore into etcd 3.6"
+            f" expire. The number of such leases in this store is {count}. Restore into etcd 3.6 or newer"
         )
     if (key := _misplaced_queue_key(trees)) is not None:
         yield (

@@ -34,13 +34,6 @@ INTERNAL_MESSAGES = {
 }
 """No method uses these messages, so Oarlock omits them."""
 
-_CHUNK = "etcdserverpb.RangeStreamResponse"
-FROM_ETCD_3_7 = {
-    ("etcdserverpb.KV", "RangeStream", ".etcdserverpb.RangeRequest", f".{_CHUNK}", False, True),
-    (_CHUNK, False),
-    (_CHUNK, "range_response", "rangeResponse", 1, 1, 11, ".etcdserverpb.RangeResponse", None),
-}
-
 
 def embedded_descriptor(source: str) -> FileDescriptorProto:
     """Extracts the descriptor from generated Go code, where it is either a gzipped byte array or a string."""
@@ -92,7 +85,7 @@ def test_messages_enums_and_methods_equal_the_originals(originals: list[FileDesc
     api_files = [file for file in FILES if file.package != "snapshotpb"]
     ours = facts(FileDescriptorProto.FromString(file.serialized_pb) for file in api_files)
     assert len(ours) > 400
-    assert ours == {fact for fact in facts(originals) if fact[0] not in INTERNAL_MESSAGES} | FROM_ETCD_3_7
+    assert ours == {fact for fact in facts(originals) if fact[0] not in INTERNAL_MESSAGES}
 
 
 def test_the_gateway_has_exactly_the_routes_of_etcd(originals: list[FileDescriptorProto]) -> None:

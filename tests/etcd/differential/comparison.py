@@ -12,6 +12,7 @@ import grpc
 from tests.etcd.differential.normalization import (
     Failure,
     has_two_valid_errors,
+    hide_leases_of_keys_only,
     normalized,
     split_by_revision,
     split_large_backlogs,
@@ -79,6 +80,7 @@ class Comparison:
 
     def _call(self, method: str, request: Any) -> Any:
         expected, actual = (normalized(_outcome(client, method, request)) for client in self._clients)
+        hide_leases_of_keys_only(request, actual)
         if not has_two_valid_errors(request, expected, actual):
             _check_equal(f"{method} at revision {self._random.revision}:\n{request}", expected, actual)
         self.outcomes[method, expected.message if isinstance(expected, Failure) else ""] += 1

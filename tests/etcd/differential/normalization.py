@@ -60,13 +60,31 @@ def _hide_revision_of_compacted_watch(response: pb.WatchResponse) -> None:
     response.header.revision = 0
 
 
-def has_two_valid_errors(request: Any, expected: Any, actual: Any) -> bool:
-    """A Put with `ignore_value` can lack both its key and its lease.
+def hide_leases_of_keys_only(request: Any, response: Any) -> None:
+    """etcd 3.7 serves most keys-only ranges from an index without leases. Oarlock includes them, as etcd 3.6 does."""
+    if isinstance(response, pb.RangeResponse) and request.keys_only and request.sort_target != pb.RangeRequest.VALUE:
+        for item in response.kvs:
+            item.lease = 0
+    elif isinstance(response, pb.TxnResponse):
+        for step, result in zip(
+            request.success if response.succeeded else request.failure, response.responses, strict=True
+        ):
+            hide_leases_of_keys_only(step.request_range, result.response_range)
+            if step.HasField("request_txn"):
+                hide_leases_of_keys_only(step.request_txn, result.response_txn)
 
-    etcd reports the lease for a Put, but the key for the same put in a Txn. Oarlock reports the key in both cases.
-    """
+
+def has_two_valid_errors(request: Any, expected: Any, actual: Any) -> bool:
+    """A put with `ignore_value` can lack both its key and its lease. etcd reports the lease, and Oarlock the key."""
     errors = (expected, actual) == (_LEASE_NOT_FOUND, _KEY_NOT_FOUND) if isinstance(expected, Failure) else False
-    return errors and isinstance(request, pb.PutRequest) and request.ignore_value
+    return errors and _needs_key_and_lease(request)
+
+
+def _needs_key_and_lease(request: Any) -> bool:
+    if isinstance(request, pb.TxnRequest):
+        steps = (*request.success, *request.failure)
+        return any(_needs_key_and_lease(step.request_put) or _needs_key_and_lease(step.request_txn) for step in steps)
+    return isinstance(request, pb.PutRequest) and request.ignore_value and bool(request.lease)
 
 
 def split_by_revision(responses: list[pb.WatchResponse]) -> list[pb.WatchResponse]:

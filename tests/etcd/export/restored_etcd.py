@@ -13,12 +13,13 @@ import pytest
 from tests.etcd import etcd_3_5, real_etcd
 from tests.etcd.suites import programs
 from tests.support.etcd_client import EtcdClient
+from tools import go_build
 
 from oarlock.kv import KeyValue
 from oarlock.kv.leases.lease_ids import unsigned
 
 ALL_KEYS = {"key": b"\0", "range_end": b"\0"}
-VERSIONS = ("3.4", pytest.param("3.5", marks=pytest.mark.long), "3.6")
+VERSIONS = ("3.4", *(pytest.param(version, marks=pytest.mark.long) for version in ("3.5", "3.6")), "3.7")
 
 
 def run(*command: str | Path) -> str:
@@ -27,10 +28,16 @@ def run(*command: str | Path) -> str:
     return done.stdout
 
 
+def _build_3_6(name: str) -> str:
+    return str(go_build.program(f"etcd-3.6-{name}", Path(__file__).parent / "etcd_3_6", f"go.etcd.io/etcd/{name}/v3"))
+
+
 def server_program(version: str) -> tuple[str, ...]:
     """Returns the `program` for `real_etcd.running`. etcd 3.4 comes from Debian's package etcd-server."""
     if version == "3.5":
         return (etcd_3_5.program("etcd"),)
+    if version == "3.6":
+        return (_build_3_6("server"),)
     return ("/usr/bin/etcd",) if version == "3.4" else ()
 
 
@@ -43,6 +50,8 @@ def etcdctl(version: str) -> str | Path:
 def _snapshot_tool(version: str) -> str | Path:
     if version == "3.5":
         return etcd_3_5.program("etcdutl")
+    if version == "3.6":
+        return _build_3_6("etcdutl")
     return etcdctl(version) if version == "3.4" else programs.etcdutl()
 
 

@@ -1,4 +1,4 @@
-"""etcd 3.4 to 3.6 restore an exported file, serve the same data as the store did, and continue to work."""
+"""etcd 3.4 to 3.7 restore an exported file, serve the same data as the store did, and continue to work."""
 
 from __future__ import annotations
 

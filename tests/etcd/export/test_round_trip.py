@@ -75,11 +75,11 @@ def test_etcd_gives_the_same_responses_after_a_round_trip(seed: int, tmp_path: P
     first, second = tmp_path / "from-etcd.db", tmp_path / "from-oarlock.db"
     with real_etcd.running(tmp_path / "original") as server, EtcdClient(server.url) as original:
         compacted = write_history(original, seed)
-        run(etcdctl("3.6"), f"--endpoints={server.url}", "snapshot", "save", first)
+        run(etcdctl("3.7"), f"--endpoints={server.url}", "snapshot", "save", first)
         expected = responses(original, compacted)
     assert len(expected["keys"]) > STEPS // 10
     with oarlock_from(first, tmp_path) as url:
-        run(etcdctl("3.6"), f"--endpoints={url}", "snapshot", "save", second)
-    with restored("3.6", second, tmp_path / "restored") as etcd:
+        run(etcdctl("3.7"), f"--endpoints={url}", "snapshot", "save", second)
+    with restored("3.7", second, tmp_path / "restored") as etcd:
         assert responses(etcd, compacted) == expected
         check_maintenance(etcd)

@@ -103,7 +103,7 @@ def test_a_planned_move_is_invisible_to_reads_and_watches(
     if seed % 2:
         etcd.call("Defragment")
     file = save(etcd, tmp_path / "etcd.snapshot")
-    voters = 3 if version == "3.6" else 1
+    voters = 3 if version == "3.7" else 1
     with restored(tmp_path, voters, "--from", file, "--keep-revision") as (shell, url), EtcdClient(url) as oarlock:
         facts = json.loads(shell("snapshot", "inspect", file, "--json"))
         assert (facts["etcd_version"], facts["revision"], facts["compact_revision"]) == (

@@ -18,4 +18,10 @@ async def test_kube_apiserver_stores_updates_and_lists_an_object(tmp_path: Path)
 
         latest = (await client.get(CONFIG_MAPS)).raise_for_status().json()
         assert [item["data"] for item in latest["items"]] == [{"value": "2"}]
+
+        # kube-apiserver would silently return to pages if the store did not serve RangeStream.
+        metrics = (await client.get("/metrics")).raise_for_status().text.splitlines()
+        streams = {line.partition("{")[0] for line in metrics if 'operation="listStream"' in line}
+        assert "etcd_requests_total" in streams
+        assert "etcd_request_errors_total" not in streams
         assert store.cluster.complaints() == []

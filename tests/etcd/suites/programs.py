@@ -20,7 +20,7 @@ from tools.go_build import FLAGS, cache_directory, go
 
 ADAPTERS = Path(__file__).parent / "go"
 BASE = ROOT / "tools/kube/server"
-ETCD_VERSION = "v3.6.17"
+ETCD_VERSION = "v3.7.4"
 TAGS = f"{FLAGS[0]},e2e"  # With the tag e2e, the package `common` starts processes and uses etcdctl.
 
 ETCD_TESTS, ETCDCTL, ETCDUTL = (f"go.etcd.io/etcd/{name}/v3" for name in ("tests", "etcdctl", "etcdutl"))
@@ -29,6 +29,7 @@ ETCD_PACKAGES = {
     "clientv3": f"{ETCD_TESTS}/integration/clientv3",
     "concurrency": f"{ETCD_TESTS}/integration/clientv3/concurrency",
     "lease": f"{ETCD_TESTS}/integration/clientv3/lease",
+    "watch": f"{ETCD_TESTS}/integration/clientv3/watch",
     "recipes": f"{ETCD_TESTS}/integration/clientv3/experimental/recipes",
     "common": f"{ETCD_TESTS}/common",
 }
@@ -57,6 +58,7 @@ def etcd_programs() -> Path:
             with _module() as module:
                 copies = {path: _copy_dependency(module, path) for path in (ETCD_TESTS, ETCDCTL, ETCDUTL)}
                 _adapt_framework(copies[ETCD_TESTS] / "framework")
+                (copies[ETCD_TESTS] / "integration/cache_test.go").unlink()  # It needs etcd's module `cache`.
                 go("build", *FLAGS, "-o", partial / "etcdctl", ETCDCTL, cwd=module)
                 _build_tests(module, ETCD_PACKAGES, partial)
     return directory

@@ -66,7 +66,7 @@ def query_of(request: pb.RangeRequest, *, in_transaction: bool = False) -> Range
         request.max_create_revision,
     )
     filtered = any(bounds)
-    # If a request names a sort target but no sort order, etcd 3.6 applies the limit, plus one key, before it sorts.
+    # If a request names a sort target but no sort order, etcd applies the limit, plus one key, before it sorts.
     limits_first = order is not None and limit and not filtered and request.sort_order == pb.RangeRequest.NONE
     return RangeQuery(
         key,

@@ -20,7 +20,7 @@ from oarlock.etcd_snapshot.token_commands import token_commands
 from oarlock.etcd_snapshot.users import read_accounts
 from oarlock.machine.errors import StateOutOfSpace
 
-TESTED_VERSIONS = ("3.4.", "3.5.", "3.6.")
+TESTED_VERSIONS = ("3.4.", "3.5.", "3.6.", "3.7.")
 
 
 class EtcdSource(NamedTuple):
@@ -45,7 +45,7 @@ def convert_to_backup(
         source = _convert(name, path, backup, prefix, with_users=with_users)
         version, orphaned = source.summary.etcd_version, source.summary.orphaned_keys
         if version and not version.startswith(TESTED_VERSIONS):
-            print_note(f"warning: the snapshot comes from etcd {version}, but only etcd 3.4 to 3.6 is supported")
+            print_note(f"warning: the snapshot comes from etcd {version}, but only etcd 3.4 to 3.7 is supported")
         if orphaned:
             print_note(f"warning: keys whose lease is missing from the snapshot will never expire ({orphaned} found)")
         yield backup, source

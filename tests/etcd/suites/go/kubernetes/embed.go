@@ -18,6 +18,7 @@ type Config struct {
 	ListenPeerUrls, AdvertisePeerUrls     []url.URL
 	ListenClientUrls, AdvertiseClientUrls []url.URL
 	UnsafeNoFsync                         bool
+	QuotaBackendBytes                     int64
 	ClientTLSInfo                         transport.TLSInfo
 	WatchProgressNotifyInterval           time.Duration
 	ZapLoggerBuilder                      *zap.Logger
