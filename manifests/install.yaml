@@ -123,6 +123,45 @@ spec:
                     description: Location of the archive. Give each cluster its own
                       prefix or path, apart from its backups.
                     properties:
+                      azure:
+                        description: A location in Azure Blob Storage.
+                        properties:
+                          account:
+                            description: Name of the storage account.
+                            maxLength: 24
+                            minLength: 3
+                            pattern: ^[a-z0-9]+$
+                            type: string
+                          container:
+                            description: Name of the container.
+                            maxLength: 63
+                            minLength: 3
+                            pattern: ^[a-z0-9][a-z0-9-]*$
+                            type: string
+                          credentialsSecretName:
+                            description: Name of a Secret with the key AZURE_STORAGE_KEY
+                              or AZURE_STORAGE_SAS_TOKEN, and with ca.crt for a private
+                              CA. If this field is unset, serviceAccountName must
+                              name a ServiceAccount that has a workload identity (AKS).
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          endpoint:
+                            description: URL of the account's Blob service. Defaults
+                              to `https://ACCOUNT.blob.core.windows.net`.
+                            maxLength: 512
+                            pattern: ^https?://[^/?#\s]+(/[a-z0-9]+)?/?$
+                            type: string
+                          prefix:
+                            default: ""
+                            description: Directory in the container.
+                            maxLength: 512
+                            pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
+                            type: string
+                        required:
+                        - account
+                        - container
+                        type: object
                       persistentVolumeClaim:
                         description: A directory on a PersistentVolumeClaim.
                         properties:
@@ -199,9 +238,10 @@ spec:
                         type: object
                     type: object
                     x-kubernetes-validations:
-                    - message: exactly one of persistentVolumeClaim and s3 must be
-                        set
-                      rule: has(self.persistentVolumeClaim) != has(self.s3)
+                    - message: exactly one of persistentVolumeClaim, s3 and azure
+                        must be set
+                      rule: '[has(self.persistentVolumeClaim), has(self.s3), has(self.azure)].exists_one(isSet,
+                        isSet)'
                   encryptTo:
                     default: []
                     description: Public keys from `age-keygen`. If set, new objects
@@ -242,7 +282,7 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                       env:
                         description: Additional environment variables for the Job's
-                          container, such as HTTPS_PROXY for access to S3.
+                          container, such as HTTPS_PROXY for access to S3 or Azure.
                         items:
                           properties:
                             name:
@@ -333,9 +373,9 @@ spec:
                         type: object
                       scratch:
                         description: Temporary space for restoring a backup, and for
-                          checking a new backup that is stored in S3. By default,
-                          the Job uses the free space on the Node's disk. A new backup
-                          that does not fit is kept, and is reported as Unchecked.
+                          checking a new backup in S3 or Azure. By default, the Job
+                          uses the free space on the Node's disk. A new backup that
+                          does not fit is kept, and is reported as Unchecked.
                         properties:
                           size:
                             anyOf:
@@ -377,7 +417,7 @@ spec:
                     type: string
                   serviceAccountName:
                     description: Name of the archiver's ServiceAccount. Use it to
-                      give the archiver an AWS IAM role.
+                      give the archiver a cloud identity.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -423,6 +463,45 @@ spec:
                       as in a RaftBackup's status.location, or an archive if target
                       is set. The members' volumes must be empty.
                     properties:
+                      azure:
+                        description: A location in Azure Blob Storage.
+                        properties:
+                          account:
+                            description: Name of the storage account.
+                            maxLength: 24
+                            minLength: 3
+                            pattern: ^[a-z0-9]+$
+                            type: string
+                          container:
+                            description: Name of the container.
+                            maxLength: 63
+                            minLength: 3
+                            pattern: ^[a-z0-9][a-z0-9-]*$
+                            type: string
+                          credentialsSecretName:
+                            description: Name of a Secret with the key AZURE_STORAGE_KEY
+                              or AZURE_STORAGE_SAS_TOKEN, and with ca.crt for a private
+                              CA. If this field is unset, serviceAccountName must
+                              name a ServiceAccount that has a workload identity (AKS).
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          endpoint:
+                            description: URL of the account's Blob service. Defaults
+                              to `https://ACCOUNT.blob.core.windows.net`.
+                            maxLength: 512
+                            pattern: ^https?://[^/?#\s]+(/[a-z0-9]+)?/?$
+                            type: string
+                          prefix:
+                            default: ""
+                            description: Directory in the container.
+                            maxLength: 512
+                            pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
+                            type: string
+                        required:
+                        - account
+                        - container
+                        type: object
                       bumpRevision:
                         description: Exact amount by which the revision is raised.
                           It must exceed the number of writes since the backup. By
@@ -437,7 +516,7 @@ spec:
                         description: Name of a snapshot file in the specified directory.
                           If set, this file is restored instead of a backup that the
                           operator has taken. The file can be a snapshot of etcd 3.4
-                          to 3.6, or the output of `oarlock snapshot save`.
+                          to 3.7, or the output of `oarlock snapshot save`.
                         maxLength: 255
                         pattern: ^([A-Za-z0-9_-][A-Za-z0-9._:+-]*)?$
                         type: string
@@ -591,9 +670,10 @@ spec:
                             && self.latest].exists_one(given, given)'
                     type: object
                     x-kubernetes-validations:
-                    - message: exactly one of persistentVolumeClaim and s3 must be
-                        set
-                      rule: has(self.persistentVolumeClaim) != has(self.s3)
+                    - message: exactly one of persistentVolumeClaim, s3 and azure
+                        must be set
+                      rule: '[has(self.persistentVolumeClaim), has(self.s3), has(self.azure)].exists_one(isSet,
+                        isSet)'
                     - message: keepRevision cannot be combined with bumpRevision or
                         minRevision
                       rule: '!(has(self.keepRevision) && self.keepRevision && (has(self.bumpRevision)
@@ -692,6 +772,45 @@ spec:
                 description: Where the final backup is stored. This field must be
                   set if finalBackup is Required.
                 properties:
+                  azure:
+                    description: A location in Azure Blob Storage.
+                    properties:
+                      account:
+                        description: Name of the storage account.
+                        maxLength: 24
+                        minLength: 3
+                        pattern: ^[a-z0-9]+$
+                        type: string
+                      container:
+                        description: Name of the container.
+                        maxLength: 63
+                        minLength: 3
+                        pattern: ^[a-z0-9][a-z0-9-]*$
+                        type: string
+                      credentialsSecretName:
+                        description: Name of a Secret with the key AZURE_STORAGE_KEY
+                          or AZURE_STORAGE_SAS_TOKEN, and with ca.crt for a private
+                          CA. If this field is unset, serviceAccountName must name
+                          a ServiceAccount that has a workload identity (AKS).
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      endpoint:
+                        description: URL of the account's Blob service. Defaults to
+                          `https://ACCOUNT.blob.core.windows.net`.
+                        maxLength: 512
+                        pattern: ^https?://[^/?#\s]+(/[a-z0-9]+)?/?$
+                        type: string
+                      prefix:
+                        default: ""
+                        description: Directory in the container.
+                        maxLength: 512
+                        pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
+                        type: string
+                    required:
+                    - account
+                    - container
+                    type: object
                   persistentVolumeClaim:
                     description: A directory on a PersistentVolumeClaim.
                     properties:
@@ -773,8 +892,10 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: exactly one of persistentVolumeClaim and s3 must be set
-                  rule: has(self.persistentVolumeClaim) != has(self.s3)
+                - message: exactly one of persistentVolumeClaim, s3 and azure must
+                    be set
+                  rule: '[has(self.persistentVolumeClaim), has(self.s3), has(self.azure)].exists_one(isSet,
+                    isSet)'
               heartbeatIntervalMilliseconds:
                 description: Interval between the leader's heartbeats in milliseconds.
                   It must be at most a third of the election timeout. If unset, the
@@ -832,7 +953,7 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                   env:
                     description: Additional environment variables for the Job's container,
-                      such as HTTPS_PROXY for access to S3.
+                      such as HTTPS_PROXY for access to S3 or Azure.
                     items:
                       properties:
                         name:
@@ -921,9 +1042,9 @@ spec:
                     type: object
                   scratch:
                     description: Temporary space for restoring a backup, and for checking
-                      a new backup that is stored in S3. By default, the Job uses
-                      the free space on the Node's disk. A new backup that does not
-                      fit is kept, and is reported as Unchecked.
+                      a new backup in S3 or Azure. By default, the Job uses the free
+                      space on the Node's disk. A new backup that does not fit is
+                      kept, and is reported as Unchecked.
                     properties:
                       size:
                         anyOf:
@@ -2738,6 +2859,45 @@ spec:
               destination:
                 description: Where the backup is stored.
                 properties:
+                  azure:
+                    description: A location in Azure Blob Storage.
+                    properties:
+                      account:
+                        description: Name of the storage account.
+                        maxLength: 24
+                        minLength: 3
+                        pattern: ^[a-z0-9]+$
+                        type: string
+                      container:
+                        description: Name of the container.
+                        maxLength: 63
+                        minLength: 3
+                        pattern: ^[a-z0-9][a-z0-9-]*$
+                        type: string
+                      credentialsSecretName:
+                        description: Name of a Secret with the key AZURE_STORAGE_KEY
+                          or AZURE_STORAGE_SAS_TOKEN, and with ca.crt for a private
+                          CA. If this field is unset, serviceAccountName must name
+                          a ServiceAccount that has a workload identity (AKS).
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      endpoint:
+                        description: URL of the account's Blob service. Defaults to
+                          `https://ACCOUNT.blob.core.windows.net`.
+                        maxLength: 512
+                        pattern: ^https?://[^/?#\s]+(/[a-z0-9]+)?/?$
+                        type: string
+                      prefix:
+                        default: ""
+                        description: Directory in the container.
+                        maxLength: 512
+                        pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
+                        type: string
+                    required:
+                    - account
+                    - container
+                    type: object
                   persistentVolumeClaim:
                     description: A directory on a PersistentVolumeClaim.
                     properties:
@@ -2813,8 +2973,10 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: exactly one of persistentVolumeClaim and s3 must be set
-                  rule: has(self.persistentVolumeClaim) != has(self.s3)
+                - message: exactly one of persistentVolumeClaim, s3 and azure must
+                    be set
+                  rule: '[has(self.persistentVolumeClaim), has(self.s3), has(self.azure)].exists_one(isSet,
+                    isSet)'
               job:
                 description: Pod settings for the backup Jobs. Each field that is
                   set replaces the same field in the RaftCluster's spec.job. A change
@@ -2838,7 +3000,7 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                   env:
                     description: Additional environment variables for the Job's container,
-                      such as HTTPS_PROXY for access to S3.
+                      such as HTTPS_PROXY for access to S3 or Azure.
                     items:
                       properties:
                         name:
@@ -2927,9 +3089,9 @@ spec:
                     type: object
                   scratch:
                     description: Temporary space for restoring a backup, and for checking
-                      a new backup that is stored in S3. By default, the Job uses
-                      the free space on the Node's disk. A new backup that does not
-                      fit is kept, and is reported as Unchecked.
+                      a new backup in S3 or Azure. By default, the Job uses the free
+                      space on the Node's disk. A new backup that does not fit is
+                      kept, and is reported as Unchecked.
                     properties:
                       size:
                         anyOf:
@@ -3063,8 +3225,8 @@ spec:
                 format: int64
                 type: integer
               location:
-                description: Location of the stored backup, as a pvc:// or s3:// URL.
-                  Use it to restore the backup.
+                description: Location of the stored backup, as a pvc://, s3:// or
+                  azure:// URL. Use it for a restore.
                 type: string
               observedGeneration:
                 default: 0
@@ -3229,6 +3391,45 @@ spec:
               destination:
                 description: Where the backup is stored.
                 properties:
+                  azure:
+                    description: A location in Azure Blob Storage.
+                    properties:
+                      account:
+                        description: Name of the storage account.
+                        maxLength: 24
+                        minLength: 3
+                        pattern: ^[a-z0-9]+$
+                        type: string
+                      container:
+                        description: Name of the container.
+                        maxLength: 63
+                        minLength: 3
+                        pattern: ^[a-z0-9][a-z0-9-]*$
+                        type: string
+                      credentialsSecretName:
+                        description: Name of a Secret with the key AZURE_STORAGE_KEY
+                          or AZURE_STORAGE_SAS_TOKEN, and with ca.crt for a private
+                          CA. If this field is unset, serviceAccountName must name
+                          a ServiceAccount that has a workload identity (AKS).
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      endpoint:
+                        description: URL of the account's Blob service. Defaults to
+                          `https://ACCOUNT.blob.core.windows.net`.
+                        maxLength: 512
+                        pattern: ^https?://[^/?#\s]+(/[a-z0-9]+)?/?$
+                        type: string
+                      prefix:
+                        default: ""
+                        description: Directory in the container.
+                        maxLength: 512
+                        pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
+                        type: string
+                    required:
+                    - account
+                    - container
+                    type: object
                   persistentVolumeClaim:
                     description: A directory on a PersistentVolumeClaim.
                     properties:
@@ -3304,8 +3505,10 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: exactly one of persistentVolumeClaim and s3 must be set
-                  rule: has(self.persistentVolumeClaim) != has(self.s3)
+                - message: exactly one of persistentVolumeClaim, s3 and azure must
+                    be set
+                  rule: '[has(self.persistentVolumeClaim), has(self.s3), has(self.azure)].exists_one(isSet,
+                    isSet)'
               job:
                 description: Pod settings for the backup Jobs. Each field that is
                   set replaces the same field in the RaftCluster's spec.job. A change
@@ -3329,7 +3532,7 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                   env:
                     description: Additional environment variables for the Job's container,
-                      such as HTTPS_PROXY for access to S3.
+                      such as HTTPS_PROXY for access to S3 or Azure.
                     items:
                       properties:
                         name:
@@ -3418,9 +3621,9 @@ spec:
                     type: object
                   scratch:
                     description: Temporary space for restoring a backup, and for checking
-                      a new backup that is stored in S3. By default, the Job uses
-                      the free space on the Node's disk. A new backup that does not
-                      fit is kept, and is reported as Unchecked.
+                      a new backup in S3 or Azure. By default, the Job uses the free
+                      space on the Node's disk. A new backup that does not fit is
+                      kept, and is reported as Unchecked.
                     properties:
                       size:
                         anyOf:

@@ -77,10 +77,12 @@ ADDED: dict[str, Schema] = {
     "storage.size": {"pattern": f"^{SIZE}$"},
     "backupSchedule.destination": {"maxProperties": 1},
     "backupSchedule.destination.persistentVolumeClaim": {"required": ["claimName"]},
+    "backupSchedule.destination.azure": {"required": ["account", "container"]},
     "backupSchedule.destination.s3": {"required": ["bucket"]},
     "archive": OPTIONAL,
     "archive.destination": {"maxProperties": 1},
     "archive.destination.persistentVolumeClaim": {"required": ["claimName"]},
+    "archive.destination.azure": {"required": ["account", "container"]},
     "archive.destination.s3": {"required": ["bucket"]},
     "tls.clientCA": {"oneOf": [{"maxProperties": 0}, {"required": ["secretName"]}, {"required": ["configMapName"]}]},
 }

@@ -25,7 +25,9 @@ def backups(
     source: Annotated[
         str,
         typer.Option(
-            "--from", metavar="URL", help="Location of the backup store: s3://BUCKET/PREFIX or pvc://CLAIM/PATH."
+            "--from",
+            metavar="URL",
+            help="Backup store: s3://BUCKET/PREFIX, azure://ACCOUNT/CONTAINER/PREFIX or pvc://CLAIM/PATH.",
         ),
     ],
     of: Annotated[
@@ -44,7 +46,7 @@ def backups(
     kubeconfig: KubeconfigOption = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
-    """List the backups in an S3 bucket or on a PersistentVolumeClaim, oldest first.
+    """List the backups in S3, in Azure Blob Storage or on a PersistentVolumeClaim, oldest first.
 
     The command starts a temporary Pod in the namespace to read the backup store. No RaftBackup or RaftCluster is
     needed.
@@ -57,7 +59,7 @@ def backups(
     """
     source = argument_text(source, "--from")
     destination = store_options.parse_location(
-        source, store_options.s3_settings(endpoint, region, credentials, hosted), root=True
+        source, store_options.access_settings(endpoint, region, credentials, hosted), root=True
     )
     lister = ListingPod(connect(namespace, context, kubeconfig), time.monotonic() + timeout, image, overrides)
     entries = [

@@ -188,7 +188,8 @@ def build_pod(
             else {}
         ),
     }
-    meta = {"generateName": "oarlock-list-", "labels": {"app.kubernetes.io/name": "oarlock-backup"}}
+    labels = {"app.kubernetes.io/name": "oarlock-backup", **store_mounts.build_store_labels(destination)}
+    meta = {"generateName": "oarlock-list-", "labels": labels}
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec}
     if rehearse_for is not None:
         _imitate_restore_job(pod, order, rehearse_for)

@@ -15,12 +15,14 @@ def _option(text: str, *names: str, **settings: Any) -> Any:
     return typer.Option(*names, help=text, rich_help_panel="Access to the backup store", **settings)
 
 
-EndpointOption = Annotated[str, _option("URL of the S3 service, for an s3:// location. The default is Amazon S3.")]
+EndpointOption = Annotated[
+    str, _option("URL of the storage service. The default is Amazon S3, or Azure's public cloud.")
+]
 RegionOption = Annotated[str, _option("Region of the bucket, for an s3:// location. The default is us-east-1.")]
 CredentialsOption = Annotated[
     str,
     _option(
-        "Name of the Secret that contains AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, for an s3:// location.",
+        "Name of the Secret with the credentials for an s3:// or azure:// location.",
         callback=optional_name,
     ),
 ]
@@ -47,28 +49,41 @@ def name_or_location(source: str) -> str | None:
     return source if "://" in source else optional_name(source)
 
 
-def s3_settings(endpoint: str, region: str, credentials: str, hosted: bool) -> dict[str, Any]:
+def access_settings(endpoint: str, region: str, credentials: str, hosted: bool) -> dict[str, Any]:
     return {"endpoint": endpoint, "region": region, "credentialsSecretName": credentials, "virtualHostedStyle": hosted}
 
 
-def parse_location(location: str, s3: Mapping[str, Any], *, root: bool = False) -> dict[str, Any]:
-    """Converts a pvc:// or s3:// URL to the `destination` field of a RaftBackup. Raises CommandError.
+def parse_location(location: str, access: Mapping[str, Any], *, root: bool = False) -> dict[str, Any]:
+    """Converts a pvc://, s3:// or azure:// URL to the `destination` field of a RaftBackup. Raises CommandError.
 
-    The URL must include a directory. If `root` is True, a bucket or PVC without a directory is accepted too.
+    The URL must include a directory, unless `root` is True. `access` is the result of `access_settings`.
     """
-    kind, _, rest = location.partition("://")
-    name, directory = rest.partition("/")[0], directory_of(location)
-    if kind not in ("pvc", "s3") or not name or not (directory or root):
+    if "?" in location:  # The message omits the URL, because its query may be a SAS token.
+        raise CommandError("a location has no query: use the options --endpoint and --credentials instead", USAGE)
+    kind, names, directory = _split(location)
+    if not names or not all(names.values()) or not (directory or root):
+        forms = "pvc://CLAIM/DIRECTORY, s3://BUCKET/DIRECTORY or azure://ACCOUNT/CONTAINER/DIRECTORY"
         hint = "" if root else ", or add --latest"
-        text = f"{location} is not the location of a backup: use pvc://CLAIM/DIRECTORY or s3://BUCKET/DIRECTORY{hint}"
-        raise CommandError(text, USAGE)
+        raise CommandError(f"{location} is not the location of a backup: use {forms}{hint}", USAGE)
     if kind == "pvc":
-        return {"persistentVolumeClaim": {"claimName": name, "path": directory}}
-    return {"s3": {"bucket": name, "prefix": directory, **{key: value for key, value in s3.items() if value}}}
+        return {"persistentVolumeClaim": {**names, "path": directory}}
+    given = {key: value for key, value in access.items() if value}
+    if kind == "azure" and given.keys() & {"region", "virtualHostedStyle"}:
+        raise CommandError("--region and --virtual-hosted-style apply only to an s3:// location: omit them", USAGE)
+    return {kind: {**names, "prefix": directory, **given}}
+
+
+def _split(location: str) -> tuple[str, dict[str, str], str]:
+    """Returns the URL's scheme, the fields that name its store, and its directory."""
+    kind, _, rest = location.partition("://")
+    names = {}
+    for field in {"pvc": ["claimName"], "s3": ["bucket"], "azure": ["account", "container"]}.get(kind, ()):
+        names[field], _, rest = rest.partition("/")
+    return kind, names, rest.strip("/")
 
 
 def directory_of(location: str) -> str:
-    return location.partition("://")[2].partition("/")[2].strip("/")
+    return _split(location)[2]
 
 
 def join_location(location: str, directory: str) -> str:
@@ -76,7 +91,8 @@ def join_location(location: str, directory: str) -> str:
 
 
 def replace_directory(destination: Mapping[str, Any], directory: str) -> dict[str, Any]:
-    """Returns a destination in the same bucket or PVC as `destination`, but with a different directory."""
-    if destination.get("s3"):
-        return {"s3": {**destination["s3"], "prefix": directory}}
+    """Returns a destination in the same store as `destination`, but with a different directory."""
+    for kind in ("s3", "azure"):
+        if destination.get(kind):
+            return {kind: {**destination[kind], "prefix": directory}}
     return {"persistentVolumeClaim": {**destination["persistentVolumeClaim"], "path": directory}}

@@ -107,8 +107,8 @@ def _object(rng: random.Random, schema: Schema, definitions: Schema | None) -> d
     """Also keeps the rules between fields that the CRDs have."""
     fields = schema.get("properties", {})
     chosen = {key for key in fields if key in schema.get("required", ()) or rng.random() < 0.6}
-    if {"persistentVolumeClaim", "s3"} <= fields.keys():
-        chosen = (chosen | {"persistentVolumeClaim", "s3"}) - {rng.choice(("persistentVolumeClaim", "s3"))}
+    if (stores := {"persistentVolumeClaim", "s3", "azure"}) <= fields.keys():
+        chosen = (chosen - stores) | {rng.choice(sorted(stores))}
     chosen |= {"destination"} if "encryptTo" in fields else set()
     for key, needed in (("volumeMounts", "volumes"), ("finalBackup", "finalBackupDestination")):
         chosen |= {needed} if key in chosen else set()

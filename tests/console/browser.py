@@ -13,7 +13,8 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from playwright.async_api import Browser, ConsoleMessage, Page, async_playwright, expect
-from tools.console.packages import node_modules
+from tools.console.check import HERE as CONSOLE_TOOLS
+from tools.npm import node_modules
 
 TIMEOUT_MS = 60_000
 DESKTOP = {"width": 1280, "height": 800}
@@ -117,7 +118,7 @@ async def run_module(page: Page, module: str, function: str, argument: object = 
 
 @functools.cache
 def _axe_source() -> str:
-    return (node_modules() / "axe-core/axe.min.js").read_text()
+    return (node_modules(CONSOLE_TOOLS) / "axe-core/axe.min.js").read_text()
 
 
 @contextlib.asynccontextmanager

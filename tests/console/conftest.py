@@ -9,7 +9,8 @@ import pytest
 from playwright.async_api import Browser
 from tests.console.browser import Console, chromium, console_tab
 from tests.console.clusters import Served, serve
-from tools.console.packages import node_modules
+from tools.console.check import HERE as CONSOLE_TOOLS
+from tools.npm import node_modules
 
 pytest_plugins = ["tests.support.levels"]
 
@@ -19,7 +20,7 @@ def _npm_packages() -> None:
     """Installs the packages before the first test, unless they are already in the cache."""
     if not (shutil.which("node") and shutil.which("npm")):
         pytest.skip("the console's tests need Node.js and npm")
-    node_modules()
+    node_modules(CONSOLE_TOOLS)
 
 
 @pytest.fixture(scope="session")

@@ -6,8 +6,7 @@ import json
 import pathlib
 import re
 
-from tools.console.check import STATIC, check_types, lint
-from tools.console.packages import HERE
+from tools.console.check import HERE, STATIC, check_types, lint
 
 RESTRICTED = {
     r"\b(innerHTML|outerHTML|insertAdjacentHTML|DOMParser|srcdoc)\b": None,

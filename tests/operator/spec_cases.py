@@ -95,6 +95,9 @@ S3 = {
 }
 DESTINATION = _cases({"claimName": "other", "path": "raft"}, "persistentVolumeClaim.", CLAIM)
 DESTINATION |= _cases(S3, "s3.", {"s3": BUCKET})
+AZURE = {"account": "other", "container": "other", "prefix": "raft", "credentialsSecretName": "azure"}
+AZURE |= {"endpoint": "https://other.blob.core.usgovcloudapi.net"}
+DESTINATION |= _cases(AZURE, "azure.", {"azure": {"account": "company", "container": "backups"}})
 ACCOUNT = {"serviceAccountName": Case("writer", CLAIM)}
 
 # The API server adds defaults to the objects that these fields change, so tests/apiserver repeats their cases.

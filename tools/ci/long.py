@@ -28,7 +28,7 @@ from typing import Any
 
 import yaml
 from tests.e2e import audit
-from tools import evidence
+from tools import evidence, prometheus
 from tools.ci import long_results, tiers
 from tools.ci import run as runner
 from tools.ci.long_results import Result
@@ -78,6 +78,7 @@ E2E = {  # These are pytest's arguments for each scenario. Each scenario gets it
     "backups": ("tests/e2e/scenarios/backups.py",),
     "backup records": ("tests/e2e/scenarios/backup_records.py",),
     "bucket": ("tests/e2e/scenarios/restore_from_store.py",),
+    "Azure": ("tests/e2e/scenarios/azure.py",),
     "archive": ("tests/e2e/scenarios/archive.py",),
     "downgrades": ("tests/e2e/scenarios/downgrades.py",),
     "upgrades": ("tests/e2e/scenarios/upgrades.py", "-k", "from-newest"),
@@ -126,7 +127,7 @@ def scenarios(part: str, hours: float, earlier: Mapping[str, Result]) -> Scenari
         paths = sorted((tiers.ROOT / "tests/chaos/limits").glob("test_*.py"))
         return {path.stem.removeprefix("test_"): partial(counted_file, part, path) for path in paths}
     if part == "alerts":
-        return {"every alert": alerts}
+        return {"every alert": alerts, "rules and dashboard": rules_and_dashboard}
     if part == "deployment":
         paths = [tiers.ROOT / path for path in tiers.DEPLOYMENT.paths]
         return {path.stem: partial(counted_file, part, path) for path in paths}
@@ -319,8 +320,19 @@ def alerts() -> Result:
     from tests.alerts.scenarios import ELSEWHERE
 
     tests = ("tests/alerts/scenarios.py", *sorted(set(ELSEWHERE.values())))
-    result = pytest("alerts", "faults", "-n", "4", "--dist", "worksteal", *tests)
+    result = pytest("alerts", "faults", "-n", "4", "--dist", "worksteal", *tests, **with_prometheus_3())
     return {**result, "counts": {"faults": len(result["tests"])}}
+
+
+def rules_and_dashboard() -> Result:
+    """Repeats the tests of the charts that need Prometheus, which CI runs with version 2."""
+    chosen = ("tests/charts", "-k", "alert or dashboard or monitoring or job_label")
+    result = pytest("alerts", "rules", *tiers.PARALLEL, *chosen, **with_prometheus_3())
+    return {**result, "counts": {"tests passed": len(result["tests"])}}
+
+
+def with_prometheus_3() -> dict[str, str]:
+    return {"PATH": f"{prometheus.programs()}{os.pathsep}{os.environ['PATH']}"}
 
 
 def large_store() -> Result:

@@ -124,11 +124,20 @@ def s3_server() -> None:
         prepare(PYTHON, "tests/s3/server.py")
 
 
-def console_tools() -> None:
-    """Installs the npm packages that check the console. A host without Node.js gets Debian's."""
+def npm_packages(directory: str) -> None:
+    """Installs the npm packages that are locked in this directory. A host without Node.js gets Debian's."""
     if not (shutil.which("node") and shutil.which("npm")):
         install(("nodejs", "npm"))
-    prepare(PYTHON, "-m", "tools.console.packages")
+    prepare(PYTHON, "-m", "tools.npm", directory)
+
+
+def console_tools() -> None:
+    npm_packages("tools/console")
+
+
+def azurite() -> None:
+    with contextlib.suppress(CannotRun):  # The tests that need Azurite report that they were skipped.
+        npm_packages("tests/azurite")
 
 
 def proxies_and_etcdctl() -> None:
@@ -272,7 +281,7 @@ TIERS = (
         minutes=8,
         paths=("tests/integration",),
         options=WAITING,
-        preparations=(proxies_and_etcdctl, s3_server, valgrind),
+        preparations=(proxies_and_etcdctl, s3_server, azurite, valgrind),
     ),
     Tier("operator", 4, ("tests/operator",), cpu_bound=True, options=PARALLEL),
     Tier(

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from pathlib import Path
 
-from tools.console.packages import HERE, node_modules
+from tools.npm import node_modules
 
+HERE = Path(__file__).resolve().parent
 STATIC = HERE.parents[1] / "node/oarlock/api/console/static"
 
 
@@ -19,7 +21,7 @@ def check_types(project: object = HERE) -> subprocess.CompletedProcess[str]:
 
 
 def _run(program: str, *arguments: object) -> subprocess.CompletedProcess[str]:
-    command = [node_modules() / ".bin" / program, *map(str, arguments)]
+    command = [node_modules(HERE) / ".bin" / program, *map(str, arguments)]
     return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 

@@ -8,7 +8,7 @@
 {{- end }}
 {{- end }}
 {{- if and .Values.archive (not (.Values.archive).destination) }}
-{{- fail "archive.destination must have either s3 or persistentVolumeClaim" }}
+{{- fail "archive.destination must have one of s3, azure and persistentVolumeClaim" }}
 {{- end }}
 {{- range $field := list "commonLabels" "commonAnnotations" }}
 {{- range $key, $_ := get $.Values $field | default dict }}

@@ -145,11 +145,48 @@ spec:
                     - bucket
                     type: object
                     description: A location in Amazon S3 or in S3-compatible object storage.
+                  azure:
+                    properties:
+                      account:
+                        description: Name of the storage account.
+                        maxLength: 24
+                        minLength: 3
+                        pattern: ^[a-z0-9]+$
+                        type: string
+                      container:
+                        description: Name of the container.
+                        maxLength: 63
+                        minLength: 3
+                        pattern: ^[a-z0-9][a-z0-9-]*$
+                        type: string
+                      prefix:
+                        default: ''
+                        description: Directory in the container.
+                        maxLength: 512
+                        pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
+                        type: string
+                      endpoint:
+                        maxLength: 512
+                        pattern: ^https?://[^/?#\s]+(/[a-z0-9]+)?/?$
+                        type: string
+                        description: URL of the account's Blob service. Defaults to `https://ACCOUNT.blob.core.windows.net`.
+                      credentialsSecretName:
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                        description: Name of a Secret with the key AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, and with
+                          ca.crt for a private CA. If this field is unset, serviceAccountName must name a ServiceAccount that
+                          has a workload identity (AKS).
+                    required:
+                    - account
+                    - container
+                    type: object
+                    description: A location in Azure Blob Storage.
                 type: object
                 description: Where the backup is stored.
                 x-kubernetes-validations:
-                - message: exactly one of persistentVolumeClaim and s3 must be set
-                  rule: has(self.persistentVolumeClaim) != has(self.s3)
+                - message: exactly one of persistentVolumeClaim, s3 and azure must be set
+                  rule: '[has(self.persistentVolumeClaim), has(self.s3), has(self.azure)].exists_one(isSet, isSet)'
               activeDeadlineSeconds:
                 default: 3600
                 description: Maximum duration of a backup, in seconds. A backup that takes longer fails.
@@ -216,9 +253,9 @@ spec:
                     required:
                     - size
                     type: object
-                    description: Temporary space for restoring a backup, and for checking a new backup that is stored in S3.
-                      By default, the Job uses the free space on the Node's disk. A new backup that does not fit is kept,
-                      and is reported as Unchecked.
+                    description: Temporary space for restoring a backup, and for checking a new backup in S3 or Azure. By
+                      default, the Job uses the free space on the Node's disk. A new backup that does not fit is kept, and
+                      is reported as Unchecked.
                   labels:
                     additionalProperties:
                       type: string
@@ -302,7 +339,7 @@ spec:
                     maxItems: 32
                     type: array
                     description: Additional environment variables for the Job's container, such as HTTPS_PROXY for access
-                      to S3.
+                      to S3 or Azure.
                 type: object
                 description: Pod settings for the backup Jobs. Each field that is set replaces the same field in the RaftCluster's
                   spec.job. A change to these settings also applies to Jobs that have not started yet.
@@ -402,7 +439,7 @@ spec:
                 format: int64
                 type: integer
               location:
-                description: Location of the stored backup, as a pvc:// or s3:// URL. Use it to restore the backup.
+                description: Location of the stored backup, as a pvc://, s3:// or azure:// URL. Use it for a restore.
                 type: string
               sizeBytes:
                 description: Size of the backup's snapshot file, in bytes.

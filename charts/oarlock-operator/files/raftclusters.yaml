@@ -1058,10 +1058,47 @@ spec:
                         - bucket
                         type: object
                         description: A location in Amazon S3 or in S3-compatible object storage.
+                      azure:
+                        properties:
+                          account:
+                            description: Name of the storage account.
+                            maxLength: 24
+                            minLength: 3
+                            pattern: ^[a-z0-9]+$
+                            type: string
+                          container:
+                            description: Name of the container.
+                            maxLength: 63
+                            minLength: 3
+                            pattern: ^[a-z0-9][a-z0-9-]*$
+                            type: string
+                          prefix:
+                            default: ''
+                            description: Directory in the container.
+                            maxLength: 512
+                            pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
+                            type: string
+                          endpoint:
+                            maxLength: 512
+                            pattern: ^https?://[^/?#\s]+(/[a-z0-9]+)?/?$
+                            type: string
+                            description: URL of the account's Blob service. Defaults to `https://ACCOUNT.blob.core.windows.net`.
+                          credentialsSecretName:
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                            description: Name of a Secret with the key AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, and with
+                              ca.crt for a private CA. If this field is unset, serviceAccountName must name a ServiceAccount
+                              that has a workload identity (AKS).
+                        required:
+                        - account
+                        - container
+                        type: object
+                        description: A location in Azure Blob Storage.
                       file:
                         default: ''
                         description: Name of a snapshot file in the specified directory. If set, this file is restored instead
-                          of a backup that the operator has taken. The file can be a snapshot of etcd 3.4 to 3.6, or the output
+                          of a backup that the operator has taken. The file can be a snapshot of etcd 3.4 to 3.7, or the output
                           of `oarlock snapshot save`.
                         maxLength: 255
                         pattern: ^([A-Za-z0-9_-][A-Za-z0-9._:+-]*)?$
@@ -1139,8 +1176,8 @@ spec:
                           identity, such as an AWS IAM role.
                     type: object
                     x-kubernetes-validations:
-                    - message: exactly one of persistentVolumeClaim and s3 must be set
-                      rule: has(self.persistentVolumeClaim) != has(self.s3)
+                    - message: exactly one of persistentVolumeClaim, s3 and azure must be set
+                      rule: '[has(self.persistentVolumeClaim), has(self.s3), has(self.azure)].exists_one(isSet, isSet)'
                     - message: keepRevision cannot be combined with bumpRevision or minRevision
                       rule: '!(has(self.keepRevision) && self.keepRevision && (has(self.bumpRevision) || has(self.minRevision)))'
                     - message: target cannot be combined with keepRevision or file
@@ -1193,9 +1230,9 @@ spec:
                     required:
                     - size
                     type: object
-                    description: Temporary space for restoring a backup, and for checking a new backup that is stored in S3.
-                      By default, the Job uses the free space on the Node's disk. A new backup that does not fit is kept,
-                      and is reported as Unchecked.
+                    description: Temporary space for restoring a backup, and for checking a new backup in S3 or Azure. By
+                      default, the Job uses the free space on the Node's disk. A new backup that does not fit is kept, and
+                      is reported as Unchecked.
                   labels:
                     additionalProperties:
                       type: string
@@ -1279,7 +1316,7 @@ spec:
                     maxItems: 32
                     type: array
                     description: Additional environment variables for the Job's container, such as HTTPS_PROXY for access
-                      to S3.
+                      to S3 or Azure.
                 type: object
                 description: Pod settings for the Jobs that back up and restore this cluster, including the final backup.
                   By default, the Jobs inherit some settings from spec.pod. If you set a field here, it replaces the inherited
@@ -1353,11 +1390,48 @@ spec:
                         - bucket
                         type: object
                         description: A location in Amazon S3 or in S3-compatible object storage.
+                      azure:
+                        properties:
+                          account:
+                            description: Name of the storage account.
+                            maxLength: 24
+                            minLength: 3
+                            pattern: ^[a-z0-9]+$
+                            type: string
+                          container:
+                            description: Name of the container.
+                            maxLength: 63
+                            minLength: 3
+                            pattern: ^[a-z0-9][a-z0-9-]*$
+                            type: string
+                          prefix:
+                            default: ''
+                            description: Directory in the container.
+                            maxLength: 512
+                            pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
+                            type: string
+                          endpoint:
+                            maxLength: 512
+                            pattern: ^https?://[^/?#\s]+(/[a-z0-9]+)?/?$
+                            type: string
+                            description: URL of the account's Blob service. Defaults to `https://ACCOUNT.blob.core.windows.net`.
+                          credentialsSecretName:
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                            description: Name of a Secret with the key AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, and with
+                              ca.crt for a private CA. If this field is unset, serviceAccountName must name a ServiceAccount
+                              that has a workload identity (AKS).
+                        required:
+                        - account
+                        - container
+                        type: object
+                        description: A location in Azure Blob Storage.
                     type: object
                     description: Location of the archive. Give each cluster its own prefix or path, apart from its backups.
                     x-kubernetes-validations:
-                    - message: exactly one of persistentVolumeClaim and s3 must be set
-                      rule: has(self.persistentVolumeClaim) != has(self.s3)
+                    - message: exactly one of persistentVolumeClaim, s3 and azure must be set
+                      rule: '[has(self.persistentVolumeClaim), has(self.s3), has(self.azure)].exists_one(isSet, isSet)'
                   intervalSeconds:
                     default: 5
                     description: Interval between uploads, in seconds. If every member is lost, about one interval of writes
@@ -1384,7 +1458,7 @@ spec:
                     maxLength: 253
                     minLength: 1
                     type: string
-                    description: Name of the archiver's ServiceAccount. Use it to give the archiver an AWS IAM role.
+                    description: Name of the archiver's ServiceAccount. Use it to give the archiver a cloud identity.
                   job:
                     properties:
                       resources:
@@ -1431,9 +1505,9 @@ spec:
                         required:
                         - size
                         type: object
-                        description: Temporary space for restoring a backup, and for checking a new backup that is stored
-                          in S3. By default, the Job uses the free space on the Node's disk. A new backup that does not fit
-                          is kept, and is reported as Unchecked.
+                        description: Temporary space for restoring a backup, and for checking a new backup in S3 or Azure.
+                          By default, the Job uses the free space on the Node's disk. A new backup that does not fit is kept,
+                          and is reported as Unchecked.
                       labels:
                         additionalProperties:
                           type: string
@@ -1517,7 +1591,7 @@ spec:
                         maxItems: 32
                         type: array
                         description: Additional environment variables for the Job's container, such as HTTPS_PROXY for access
-                          to S3.
+                          to S3 or Azure.
                     type: object
                     description: Settings for the archiver's Pod, which override those of spec.job. The scratch space must
                       hold twice the size of the data, plus 1 GiB.
@@ -1603,6 +1677,43 @@ spec:
                     - bucket
                     type: object
                     description: A location in Amazon S3 or in S3-compatible object storage.
+                  azure:
+                    properties:
+                      account:
+                        description: Name of the storage account.
+                        maxLength: 24
+                        minLength: 3
+                        pattern: ^[a-z0-9]+$
+                        type: string
+                      container:
+                        description: Name of the container.
+                        maxLength: 63
+                        minLength: 3
+                        pattern: ^[a-z0-9][a-z0-9-]*$
+                        type: string
+                      prefix:
+                        default: ''
+                        description: Directory in the container.
+                        maxLength: 512
+                        pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
+                        type: string
+                      endpoint:
+                        maxLength: 512
+                        pattern: ^https?://[^/?#\s]+(/[a-z0-9]+)?/?$
+                        type: string
+                        description: URL of the account's Blob service. Defaults to `https://ACCOUNT.blob.core.windows.net`.
+                      credentialsSecretName:
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                        description: Name of a Secret with the key AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, and with
+                          ca.crt for a private CA. If this field is unset, serviceAccountName must name a ServiceAccount that
+                          has a workload identity (AKS).
+                    required:
+                    - account
+                    - container
+                    type: object
+                    description: A location in Azure Blob Storage.
                   serviceAccountName:
                     maxLength: 253
                     minLength: 1
@@ -1611,8 +1722,8 @@ spec:
                       a cloud identity.
                 type: object
                 x-kubernetes-validations:
-                - message: exactly one of persistentVolumeClaim and s3 must be set
-                  rule: has(self.persistentVolumeClaim) != has(self.s3)
+                - message: exactly one of persistentVolumeClaim, s3 and azure must be set
+                  rule: '[has(self.persistentVolumeClaim), has(self.s3), has(self.azure)].exists_one(isSet, isSet)'
             type: object
             description: The desired state of the cluster.
             x-kubernetes-validations:

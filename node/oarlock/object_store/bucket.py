@@ -1,4 +1,4 @@
-"""Implements a store under a prefix of an S3 bucket."""
+"""Implements a store under a prefix of an S3 bucket, or of a container in Azure Blob Storage."""
 
 from __future__ import annotations
 
@@ -6,15 +6,17 @@ import asyncio
 import copy
 import html
 import re
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Literal
 
 import obstore
 from obstore.exceptions import AlreadyExistsError, BaseError
-from obstore.store import S3Store
+from obstore.store import AzureStore, S3Store
 
+from oarlock.object_store.azure_client import ContainerSettings, create_azure_client
 from oarlock.object_store.interface import (
     PART_BYTES,
     ChecksumsRejected,
@@ -29,6 +31,13 @@ ABORT_SECONDS = 20.0  # less than the grace period of the Job's Pod
 MAX_ERROR_CHARACTERS = 500
 _CHECKSUMS: dict[str, Any] = {"checksum_algorithm": "SHA256"}
 _NO_RETRIES: dict[str, Any] = {"retry_config": {"max_retries": 0}}
+# A proxy's error page can repeat a URL with its SAS signature. The other parts change at each attempt.
+_OMITTED = re.compile(r"""sig(=|%3D)[^&\s"'<]+|\nRequestId:[^<]*| in [\d.]+[mµ]?s(, after \d+ retries[^-]*)?(?= - )""")
+_AZURE_DENIAL = "Check the account's name and firewall, and the key, or the SAS token's expiry and permissions."
+_AZURE_MESSAGES = {  # Azure's own messages for these codes name no likely cause.
+    "AuthenticationFailed": _AZURE_DENIAL,
+    "AuthorizationFailure": _AZURE_DENIAL,
+}
 
 
 @dataclass(slots=True)
@@ -41,31 +50,40 @@ class _Features:
 
 
 class Bucket:
-    """The objects under a bucket prefix. A failed or canceled upload is aborted, so that it leaves no parts behind."""
+    """The objects under a prefix of a bucket or a container.
 
-    def __init__(self, destination: BucketSettings, directory: str, environment: Mapping[str, str]):
-        self._bucket = destination.bucket
+    In S3, a failed or canceled upload is aborted, so that it leaves no parts behind. Azure has no such request, and
+    deletes the parts after a week.
+    """
+
+    def __init__(self, destination: BucketSettings | ContainerSettings, directory: str, environment: Mapping[str, str]):
+        create: Callable[..., S3Store | AzureStore]
+        if isinstance(destination, BucketSettings):
+            self._root = f"s3://{destination.bucket}"
+            create, self._features = partial(create_s3_client, destination), _Features(destination.checksums)
+        else:
+            self._root = f"azure://{destination.account}/{destination.container}"
+            create, self._features = partial(create_azure_client, destination), _Features(checksums=False)
         self._prefix = "/".join(filter(None, (destination.prefix.strip("/"), directory)))
-        self.location = f"s3://{destination.bucket}/{self._prefix}"
-        self._features = _Features(destination.checksums)
+        self.location = f"{self._root}/{self._prefix}"
         self._clients = {
-            (checksums, retries): create_s3_client(
-                destination, environment, **(_CHECKSUMS if checksums else {}), **({} if retries else _NO_RETRIES)
+            (checksums, retries): create(
+                environment, **(_CHECKSUMS if checksums else {}), **({} if retries else _NO_RETRIES)
             )
-            for checksums in {False, destination.checksums}
+            for checksums in {False, self._features.checksums}
             for retries in (False, True)
         }
         self._store = self._clients[False, True]
 
     @property
-    def _writer(self) -> S3Store:
+    def _writer(self) -> S3Store | AzureStore:
         return self._clients[self._features.checksums, True]
 
     def below(self, directory: str) -> Bucket:
         """Returns the store for a subdirectory. It shares this store's connections."""
         inner = copy.copy(self)
         inner._prefix = self._key(directory)
-        inner.location = f"s3://{self._bucket}/{inner._prefix}"
+        inner.location = f"{self._root}/{inner._prefix}"
         return inner
 
     def _key(self, name: str) -> str:
@@ -93,7 +111,7 @@ class Bucket:
             raise
         except (BaseError, OSError) as error:
             self._check_checksums(error)
-            raise self._convert_error(error) from error
+            raise self._convert_error(error) from None
 
     def _check_checksums(self, error: Exception) -> None:
         """Raises ChecksumsRejected if the error suggests that the store does not support checksums.
@@ -102,7 +120,7 @@ class Bucket:
         """
         if self._features.checksums and _parse_error(error).rejects("checksum"):
             self._features.checksums = self._features.is_confirmed = False
-            raise ChecksumsRejected(str(self._convert_error(error))) from error
+            raise ChecksumsRejected(str(self._convert_error(error))) from None
 
     async def create(self, name: str, data: bytes) -> None:
         """Creates an object.
@@ -125,18 +143,18 @@ class Bucket:
         except AlreadyExistsError as error:
             # obstore raises this for every HTTP 409, which S3 also sends for a conflict that stored nothing.
             if await self.size(name) is None:
-                raise self._convert_error(error) from error
+                raise self._convert_error(error) from None
             raise ObjectExists(f"{self.location}/{name} already exists") from None
         except (BaseError, OSError) as error:
             self._check_checksums(error)
-            raise self._convert_error(error) from error
+            raise self._convert_error(error) from None
 
     async def replace(self, name: str, data: bytes) -> None:
         try:
             await self._put(name, data, "overwrite")
         except (BaseError, OSError) as error:
             self._check_checksums(error)
-            raise self._convert_error(error) from error
+            raise self._convert_error(error) from None
 
     async def _put(self, name: str, data: bytes, mode: Literal["create", "overwrite"]) -> None:
         """obstore repeats a request ten times after HTTP 501, so unconfirmed features are first tried without that."""
@@ -162,9 +180,10 @@ class Bucket:
         except (BaseError, OSError) as error:
             if _parse_error(error).no_such_object:
                 return None
-            if _parse_error(error).status == 416:  # An empty object has no first byte.
+            # An empty object has no first byte. Azure's emulator reports that with an invalid range.
+            if _parse_error(error).status == 416 or '"bytes 0--1/0"' in str(error):
                 return 0
-            raise self._convert_error(error) from error
+            raise self._convert_error(error) from None
 
     async def read(self, name: str, size: int) -> AsyncIterator[bytes]:
         """Reads the object in parts, with one request each, so that a broken connection affects only one part."""
@@ -173,7 +192,7 @@ class Bucket:
                 end = min(size, start + PART_BYTES)
                 yield bytes(await obstore.get_range_async(self._store, self._key(name), start=start, end=end))
         except (BaseError, OSError) as error:
-            raise self._convert_error(error) from error
+            raise self._convert_error(error) from None
 
     async def walk(self) -> AsyncIterator[tuple[str, int | None]]:
         keys, last = 0, ""
@@ -185,7 +204,7 @@ class Bucket:
                         yield item["path"].removeprefix(self._key("")), item["size"]
             await self._check_paging(keys, last)
         except (BaseError, OSError) as error:
-            raise self._convert_error(error) from error
+            raise self._convert_error(error) from None
 
     async def names(self) -> list[str]:
         return sorted([path async for path, _ in self.walk()])
@@ -196,7 +215,7 @@ class Bucket:
             paths = [*listed["common_prefixes"], *(item["path"] for item in listed["objects"])]
             await self._check_paging(len(paths), max(paths, default=""))
         except (BaseError, OSError) as error:
-            raise self._convert_error(error) from error
+            raise self._convert_error(error) from None
         return sorted(prefix.removeprefix(self._key("")) for prefix in listed["common_prefixes"])
 
     async def _check_paging(self, keys: int, last: str) -> None:
@@ -206,7 +225,7 @@ class Bucket:
         the listing is complete. This method detects such a store by checking whether the store ignores the parameter
         `start-after`.
         """
-        if keys != PAGE_KEYS:
+        if keys != PAGE_KEYS or not isinstance(self._store, S3Store):
             return
         following = await anext(aiter(obstore.list(self._store, self._prefix, offset=last, chunk_size=1)), None)
         if following and following[0]["path"] < last:
@@ -220,7 +239,7 @@ class Bucket:
             await obstore.delete_async(self._store, self._key(name))
         except (BaseError, OSError) as error:
             if not _parse_error(error).no_such_object:
-                raise self._convert_error(error) from error
+                raise self._convert_error(error) from None
 
     def _convert_error(self, error: Exception) -> StoreError:
         return StoreError(f"{self.location}: {_parse_error(error)}")
@@ -251,8 +270,8 @@ class _Interruptible:
 
 
 @dataclass(frozen=True, slots=True)
-class S3Error:
-    """An S3 error. `status` is 0 if there was no HTTP response. `code` is empty if there was no S3 error document."""
+class BucketError:
+    """An error of S3 or Azure. `status` is 0 without an HTTP response, and `code` is empty without an XML body."""
 
     status: int
     code: str
@@ -271,9 +290,14 @@ class S3Error:
         """True if this error means that the object is missing.
 
         The HTTP status 404 alone is not enough, because a missing bucket also causes a 404. Some servers also return
-        404 for an unknown access key ID.
+        404 for an unknown access key ID, and so can the service that issues tokens. Azure deletes in batches, of whose
+        errors obstore keeps only the text.
         """
-        return self.status == 404 and self.code in ("", "NoSuchKey", "NotFound")
+        if "token request" in self.message:
+            return False
+        if self.message.endswith("The specified blob does not exist. (code: 404)"):
+            return True
+        return self.status == 404 and self.code in ("", "NoSuchKey", "NotFound", "BlobNotFound")
 
     @property
     def is_transient(self) -> bool:
@@ -289,19 +313,20 @@ class S3Error:
         return self.status == 400 and any(word in f"{self.code} {self.message}".lower() for word in feature)
 
 
-def _parse_error(error: Exception) -> S3Error:
+def _parse_error(error: Exception) -> BucketError:
     """Parses the text of obstore's exceptions, which have no structured fields."""
-    text, _, debug = (str(error) or type(error).__name__).partition("\n\nDebug source:")
+    text, _, debug = _OMITTED.sub("", str(error) or type(error).__name__).partition("\n\nDebug source:")
     status = _find_first_match(r"status code: (\d{3})", text)
     code = _find_first_match(r"<Code>(.*?)</Code>", text)
     message = html.unescape(_find_first_match(r"<Message>(.*?)</Message>", text))
+    message = _AZURE_MESSAGES.get(code, message)
     if not code:  # Only the debug text contains the cause of a failed connection.
         cause = _find_first_match(r"(InvalidCertificate\(\s*\w+)", debug).replace("(", ": ") or _find_first_match(
             r'(?:message|error): "(.*?)"', debug
         )
         message = f"{text}: {cause}" if cause and cause not in text else text
     message = " ".join(message.split())[:MAX_ERROR_CHARACTERS]
-    return S3Error(int(status or 0), code, message, _find_first_match(r"performing ([A-Z]+) ", text))
+    return BucketError(int(status or 0), code, message, _find_first_match(r"performing ([A-Z]+) ", text))
 
 
 def _find_first_match(pattern: str, text: str) -> str:

@@ -24,7 +24,7 @@ class ObjectExists(StoreError):
 
 
 class NoCredentials(StoreError):
-    """The environment has no complete set of S3 credentials."""
+    """The environment has no complete set of credentials for the store."""
 
 
 class ChecksumsRejected(StoreError):

@@ -35,8 +35,8 @@ def _option(text: str, *names: str, **settings: Any) -> Any:
 ArchiveOption = Annotated[
     str,
     _option(
-        "Archive to restore from: the name of a RaftCluster that has spec.archive, s3://BUCKET/PREFIX or "
-        "pvc://CLAIM/PATH. The default is the archive of the cluster NAME.",
+        "Archive to restore from: the name of a RaftCluster that has spec.archive, s3://BUCKET/PREFIX, "
+        "azure://ACCOUNT/CONTAINER/PREFIX or pvc://CLAIM/PATH. The default is the archive of the cluster NAME.",
         metavar="ARCHIVE",
         callback=name_or_location,
     ),

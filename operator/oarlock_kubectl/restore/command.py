@@ -53,7 +53,8 @@ def restore(
         typer.Option(
             "--from",
             metavar="BACKUP",
-            help="Backup to restore: the name of a RaftBackup, pvc://CLAIM/DIRECTORY or s3://BUCKET/DIRECTORY.",
+            help="Backup to restore: the name of a RaftBackup, pvc://CLAIM/DIRECTORY, s3://BUCKET/DIRECTORY or "
+            "azure://ACCOUNT/CONTAINER/DIRECTORY.",
             callback=store_options.name_or_location,
         ),
     ] = "",
@@ -136,13 +137,13 @@ def restore(
     kubectl, end = connect(namespace, context, kubeconfig), time.monotonic() + timeout
     lister, backup = ListingPod(kubectl, end, image, overrides, name), None
     identity = {"serviceAccountName": account} if account else {}
-    s3 = store_options.s3_settings(endpoint, region, credentials, hosted)
+    access = store_options.access_settings(endpoint, region, credentials, hosted)
     archived: tuple[ReadOnlyManifest, ...] = ()
     if target is not None:
-        destination, archived = _find_archive(kubectl, archive or name, s3)
+        destination, archived = _find_archive(kubectl, archive or name, access)
         destination["target"] = target
     elif "://" in source:
-        destination = parse_location(source, s3, root=latest) | identity
+        destination = parse_location(source, access, root=latest) | identity
         if latest:
             destination, backup = resolve_latest(lister, source, destination, of or name, cluster_id)
     else:
@@ -179,13 +180,13 @@ def restore(
 
 
 def _find_archive(
-    kubectl: Kubectl, archive: str, s3: Mapping[str, Any]
+    kubectl: Kubectl, archive: str, access: Mapping[str, Any]
 ) -> tuple[dict[str, Any], tuple[ReadOnlyManifest, ...]]:
     """Returns the location that --archive means, and the RaftCluster if it names one. Raises CommandError."""
     if "://" in archive:
-        return parse_location(archive, s3, root=True), ()
-    if any(s3.values()):
-        raise CommandError("options such as --credentials and --endpoint require an s3:// location in --archive", USAGE)
+        return parse_location(archive, access, root=True), ()
+    if any(access.values()):
+        raise CommandError("options such as --credentials and --endpoint require a URL in --archive", USAGE)
     clusters = read_objects(kubectl, CLUSTERS, archive)
     return archive_source.locate_archive(archive, clusters), clusters
 

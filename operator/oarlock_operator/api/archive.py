@@ -58,7 +58,7 @@ class Archive(Model):
         Field(
             min_length=1,
             max_length=253,
-            description="Name of the archiver's ServiceAccount. Use it to give the archiver an AWS IAM role.",
+            description="Name of the archiver's ServiceAccount. Use it to give the archiver a cloud identity.",
         ),
     ] = None
     job: Annotated[

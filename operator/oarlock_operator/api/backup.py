@@ -101,7 +101,8 @@ class BackupStatus(Model):
         int, Field(description="Number of bytes transferred to the destination so far.", json_schema_extra=INT64)
     ] = 0
     location: Annotated[
-        str, Field(description="Location of the stored backup, as a pvc:// or s3:// URL. Use it to restore the backup.")
+        str,
+        Field(description="Location of the stored backup, as a pvc://, s3:// or azure:// URL. Use it for a restore."),
     ] = ""
     size_bytes: Annotated[
         int, Field(description="Size of the backup's snapshot file, in bytes.", json_schema_extra=INT64)

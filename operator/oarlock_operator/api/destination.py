@@ -1,4 +1,4 @@
-"""Defines where backups are stored: on a PersistentVolumeClaim or in S3-compatible object storage.
+"""Defines where backups are stored: on a PersistentVolumeClaim, in S3-compatible object storage or in Azure.
 
 The field names are a public API and must never change.
 """
@@ -14,8 +14,8 @@ from .base import Model
 ONE_DESTINATION_RULE: Any = {
     "x-kubernetes-validations": [
         {
-            "rule": "has(self.persistentVolumeClaim) != has(self.s3)",
-            "message": "exactly one of persistentVolumeClaim and s3 must be set",
+            "rule": "[has(self.persistentVolumeClaim), has(self.s3), has(self.azure)].exists_one(isSet, isSet)",
+            "message": "exactly one of persistentVolumeClaim, s3 and azure must be set",
         }
     ]
 }
@@ -78,6 +78,34 @@ class S3Destination(Model):
     ] = False
 
 
+class AzureDestination(Model):
+    account: Annotated[
+        str, Field(min_length=3, max_length=24, pattern=r"^[a-z0-9]+$", description="Name of the storage account.")
+    ]
+    container: Annotated[
+        str, Field(min_length=3, max_length=63, pattern=r"^[a-z0-9][a-z0-9-]*$", description="Name of the container.")
+    ]
+    prefix: Annotated[Folder, Field(description="Directory in the container.")] = ""
+    endpoint: Annotated[
+        str | None,
+        Field(
+            max_length=512,
+            pattern=r"^https?://[^/?#\s]+(/[a-z0-9]+)?/?$",
+            description="URL of the account's Blob service. Defaults to `https://ACCOUNT.blob.core.windows.net`.",
+        ),
+    ] = None
+    credentials_secret_name: Annotated[
+        str | None,
+        Field(
+            min_length=1,
+            max_length=253,
+            description="Name of a Secret with the key AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, and with ca.crt "
+            "for a private CA. If this field is unset, serviceAccountName must name a ServiceAccount that has a "
+            "workload identity (AKS).",
+        ),
+    ] = None
+
+
 class Destination(Model):
     persistent_volume_claim: Annotated[
         ClaimDestination | None, Field(description="A directory on a PersistentVolumeClaim.")
@@ -85,3 +113,13 @@ class Destination(Model):
     s3: Annotated[
         S3Destination | None, Field(description="A location in Amazon S3 or in S3-compatible object storage.")
     ] = None
+    azure: Annotated[AzureDestination | None, Field(description="A location in Azure Blob Storage.")] = None
+
+    @property
+    def credentials_secret_name(self) -> str | None:
+        service = self.s3 or self.azure
+        return service.credentials_secret_name if service is not None else None
+
+    def as_destination(self) -> Destination:
+        """Returns a copy without the fields of a subclass."""
+        return Destination(persistent_volume_claim=self.persistent_volume_claim, s3=self.s3, azure=self.azure)

@@ -44,7 +44,7 @@ class JobSettings(Model):
     scratch: Annotated[
         JobScratch | None,
         Field(
-            description="Temporary space for restoring a backup, and for checking a new backup that is stored in S3. "
+            description="Temporary space for restoring a backup, and for checking a new backup in S3 or Azure. "
             "By default, the Job uses the free space on the Node's disk. A new backup that does not fit is kept, and "
             "is reported as Unchecked."
         ),
@@ -89,7 +89,7 @@ class JobSettings(Model):
         Field(
             max_length=32,
             description="Additional environment variables for the Job's container, such as HTTPS_PROXY for access to "
-            "S3.",
+            "S3 or Azure.",
         ),
     ] = None
 

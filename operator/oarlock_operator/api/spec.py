@@ -242,7 +242,7 @@ class Restore(Destination):
             max_length=255,
             pattern=r"^([A-Za-z0-9_-][A-Za-z0-9._:+-]*)?$",
             description="Name of a snapshot file in the specified directory. If set, this file is restored instead of "
-            "a backup that the operator has taken. The file can be a snapshot of etcd 3.4 to 3.6, or the output of "
+            "a backup that the operator has taken. The file can be a snapshot of etcd 3.4 to 3.7, or the output of "
             "`oarlock snapshot save`.",
         ),
     ] = ""

@@ -2,7 +2,7 @@
 
 * The Pod has the settings and the network access of a backup Job, and none of the labels that select members.
 * The Pod is replaced when a credential changes, so that it never depends on how soon the kubelet updates a file.
-* With S3, the old Pod runs until the new one is ready. Two archivers may overlap, whereas a pause could leave a gap.
+* Without a PVC, the old Pod runs until the new one is ready. Archivers may overlap, whereas a pause could leave a gap.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from .. import names
 from ..api.archive import Archive
 from ..api.base import Manifest
-from ..backups.job_protocol import ROOT_CA, S3_SECRET, SECRETS, ArchiveNote, format_archive_url
+from ..backups.job_protocol import ROOT_CA, SECRETS, ArchiveNote, build_ca_variables, format_archive_url
 from ..backups.jobs import pod as job_pod
 from ..backups.recorded_spec import record_spec
 from ..diagnosis.hibernation import list_ordinals
@@ -40,9 +40,9 @@ def should_run(world: ObservedState) -> bool:
 
 
 def build_deployment(
-    world: ObservedState, image: str, kubernetes: str, s3_secret: Mapping[str, str], live: Manifest | None
+    world: ObservedState, image: str, kubernetes: str, store_secret: Mapping[str, str], live: Manifest | None
 ) -> Manifest:
-    """`kubernetes` identifies the Kubernetes cluster, and `s3_secret` is the data of the Secret with the S3 keys."""
+    """`kubernetes` identifies the Kubernetes cluster, and `store_secret` is the data of the store's Secret."""
     cluster, archive = world.cluster, world.cluster.spec.archive
     assert archive is not None
     owner, claim = _choose_owner(cluster, kubernetes, live), archive.destination.persistent_volume_claim
@@ -56,7 +56,7 @@ def build_deployment(
     job_pod.mount_cluster_secrets(pod, cluster.name, with_client_token=True)
     probe = {"httpGet": {"path": "/livez", "port": "metrics"}, "timeoutSeconds": 5}
     pod["restartPolicy"] = "Always"
-    pod["containers"][0]["env"] += _build_environment(world, archive, kubernetes, has_s3_ca="ca.crt" in s3_secret)
+    pod["containers"][0]["env"] += _build_environment(world, archive, kubernetes, has_ca="ca.crt" in store_secret)
     pod["containers"][0] |= {
         "name": CONTAINER,
         "command": ["python3", "-m", "oarlock_operator.archiver.launch"],
@@ -71,7 +71,7 @@ def build_deployment(
     if common := settings.get("commonAnnotations"):
         settings["commonAnnotations"] = common | SCRAPE
     job_pod.apply_settings(template, settings, with_scratch=True)
-    inputs = json.dumps([template, world.token, world.authorities, s3_secret], sort_keys=True)
+    inputs = json.dumps([template, world.token, world.authorities, store_secret], sort_keys=True)
     digest = {names.TEMPLATE_ANNOTATION: hashlib.sha256(inputs.encode()).hexdigest()[:16]}
     meta["annotations"] = SCRAPE | meta.get("annotations", {}) | digest
     surge = int(claim is None)  # A volume may be attachable to only one Node.
@@ -116,7 +116,7 @@ def _build_arguments(world: ObservedState, archive: Archive, owner: str) -> list
     ]
 
 
-def _build_environment(world: ObservedState, archive: Archive, kubernetes: str, *, has_s3_ca: bool) -> list[Manifest]:
+def _build_environment(world: ObservedState, archive: Archive, kubernetes: str, *, has_ca: bool) -> list[Manifest]:
     """Returns the variables of the archiver, which also configure the commands that a user runs in its Pod."""
     cluster, scheme = world.cluster, _choose_scheme(world)
     values = {
@@ -124,7 +124,7 @@ def _build_environment(world: ObservedState, archive: Archive, kubernetes: str, 
         "OARLOCK_ARCHIVE": format_archive_url(archive.destination),
         "OARLOCK_ENDPOINTS": names.endpoint(cluster.name, cluster.namespace, scheme),
         "OARLOCK_CA_FILE": f"{SECRETS}/ca.crt" if scheme == "https" else "",
-        "AWS_CA_BUNDLE": f"{S3_SECRET}/ca.crt" if has_s3_ca else "",
+        **(build_ca_variables(archive.destination) if has_ca else {}),
     }
     root_ca = {"configMapKeyRef": {"name": ROOT_CA, "key": "ca.crt", "optional": True}}
     literals = ({"name": name, "value": value} for name, value in values.items() if value)

@@ -96,9 +96,8 @@ class ArchiverObserver:
         return await self._poll(cluster, self._live, reread=reread)
 
     async def _find_update(self, world: ObservedState, archive: Archive, live: Manifest | None) -> Manifest | None:
-        namespace, s3, secret = world.cluster.namespace, archive.destination.s3, None
-        if s3 is not None and s3.credentials_secret_name:
-            secret = await self._kube.get("v1", "Secret", namespace, s3.credentials_secret_name)
+        namespace, secret_name = world.cluster.namespace, archive.destination.credentials_secret_name
+        secret = await self._kube.get("v1", "Secret", namespace, secret_name) if secret_name else None
         kubernetes = await read_kubernetes_identity(self._kube, namespace)
         desired = build_deployment(world, self._image, kubernetes, (secret or {}).get("data") or {}, live)
         if any(matches(live, variant) for variant in build_variants(desired)):

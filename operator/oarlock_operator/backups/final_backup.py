@@ -21,7 +21,6 @@ from .. import names
 from ..api.backup import BackupSpec, ClusterName
 from ..api.base import Manifest
 from ..api.common_metadata import with_common
-from ..api.destination import Destination
 from ..api.status import FinalBackupStatus
 from ..quantities import evaluate_quantity
 from ..resources import pvc
@@ -239,7 +238,7 @@ def build_final_backup(cluster: Cluster, before: str = "") -> Manifest:
     part = hashlib.sha256(f"{cluster.uid} {before}".encode()).hexdigest()[:6]
     spec = BackupSpec(
         cluster=ClusterName(name=cluster.name),
-        destination=Destination(persistent_volume_claim=desired.persistent_volume_claim, s3=desired.s3),
+        destination=desired.as_destination(),
         service_account_name=desired.service_account_name,
         active_deadline_seconds=_choose_deadline_seconds(cluster),
     )

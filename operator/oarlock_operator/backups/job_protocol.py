@@ -22,7 +22,7 @@ SCRATCH_VARIABLE = "OARLOCK_SCRATCH_BYTES"  # the configured size of the tempora
 EPHEMERAL_VARIABLE = "OARLOCK_EPHEMERAL_BYTES"  # the storage limit, if that directory is on the Node's disk
 SECRETS = "/run/oarlock"  # contains the cluster token and CA certificate
 CLAIM = "/backups"  # the mount path of the PVC
-S3_SECRET = "/run/s3"
+STORE_SECRET = "/run/s3"  # contains the private CA of the store, also for Azure
 IDENTITY = "/run/identity"  # contains the private keys of an encrypted archive
 ROOT_CA = "kube-root-ca.crt"  # Kubernetes keeps this ConfigMap in every namespace.
 MANIFEST = "manifest.json"
@@ -30,10 +30,12 @@ NOT_OWNER = "NotOwner"  # the failure reason if `take` or `delete` found another
 
 
 def format_location(destination: Destination, directory: str = "") -> str:
-    """Returns the s3:// or pvc:// URL of `destination`, with `directory` appended if it is not empty."""
+    """Returns the s3://, azure:// or pvc:// URL of `destination`, with `directory` appended if it is not empty."""
     root = path = ""
     if destination.s3 is not None:
         root, path = f"s3://{destination.s3.bucket}", destination.s3.prefix
+    elif (azure := destination.azure) is not None:
+        root, path = f"azure://{azure.account}/{azure.container}", azure.prefix
     elif destination.persistent_volume_claim is not None:
         root, path = f"pvc://{destination.persistent_volume_claim.claim_name}", destination.persistent_volume_claim.path
     return "/".join(filter(None, (root, path.strip("/"), directory)))
@@ -41,6 +43,8 @@ def format_location(destination: Destination, directory: str = "") -> str:
 
 def format_archive_url(destination: Destination, claim: str = CLAIM) -> str:
     """Returns the location as `oarlock archive` takes it, in a Pod that has mounted the PVC at `claim`."""
+    if (azure := destination.azure) is not None:
+        return format_location(destination) + (f"?endpoint={azure.endpoint}" if azure.endpoint else "")
     if (s3 := destination.s3) is None:
         assert destination.persistent_volume_claim is not None
         return f"{claim}/{destination.persistent_volume_claim.path}".rstrip("/")
@@ -52,6 +56,11 @@ def format_archive_url(destination: Destination, claim: str = CLAIM) -> str:
     }
     query = urlencode({name: value for name, value in options.items() if value}, safe=":/")
     return f"{format_location(destination)}?{query}"
+
+
+def build_ca_variables(destination: Destination) -> dict[str, str]:
+    """Returns the variables with which `oarlock archive` trusts the store's private CA."""
+    return {"AZURE_CA_BUNDLE" if destination.azure is not None else "AWS_CA_BUNDLE": f"{STORE_SECRET}/ca.crt"}
 
 
 def identify_kubernetes(root_ca: str) -> str:

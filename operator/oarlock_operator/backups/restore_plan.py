@@ -12,7 +12,6 @@ The Job sends the backup to the seed member, which is the first member of the ne
 from __future__ import annotations
 
 from .. import names
-from ..api.destination import Destination
 from ..api.status import RestoreStatus
 from ..state.observed import Cluster
 from ..state.tls_stage import TlsStage
@@ -138,7 +137,7 @@ def _build_order(view: ObservedBackups, cluster: Cluster) -> JobOrder | None:
         action="restore",
         cluster=cluster.name,
         namespace=cluster.namespace,
-        destination=Destination(persistent_volume_claim=desired.restore.persistent_volume_claim, s3=desired.restore.s3),
+        destination=desired.restore.as_destination(),
         members=(MemberAddress(host=host, tls=stage is not TlsStage.PLAIN),),
         target=desired.restore.target,
         known_revision=max(

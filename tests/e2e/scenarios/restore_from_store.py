@@ -30,10 +30,10 @@ def kube_with_namespaces(installed: Kubernetes) -> Iterator[Kubernetes]:
     installed.kubectl("delete", "namespace", *NAMESPACES, "--ignore-not-found", "--timeout=240s")
 
 
-def create_namespace(kube: Kubernetes, name: str, credentials: dict[str, str]) -> None:
+def create_namespace(kube: Kubernetes, name: str, credentials: dict[str, str], secret: str = "s3") -> None:
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
     kube.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}})
-    meta = {"name": "s3", "namespace": name}
+    meta = {"name": secret, "namespace": name}
     kube.apply({"apiVersion": "v1", "kind": "Secret", "metadata": meta, "stringData": credentials})
 
 

@@ -1,4 +1,4 @@
-"""Archives a cluster to a real S3 server, under the load of etcd's benchmark tool. Rule 54 (archives)."""
+"""Archives a cluster to a real S3 server and Azurite, under the load of etcd's benchmark tool. Rule 54 (archives)."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ import msgspec
 import pyrage
 import pytest
 from benchmarks.etcd_api.clients import benchmark_tool, output_of
+from tests.azurite import server as azurite
 from tests.etcd.suites.programs import etcdctl
 from tests.s3 import server
 from tests.support import fork_server
@@ -26,16 +27,14 @@ from oarlock.machine.integrity.verify import opened_state
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
-URL = "s3://archives/prod"
-
 
 class Site:
-    def __init__(self, root, members, s3):
-        self.root, self.members, self.s3 = root, members, s3
+    def __init__(self, root, members, service, url):
+        self.root, self.members, self.service, self.url = root, members, service, url
         self.endpoints = "--endpoints=" + ",".join(member.client_url for member in members.members.values())
         self.environment = {
-            **s3.environment,
-            "AWS_ENDPOINT_URL": s3.url,
+            **service.environment,
+            "AWS_ENDPOINT_URL": service.url,
             "OARLOCK_TOKEN_FILE": str(members.token_file),
             "OARLOCK_PEERS": ",".join(member.peer_url for member in members.members.values()),
         }
@@ -52,7 +51,7 @@ class Site:
 
     def extract(self, *options):
         """Returns the restored keys, or the error message."""
-        result = self.oarlock("archive", "extract", URL, self.root / "backup", *options)
+        result = self.oarlock("archive", "extract", self.url, self.root / "backup", *options)
         if result.returncode:
             return result.stderr
         with opened_state(self.root / "backup", KvMachine()) as (trees, _):
@@ -70,19 +69,20 @@ class Site:
         ]
 
 
-@pytest.fixture
-async def site(tmp_path):
+@pytest.fixture(params=["s3", "azure"])
+async def site(request, tmp_path):
     benchmark_tool()
-    with server.serving(tmp_path / "s3", free_ports(1)[0], "archives") as s3:
+    is_s3 = request.param == "s3"
+    with (server if is_s3 else azurite).serving(tmp_path / "store", free_ports(1)[0], "archives") as service:
         async with cluster(tmp_path, "a", "b", "c", options=["--keep-revisions=all"]) as members:
-            yield Site(tmp_path, members, s3)
+            yield Site(tmp_path, members, service, "s3://archives/prod" if is_s3 else service.location("archives/prod"))
 
 
 async def test_random_revisions_are_restored_after_kills_of_leaders_and_archivers(site):
     members = site.members
     with ExitStack() as stack:
         options = [("--interval", "1s", "--base-interval", "15s"), ("--interval", "700ms")]
-        archivers = [stack.enter_context(archiving(URL, site.root, site.environment, *one)) for one in options]
+        archivers = [stack.enter_context(archiving(site.url, site.root, site.environment, *one)) for one in options]
         archivers[0].catch_up()
         load = site.start_load(stack, 300)
         for turn in range(5):
@@ -105,13 +105,13 @@ async def test_random_revisions_are_restored_after_kills_of_leaders_and_archiver
     assert last > 2000
     assert any(item[-1] for keys in expected.values() for item in keys)
     assert {revision: site.extract("--revision", revision) for revision in expected} == expected
-    assert json.loads(site.oarlock("archive", "verify", URL, "--json").stdout)["problems"] == []
+    assert json.loads(site.oarlock("archive", "verify", site.url, "--json").stdout)["problems"] == []
 
 
 async def test_destroying_everything_loses_less_than_ten_seconds(site):
     acknowledged = []
     with ExitStack() as stack:
-        archiver = stack.enter_context(archiving(URL, site.root, site.environment))
+        archiver = stack.enter_context(archiving(site.url, site.root, site.environment))
         archiver.catch_up()
         site.start_load(stack, 5000)
         end = time.monotonic() + 24
@@ -127,11 +127,12 @@ async def test_destroying_everything_loses_less_than_ten_seconds(site):
     assert lost_seconds < 10
 
 
+@pytest.mark.parametrize("site", ["s3"], indirect=True)  # Only the S3 server keeps its objects as files.
 async def test_an_outage_and_damage_of_the_bucket_never_give_a_wrong_restore(site):
-    identity, key, bucket = pyrage.x25519.Identity.generate(), site.root / "key", site.s3.objects / "archives"
+    identity, key, bucket = pyrage.x25519.Identity.generate(), site.root / "key", site.service.objects / "archives"
     key.write_text(str(identity))
     options = ("--interval", "1s", "--encrypt-to", str(identity.to_public()))
-    with archiving(URL, site.root, site.environment, *options) as archiver:
+    with archiving(site.url, site.root, site.environment, *options) as archiver:
         archiver.catch_up()
         bucket.rename(site.root / "unavailable")
         await site.etcdctl("put", "during", "the outage")

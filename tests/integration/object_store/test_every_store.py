@@ -1,4 +1,4 @@
-"""Runs the same tests on a directory, a real S3 server, and that server with the responses of other providers."""
+"""Runs the same tests on a directory, Azurite, a real S3 server, and that server with other providers' responses."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 
 import pytest
+from tests.azurite import server as azure_server
 from tests.s3 import server
 from tests.s3.proxy import proxying
 from tests.support.process_cluster import free_ports
@@ -62,14 +63,27 @@ def s3(tmp_path_factory):
         yield running
 
 
+@pytest.fixture(scope="module")
+def azurite(tmp_path_factory):
+    with azure_server.serving(tmp_path_factory.mktemp("azurite"), free_ports(1)[0], "container") as running:
+        yield running
+
+
 @pytest.fixture
 def rejections() -> list[int]:
     return []
 
 
-@pytest.fixture(params=["directory", *(pytest.param(name, marks=pytest.mark.long) for name in ("S3", *PROVIDERS))])
+@pytest.fixture(
+    params=[
+        "directory",
+        pytest.param("Azure", marks=pytest.mark.slow),
+        *(pytest.param(name, marks=pytest.mark.long) for name in ("S3", *PROVIDERS)),
+    ]
+)
 def place(request, tmp_path):
-    return request.param, None if request.param == "directory" else request.getfixturevalue("s3")
+    fixture = "azurite" if request.param == "Azure" else "s3"
+    return request.param, None if request.param == "directory" else request.getfixturevalue(fixture)
 
 
 @pytest.fixture
@@ -79,14 +93,17 @@ async def store(place, tmp_path, monkeypatch, rejections):
         rejections.extend(response[:1] if response else ())
         return response
 
-    (kind, s3), seen = place, Counter()
-    if s3 is None:
+    (kind, service), seen = place, Counter()
+    if service is None:
         yield open_url(str(tmp_path / "store"), {})
         return
     monkeypatch.setenv("NO_PROXY", "*")
+    if kind == "Azure":
+        yield open_url(service.location(f"container/{next(NUMBERS)}"), service.environment)
+        return
     async with AsyncExitStack() as stack:
-        endpoint = s3.url if kind == "S3" else await stack.enter_async_context(proxying(s3.url, rule))
-        yield open_url(f"s3://bucket/{next(NUMBERS)}?endpoint={endpoint}", s3.environment)
+        endpoint = service.url if kind == "S3" else await stack.enter_async_context(proxying(service.url, rule))
+        yield open_url(f"s3://bucket/{next(NUMBERS)}?endpoint={endpoint}", service.environment)
 
 
 async def stored(store, path: str, data: bytes) -> None:

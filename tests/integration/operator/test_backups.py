@@ -1,4 +1,4 @@
-"""The program of a backup's Job, over real members, into a directory and into a real S3 server."""
+"""The program of a backup's Job, over real members, into a directory, a real S3 server and Azurite."""
 
 from __future__ import annotations
 
@@ -10,11 +10,13 @@ from datetime import UTC, datetime
 
 import httpx
 import pytest
+from tests.azurite import server as azurite
 from tests.integration.support.operator_harness import PORTS, free_network
 from tests.s3 import server
 from tests.support.etcd_snapshot_files import etcd_snapshot, put
 from tests.support.process_cluster import MemberProcess, ProcessCluster, free_ports
 
+from oarlock.archive.objects import read_object, read_text
 from oarlock.object_store.interface import BackupStore, StoreError
 from oarlock_operator.admin_client import MemberClient, MemberError
 from oarlock_operator.api.backup import Destination
@@ -42,18 +44,25 @@ class Street(ProcessCluster):
         return member
 
 
+KINDS = ["claim", *(pytest.param(kind, marks=pytest.mark.slow) for kind in ("s3", "azure"))]
+
+
 @contextlib.contextmanager
-def backup_store(kind: str, root: pathlib.Path) -> Iterator[tuple[BackupStore, pathlib.Path]]:
-    """The store of one backup, and where its files lie."""
+def backup_store(kind: str, root: pathlib.Path) -> Iterator[BackupStore]:
+    """Yields the store of one backup."""
     if kind == "claim":
-        yield open_store(CLAIM, DIRECTORY, {}, str(root / "claim")), root / "claim/raft" / DIRECTORY
+        yield open_store(CLAIM, DIRECTORY, {}, str(root / "claim"))
+        return
+    if kind == "azure":
+        with azurite.serving(root / "azurite", free_ports(1)[0], "backups") as emulator:
+            destination = Destination.model_validate(emulator.destination("backups", prefix="raft/"))
+            yield open_store(destination, DIRECTORY, emulator.environment)
         return
     if not server.buildable():
         pytest.skip("needs Go, to compile an S3 server")
     with server.serving(root / "s3", free_ports(1)[0], "backups") as running:
         where = {"bucket": "backups", "prefix": "raft/", "endpoint": running.url}
-        kept = open_store(Destination.model_validate({"s3": where}), DIRECTORY, running.environment)
-        yield kept, running.objects / "backups/raft" / DIRECTORY
+        yield open_store(Destination.model_validate({"s3": where}), DIRECTORY, running.environment)
 
 
 def order(uid: str = "uid") -> JobOrder:
@@ -63,7 +72,7 @@ def order(uid: str = "uid") -> JobOrder:
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("kind", ["claim", pytest.param("s3", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("kind", KINDS)
 async def test_backup_gets_a_manifest_only_if_it_is_complete(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
@@ -84,11 +93,12 @@ async def test_backup_gets_a_manifest_only_if_it_is_complete(
         async def taken(kept: BackupStore, uid: str = "uid") -> BackupManifest:
             return await take_backup(order(uid), endpoints, members, kept, lambda: now, lambda *args: sent.append(args))
 
-        with backup_store(kind, tmp_path) as (kept, files):
+        with backup_store(kind, tmp_path) as kept:
             first = await taken(kept)
-            data = (files / first.file).read_bytes()
+            assert kept.location.endswith(f"/raft/{DIRECTORY}")
+            data = await read_object(kept, first.file, await kept.size(first.file))
             assert (len(data), hashlib.sha256(data).hexdigest()) == (first.size_bytes, first.sha256)
-            assert BackupManifest.model_validate_json((files / MANIFEST).read_bytes()) == first
+            assert BackupManifest.model_validate_json(await read_text(kept, MANIFEST)) == first
             assert first.index >= committed
             assert first.revision == revision
             assert first.source != (await street.status(await street.leader()))["node_id"]
@@ -112,7 +122,7 @@ async def test_backup_gets_a_manifest_only_if_it_is_complete(
             assert await taken(kept) == first, "one whose last words were lost is taken for what it is"
             with pytest.raises(AttemptFailed, match="already contains a different backup"):
                 await taken(kept, "another")
-            (files / first.file).write_bytes(data[:-1])
+            await kept.replace(first.file, data[:-1])
             second = await taken(kept)
             assert second.file != first.file
             assert sorted(await kept.names()) == sorted([second.file, MANIFEST]), "what was left over is deleted"
@@ -131,7 +141,7 @@ async def test_backup_gets_a_manifest_only_if_it_is_complete(
         await street.close()
 
 
-@pytest.mark.parametrize("kind", ["claim", pytest.param("s3", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.long
 async def test_an_etcd_snapshot_is_restored_without_a_manifest(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, kind: str
@@ -144,7 +154,7 @@ async def test_an_etcd_snapshot_is_restored_without_a_manifest(
     try:
         seed = street.add("new")
         parameters = await begins(street, seed)
-        with backup_store(kind, tmp_path) as (kept, _):
+        with backup_store(kind, tmp_path) as kept:
             await kept.create(name, snapshot)
             await kept.create("truncated", snapshot[:-1])
 

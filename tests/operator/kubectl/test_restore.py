@@ -355,7 +355,7 @@ def test_copy_does_not_inherit_the_archive(monkeypatch: pytest.MonkeyPatch) -> N
         ("--latest --revision 0", "one of --time"),
         ("--time 2027-01-31T14:05", "ambiguous"),
         ("--from one --revision 0", "with --archive"),
-        ("--latest --credentials s3", "s3:// location"),
+        ("--latest --credentials s3", "require a URL"),
         ("--latest --archive other", "no RaftCluster other"),
     ],
 )

@@ -145,7 +145,12 @@ def show_log(
 
 @app.command("extract", cls=OutputCommand)
 def extract_point(
-    url: Annotated[str, typer.Argument(help="Directory of the archive, or s3://BUCKET/PREFIX.", show_default=False)],
+    url: Annotated[
+        str,
+        typer.Argument(
+            help="Directory of the archive, s3://BUCKET/PREFIX or azure://ACCOUNT/CONTAINER/PREFIX.", show_default=False
+        ),
+    ],
     file: Annotated[str, typer.Argument(help="Backup file to write, or '-' for stdout.", show_default=False)],
     latest: LatestOption = False,
     time: TimeOption = None,

@@ -33,7 +33,9 @@ MAX_IDENTITY_BYTES = 1 << 20
 ArchiveArgument = Annotated[
     str,
     typer.Argument(
-        envvar="OARLOCK_ARCHIVE", help="Directory of the archive, or s3://BUCKET/PREFIX.", show_default=False
+        envvar="OARLOCK_ARCHIVE",
+        help="Directory of the archive, s3://BUCKET/PREFIX or azure://ACCOUNT/CONTAINER/PREFIX.",
+        show_default=False,
     ),
 ]
 LatestOption = Annotated[bool, typer.Option("--latest", help="Restore the latest archived point.")]

@@ -91,7 +91,11 @@ def bootstrap(
     ] = None,
     archive: Annotated[
         str | None,
-        typer.Option(metavar="URL", help="Archive to restore: a directory, or s3://BUCKET/PREFIX.", show_default=False),
+        typer.Option(
+            metavar="URL",
+            help="Archive to restore: a directory, s3://BUCKET/PREFIX or azure://ACCOUNT/CONTAINER/PREFIX.",
+            show_default=False,
+        ),
     ] = None,
     latest: LatestOption = False,
     time: TimeOption = None,

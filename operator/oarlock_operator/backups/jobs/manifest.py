@@ -86,7 +86,8 @@ def _apply_settings(manifest: dict[str, Any], order: JobOrder, job_settings: dic
     The operator uses the hash to detect that the settings have changed. After such a change, the operator replaces a
     Job whose Pod is rejected or cannot start.
     """
-    with_scratch = order.action == "restore" or (order.action == "take" and order.destination.s3 is not None)
+    is_remote = order.destination.persistent_volume_claim is None
+    with_scratch = order.action == "restore" or (order.action == "take" and is_remote)
     job_pod.apply_settings(manifest["spec"]["template"], job_settings, with_scratch=with_scratch)
     if with_scratch and "scratch" in job_settings:
         size_bytes = int(quantities.evaluate_quantity(job_settings["scratch"]["size"]))

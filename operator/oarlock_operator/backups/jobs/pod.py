@@ -16,7 +16,7 @@ from ...api.destination import Destination
 from ...api.job import InheritedSettings, JobSettings
 from ...api.spec import Spec
 from ..job_protocol import EPHEMERAL_VARIABLE, IDENTITY, NAMESPACE_VARIABLE, SECRETS
-from .store_mounts import build_store_mounts
+from .store_mounts import build_store_labels, build_store_mounts
 
 USER = 65532
 CONTAINER = "backup"
@@ -39,6 +39,7 @@ def build_template(
         "app.kubernetes.io/name": "oarlock-backup",
         "app.kubernetes.io/managed-by": names.MANAGER,
         names.BACKUP_OF_LABEL: cluster,
+        **build_store_labels(destination),
     }
     volumes, mounts, environment = build_store_mounts(destination, read_only=read_only)
     namespace_variable = {"name": NAMESPACE_VARIABLE, "valueFrom": {"fieldRef": {"fieldPath": "metadata.namespace"}}}

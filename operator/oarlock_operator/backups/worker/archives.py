@@ -10,7 +10,7 @@ from oarlock.wire.archive_models import ArchiveListing, Extracted
 
 from ...api.archive import RestoreTarget
 from ...api.destination import Destination
-from ..job_protocol import CLAIM, IDENTITY, S3_SECRET, Rehearsal, format_archive_url
+from ..job_protocol import CLAIM, IDENTITY, STORE_SECRET, Rehearsal, build_ca_variables, format_archive_url
 from .commands import run_oarlock
 from .stored_backups import AttemptFailed
 
@@ -38,13 +38,13 @@ async def rehearse(destination: Destination, target: RestoreTarget | None) -> Re
 
 async def _run(command: str, destination: Destination, *arguments: str) -> bytes:
     try:
-        return await run_oarlock(["archive", command, format_archive_url(destination, CLAIM), *arguments], _trust())
+        url = format_archive_url(destination, CLAIM)
+        return await run_oarlock(["archive", command, url, *arguments], _trust(destination))
     except AttemptFailed as error:
         message = str(error).replace("TMPDIR", "the scratch space (spec.job.scratch)")
         message = message.replace("the file with the private key with --identity", IDENTITY_ADVICE)
         raise AttemptFailed("NotRestorable", message) from None
 
 
-def _trust() -> dict[str, str]:
-    authority = Path(S3_SECRET, "ca.crt")
-    return {"AWS_CA_BUNDLE": str(authority)} if authority.exists() else {}
+def _trust(destination: Destination) -> dict[str, str]:
+    return build_ca_variables(destination) if Path(STORE_SECRET, "ca.crt").exists() else {}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
+from oarlock.object_store.azure_client import ContainerSettings
 from oarlock.object_store.bucket import Bucket
 from oarlock.object_store.folder import Folder
 from oarlock.object_store.interface import (
@@ -14,8 +15,8 @@ from oarlock.object_store.interface import (
 )
 from oarlock.object_store.s3_client import BucketSettings
 
-from ...api.destination import Destination, S3Destination
-from ..job_protocol import CLAIM, S3_SECRET
+from ...api.destination import AzureDestination, Destination, S3Destination
+from ..job_protocol import CLAIM, STORE_SECRET
 
 
 def open_store(
@@ -24,6 +25,8 @@ def open_store(
     """Returns the store for a directory in the destination. Raises StoreError."""
     if destination.s3 is not None:
         return _open_bucket(destination.s3, directory, environment)
+    if destination.azure is not None:
+        return _open_container(destination.azure, directory, environment)
     if destination.persistent_volume_claim is None:
         raise StoreError("the backup has no destination")
     claim_destination = destination.persistent_volume_claim
@@ -32,7 +35,6 @@ def open_store(
 
 
 def _open_bucket(destination: S3Destination, directory: str, environment: Mapping[str, str]) -> Bucket:
-    authority = Path(S3_SECRET) / "ca.crt"
     settings = BucketSettings(
         bucket=destination.bucket,
         prefix=destination.prefix,
@@ -40,7 +42,7 @@ def _open_bucket(destination: S3Destination, directory: str, environment: Mappin
         region=destination.region,
         checksums=destination.checksums,
         virtual_hosted_style=destination.virtual_hosted_style,
-        ca_certificate=authority.read_bytes() if authority.exists() else None,
+        ca_certificate=_read_ca(),
     )
     try:
         return Bucket(settings, directory, environment)
@@ -50,3 +52,20 @@ def _open_bucket(destination: S3Destination, directory: str, environment: Mappin
             "AWS_SECRET_ACCESS_KEY. On Amazon EKS, you can instead set serviceAccountName to a ServiceAccount that has "
             "an IAM role"
         ) from None
+
+
+def _open_container(azure: AzureDestination, directory: str, environment: Mapping[str, str]) -> Bucket:
+    settings = ContainerSettings(azure.account, azure.container, azure.prefix, azure.endpoint, _read_ca())
+    try:
+        return Bucket(settings, directory, environment)
+    except NoCredentials:
+        raise NoCredentials(
+            "there are no credentials: azure.credentialsSecretName must name an existing Secret with AZURE_STORAGE_KEY "
+            "or AZURE_STORAGE_SAS_TOKEN. On AKS, you can instead omit it, and set serviceAccountName to a "
+            "ServiceAccount with the annotation azure.workload.identity/client-id"
+        ) from None
+
+
+def _read_ca() -> bytes | None:
+    file = Path(STORE_SECRET, "ca.crt")
+    return file.read_bytes() if file.exists() else None

@@ -1,4 +1,4 @@
-"""Installs the npm packages in package-lock.json into the cache, and prints their directory."""
+"""Installs the npm packages of a package-lock.json into the cache: python -m tools.npm DIRECTORY."""
 
 from __future__ import annotations
 
@@ -11,18 +11,16 @@ import tempfile
 
 from tools.cache import CACHE
 
-HERE = pathlib.Path(__file__).resolve().parent
 
-
-def node_modules() -> pathlib.Path:
+def node_modules(project: pathlib.Path) -> pathlib.Path:
     """Returns the directory of the installed packages. It appears by a rename, so it is either complete or absent."""
-    key = hashlib.sha256((HERE / "package-lock.json").read_bytes()).hexdigest()[:16]
-    installed = CACHE / f"console-tools-{key}" / "node_modules"
+    key = hashlib.sha256((project / "package-lock.json").read_bytes()).hexdigest()[:16]
+    installed = CACHE / f"{project.name}-tools-{key}" / "node_modules"
     if not installed.exists():
         installed.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=installed.parent) as scratch:
             for name in ("package.json", "package-lock.json"):
-                shutil.copy(HERE / name, scratch)
+                shutil.copy(project / name, scratch)
             command = ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"]
             subprocess.run(command, cwd=scratch, check=True, stdout=sys.stderr)
             if not installed.exists():
@@ -31,4 +29,4 @@ def node_modules() -> pathlib.Path:
 
 
 if __name__ == "__main__":
-    print(node_modules())
+    print(node_modules(pathlib.Path(sys.argv[1])))
