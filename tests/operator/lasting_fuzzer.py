@@ -80,8 +80,22 @@ class LastingScenario(fuzzer.Scenario):
         for number, zone in enumerate(zones):
             sim.add_node(f"new-node-{number}", zone)
         await self.rest()
+        if _has_retained_volume_without_node(sim):
+            wait_oracles.check_waits(sim)
+            self.counts["retained volume without a Node"] += 1
+            sim.one_pod_per_node = False
+            await self.rest()
         if difference := self.difference_from_spec() or wait_oracles.check_waits(sim):
             raise InvariantViolation(f"I24: the cluster has not converged after healing: {difference}")
+
+
+def _has_retained_volume_without_node(sim: FaultySim) -> bool:
+    """Another Pod can take the Node of a removed member's local volume. Only a person may delete a retained volume."""
+    pending = [name for name, pod in sim.pods().items() if not pod["spec"].get("nodeName")]
+    claims = (sim.objects.get((lasting_faults.CLAIM, f"data-{name}"), {}).get("metadata", {}) for name in pending)
+    owners = {claim.get("annotations", {}).get(names.MEMBER_ANNOTATION) for claim in claims}
+    is_retained = spec_of(sim)["storage"]["retention"]["whenScaled"] == "Retain"
+    return sim.one_pod_per_node and is_retained and bool(owners - {None, *sim.group().ids()})
 
 
 def _inject_fault(scenario: LastingScenario) -> None:

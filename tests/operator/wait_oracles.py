@@ -101,7 +101,7 @@ class Facts:
 
 
 def _check_update(facts: Facts) -> Iterator[Unfinished]:
-    outdated = {n for n in facts.working | (facts.hidden & facts.voters - facts.stuck) if not facts.is_updated(n)}
+    outdated = {n for n in ordinals(facts.sim.working_voters()) if not facts.is_updated(n)}
     is_recorded = (facts.cluster["status"].get("operation") or {}).get("type") == "RollingUpdate"
     if not outdated and not is_recorded:
         return

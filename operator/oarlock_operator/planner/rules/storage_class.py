@@ -64,7 +64,7 @@ def _find_obstacle(world: ObservedState, diagnosis: Diagnosis, node_id: str, vol
 
 def _may_not_terminate(seen: MemberObservation | None, fault: Fault) -> bool:
     """The deleted PVC of such a Pod would keep Kubernetes from creating other Pods. A hung process cannot be killed."""
-    if seen is None or fault in (Fault.NODE, Fault.TERMINATING):
+    if seen is None or fault is Fault.TERMINATING or (fault is Fault.NODE and seen.pod.node):
         return True
     return seen.status.impairment == "disk_hung" if seen.status is not None else not seen.pod.why
 
@@ -80,7 +80,8 @@ def find_start_obstacle(world: ObservedState, diagnosis: Diagnosis) -> Obstacle 
         return Obstacle("the rolling update must finish first")
     is_blind = world.surroundings is not None and bool(world.surroundings.hidden)
     unsafe = (Fault.NODE, Fault.DOWN) if is_blind else (Fault.NODE,)
-    if ending := [pod.ordinal for pod in world.pods if pod.terminating or diagnosis.faults.get(pod.ordinal) in unsafe]:
+    at_risk = [pod for pod in world.pods if pod.node and diagnosis.faults.get(pod.ordinal) in unsafe]
+    if ending := [pod.ordinal for pod in world.pods if pod.terminating or pod in at_risk]:
         return Obstacle(f"a new StatefulSet could not adopt {safety.join_pods(world, ending)}", ending)
     if world.live_replicas != diagnosis.replicas:
         return Obstacle("a change of the membership must finish first")
