@@ -73,8 +73,11 @@ def collect(world: ObservedState, diagnosis: Diagnosis) -> dict[str, str]:
         is_restarted = is_voter and seen and seen.pod not in outdated and working_since < seen.pod.created
         if is_restarted and fault is not Fault.IMPAIRED:  # An impaired member has returned, and votes.
             continue
+        name = names.pod(world.cluster.name, ordinal)
+        if name in record and fault in (Fault.MISSING, Fault.TERMINATING):  # The recorded cause can outlast the Pod.
+            continue
         if is_untouched and (is_returning or not is_suspect or (seen and seen.pod.revision in proven)):
-            record[names.pod(world.cluster.name, ordinal)] = fault.value
+            record[name] = fault.value
     return record
 
 
