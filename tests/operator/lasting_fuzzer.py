@@ -35,6 +35,7 @@ class LastingScenario(fuzzer.Scenario):
         self.sim.counts = self.counts
         self.operators, self.started_operators, self.updates = [], 0, 0
         self.is_sick_since_update = False
+        self.future_victims: list[str] = []  # These Pods did not exist yet, so their faults look like the template's.
 
     async def reconcile_calmly(self) -> None:
         self.sim.settle()
@@ -65,7 +66,8 @@ class LastingScenario(fuzzer.Scenario):
             event(self)
             await self.run_reconciles(rng.randint(1, 8))
         await self.rest()
-        if self.is_sick_since_update and sim.objects[names.KIND, NAME]["status"].get("rollout", {}).get("failedHash"):
+        why = sim.objects[names.KIND, NAME]["status"].get("rollout", {}).get("failedReason", "")
+        if why and (self.is_sick_since_update or why.split()[0] in self.future_victims):
             self.counts["rollbacks"] += 1  # The fault has struck the first updated member.
             _update(self)
             self.is_sick_since_update = True
@@ -104,6 +106,8 @@ def _inject_fault(scenario: LastingScenario) -> None:
     pod = names.pod(NAME, scenario.rng.randrange(size + (scenario.rng.random() < 0.3) * 2))
     scenario.events[-1] = f"{name}: {pod}"
     scenario.counts[name] += 1
+    if pod not in scenario.sim.pods() and name not in ("quota", "no free Node"):
+        scenario.future_victims.append(pod)
     FAULTS[name](scenario.sim, pod)
     scenario.is_sick_since_update = bool(scenario.updates)
 
