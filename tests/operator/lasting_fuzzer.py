@@ -113,8 +113,11 @@ def _inject_fault(scenario: LastingScenario) -> None:
 
 
 def _update(scenario: LastingScenario) -> None:
+    """A Pod that the previous update could not terminate is an earlier fault for this one."""
+    sim = scenario.sim
+    sim.disrupted = {id_ for id_ in sim.disrupted if names.member_name(id_) not in sim.stuck}
     scenario.updates += 1
-    scenario.sim.edit(image=f"a:{1 + scenario.updates}")
+    sim.edit(image=f"a:{1 + scenario.updates}")
 
 
 def _revert(scenario: LastingScenario) -> None:
