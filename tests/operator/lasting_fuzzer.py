@@ -113,15 +113,17 @@ def _inject_fault(scenario: LastingScenario) -> None:
 
 
 def _update(scenario: LastingScenario) -> None:
-    """A Pod that the previous update could not terminate is an earlier fault for this one."""
-    sim = scenario.sim
-    sim.disrupted = {id_ for id_ in sim.disrupted if names.member_name(id_) not in sim.stuck}
     scenario.updates += 1
-    sim.edit(image=f"a:{1 + scenario.updates}")
+    _set_image(scenario.sim, f"a:{1 + scenario.updates}")
 
 
 def _revert(scenario: LastingScenario) -> None:
-    scenario.sim.edit(image="a:1")
+    _set_image(scenario.sim, "a:1")
+
+
+def _set_image(sim: FaultySim, image: str) -> None:
+    sim.disrupted_earlier = set(sim.disrupted)
+    sim.edit(image=image)
 
 
 def _scale_out(scenario: LastingScenario) -> None:

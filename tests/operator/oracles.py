@@ -604,7 +604,10 @@ def _check_pod_removal(sim: Sim, operator_view: OperatorView, live: Manifest) ->
         )
     if status.impairment or "health" in (status.drain_owners or ()):
         return
-    if away := (sim.disrupted & voters) - there - {status.node_id}:
+    rollout = sim.objects.get((names.KIND, NAME), {}).get("status", {}).get("rollout") or {}
+    recorded = rollout.get("earlierFaults") or ()
+    excused = {id_ for id_ in sim.disrupted_earlier if names.member_name(id_) in recorded}
+    if away := (sim.disrupted & voters) - there - excused - {status.node_id}:
         raise InvariantViolation(
             f"I17: the operator removes the Pod {name} before the restarted voters {sorted(away)} are back"
         )

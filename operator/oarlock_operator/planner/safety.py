@@ -112,7 +112,8 @@ def find_unfinished_step(
         if pod.terminating and (is_awaited or pod.ordinal not in faults):
             return Obstacle(f"waiting for {pod.name} to terminate", [pod.ordinal])
         if is_awaited and not diagnosis.is_working(pod) and _may_be_restarted(world, diagnosis, pod):
-            why = f"{pod.name} runs the new template and must participate first ({describe_state(world, pod)})"
+            template = "the new" if pod_templates.is_updated(world, pod) else "a superseded"
+            why = f"{pod.name} runs {template} template and must participate first ({describe_state(world, pod)})"
             return Obstacle(why, [pod.ordinal])
     flagged = {world.ordinal(learner.id) for learner in diagnosis.configuration.learners if learner.promote}
     vacant = set(range(diagnosis.target)) - diagnosis.voter_ordinals
@@ -127,10 +128,15 @@ def find_unfinished_step(
 
 
 def _may_be_restarted(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> bool:
-    """A member that the leader hears on the last good template has returned, even if the operator cannot reach it."""
+    """A member that the leader hears on the last good template has returned, even if the operator cannot reach it.
+
+    After a further edit of the spec, a member on the superseded template counts until it has a lasting fault.
+    """
     rollout, hidden = world.cluster.status.rollout, map(world.ordinal, diagnosis.voters.having(Standing.HIDDEN))
-    is_back = rollout is not None and pod.revision == rollout.revision and pod.ordinal in hidden
-    return not is_back and bool(pod_templates.is_updated(world, pod))
+    is_hidden, is_good = pod.ordinal in hidden, rollout is not None and pod.revision == rollout.revision
+    if pod_templates.is_updated(world, pod):
+        return not (is_good and is_hidden)
+    return bool(rollout and rollout.revision) and not (is_good or is_hidden or pod.ordinal in diagnosis.faults)
 
 
 def is_update_unfinished(world: ObservedState, diagnosis: Diagnosis) -> bool:

@@ -110,6 +110,7 @@ class Sim:
         self.stale = 0.0  # chance that a read from the API server is as old as the last `settle`
         self.past: dict[Key, Manifest] = {}
         self.disrupted: set[str] = set()  # members whose pods an operator removed, and that are not back
+        self.disrupted_earlier: set[str] = set()  # the value of `disrupted` when the latest update was requested
         self.stale_reconciles_left = 0  # the number of reconciles for which a stale read still suspends some checks
         self.recovery_requests = 0  # 1 while a user's request for a quorum recovery is pending
         self.bootstrapped: dict[str, str] = {}  # the recorded cluster ID, by UID of the RaftCluster
