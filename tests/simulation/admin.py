@@ -300,7 +300,9 @@ class Admin:
         """Updates the voters' URLs to their current addresses, or sometimes gives one voter unreachable URLs."""
 
         def wanted(voters: list[Member], learners: list[Member]) -> None:
-            if self.world.rng.random() < 0.3:
+            # With a shared URL, a demoted voter could not be promoted again (rule 13, unique peer URLs and promotion).
+            is_taken = any(one.peer_url == "http://nowhere:2380" for one in (*voters[1:], *learners))
+            if self.world.rng.random() < 0.3 and not is_taken:
                 voters[0] = replace(voters[0], peer_url="http://nowhere:2380", client_url="http://nowhere:2379")
                 return
             there = {p.name: p.peer_url for p in self.processes}
