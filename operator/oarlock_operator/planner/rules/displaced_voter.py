@@ -53,14 +53,17 @@ def _remove_learner_pod(world: ObservedState, diagnosis: Diagnosis) -> RemovePod
 def list_displacements(world: ObservedState, diagnosis: Diagnosis) -> Iterator[tuple[Pod, Volume, Pod]]:
     """Yields each empty Pod that may have displaced a voter, together with its PVC and the voter's Pod.
 
-    If no running member knows the configuration, every Pod whose PVC has held a member counts as a voter.
+    The successor of a replaced member counts as a voter once it has a volume. If no running member knows the
+    configuration, so does every Pod whose PVC has held a member.
     """
     configuration = diagnosis.configuration
-    if diagnosis.verdict not in _LACKING or diagnosis.copied_from:
+    if diagnosis.verdict not in (*_LACKING, ClusterHealth.HEALTHY) or diagnosis.copied_from:
         return
     if configuration is not None:
         member_ordinals = {world.ordinal(member.id) for member in configuration.members}
         voter_ordinals = set(map(world.ordinal, voters_of(configuration) - diagnosis.lost))
+        replaced = set(map(world.ordinal, world.cluster.given_up)) & set(range(diagnosis.target)) - member_ordinals
+        voter_ordinals |= replaced & {volume.ordinal for volume in world.volumes if volume.disk}
     else:
         member_ordinals = voter_ordinals = {volume.ordinal for volume in world.volumes if volume.member}
     voters = [pod for pod in world.pods if pod.ordinal in voter_ordinals]
