@@ -87,10 +87,11 @@ def plan_instead(world: ObservedState, diagnosis: Diagnosis) -> WriteTokens | Ta
 
 
 def explain_refusal(world: ObservedState, diagnosis: Diagnosis, refusal: Wait) -> Wait:
-    """Returns the `Wait` of a refused action, together with those of the rules that yielded to that action."""
+    """Returns the `Wait` of a refused action, together with those of the requests that wait beside that action."""
     decisions = filter(None, (rule(world, diagnosis) for rule in RULES))
     yielded = takewhile(lambda decision: isinstance(decision, Wait), decisions)
-    return join_waits(world, diagnosis, [refusal, *(one for one in yielded if isinstance(one, Wait))])
+    later = [report_class_change(world, diagnosis)] if diagnosis.confirmed else []
+    return join_waits(world, diagnosis, [refusal, *(one for one in (*yielded, *later) if isinstance(one, Wait))])
 
 
 def join_waits(world: ObservedState, diagnosis: Diagnosis, waits: list[Wait]) -> Wait:
