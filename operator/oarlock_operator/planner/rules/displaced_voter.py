@@ -53,7 +53,7 @@ def _remove_learner_pod(world: ObservedState, diagnosis: Diagnosis) -> RemovePod
 def list_displacements(world: ObservedState, diagnosis: Diagnosis) -> Iterator[tuple[Pod, Volume, Pod]]:
     """Yields each empty Pod that may have displaced a voter, together with its PVC and the voter's Pod.
 
-    The successor of a replaced member counts as a voter once it has a volume. If no running member knows the
+    A future member counts as a voter once its volume ties it to a Node. If no running member knows the
     configuration, so does every Pod whose PVC has held a member.
     """
     configuration = diagnosis.configuration
@@ -62,8 +62,9 @@ def list_displacements(world: ObservedState, diagnosis: Diagnosis) -> Iterator[t
     if configuration is not None:
         member_ordinals = {world.ordinal(member.id) for member in configuration.members}
         voter_ordinals = set(map(world.ordinal, voters_of(configuration) - diagnosis.lost))
-        replaced = set(map(world.ordinal, world.cluster.given_up)) & set(range(diagnosis.target)) - member_ordinals
-        voter_ordinals |= replaced & {volume.ordinal for volume in world.volumes if volume.disk}
+        hosts = world.surroundings.hosts if world.surroundings is not None else {}
+        tied = {one.ordinal for one in world.volumes if one.disk in hosts and one.ordinal < diagnosis.target}
+        voter_ordinals |= tied - member_ordinals
     else:
         member_ordinals = voter_ordinals = {volume.ordinal for volume in world.volumes if volume.member}
     voters = [pod for pod in world.pods if pod.ordinal in voter_ordinals]
