@@ -57,6 +57,10 @@ class RevisionCompacted(ServiceError):
         self.compact_revision = compact_revision
 
 
+class CompactedDuringRead(RevisionCompacted):
+    """A compaction has overtaken a read that outlasted its pin. The client may not have named any revision."""
+
+
 class WatchCompacted(RevisionCompacted):
     """A watch needs history that has been compacted.
 

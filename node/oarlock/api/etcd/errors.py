@@ -18,7 +18,7 @@ from oarlock.machine.auth.tokens import MAX_NAME_BYTES, MAX_TOKENS
 from oarlock.machine.auth.user_commands import Reason, UserError
 from oarlock.runtime.errors import Outcome, RequestError
 from oarlock.service.deadlines import DeadlineExceeded
-from oarlock.service.errors import ResultTooLarge
+from oarlock.service.errors import CompactedDuringRead, ResultTooLarge
 from oarlock.service.users import SetupNotAllowed
 
 OUTCOME_TRAILER: Final = b"oarlock-outcome"
@@ -121,6 +121,8 @@ def to_status(error: Exception, *, writes: bool = False, took_effect: bool = Fal
         return own_error(Code.INTERNAL, message, "unknown" if writes or took_effect else "not_applied")
     if took_effect or error.outcome == "unknown":
         return etcd_error(Code.UNAVAILABLE, TIMED_OUT, "unknown")
+    if isinstance(error, CompactedDuringRead):  # etcd's unary reads never fail this way, so clients would not retry.
+        return etcd_error(Code.UNAVAILABLE, TIMED_OUT)
     if isinstance(error, ResultTooLarge):
         return own_error(Code.RESOURCE_EXHAUSTED, f"oarlock: {error.message}")
     if error.code in _ETCD_ERRORS:

@@ -38,7 +38,7 @@ from oarlock.runtime.sharing.memory import WAITING, out_of_memory
 from oarlock.runtime.sharing.usage import LARGE_BYTES, RequestUsage
 from oarlock.service.auth import check_still_valid
 from oarlock.service.context import RequestContext
-from oarlock.service.errors import ServiceError
+from oarlock.service.errors import CompactedDuringRead, RevisionCompacted, ServiceError
 from oarlock.service.long_operations import Disconnected, LongOperation, Steps, complete, complete_if_short, run_steps
 from oarlock.service.reads.ranges import required_freshness
 from oarlock.service.reads.selections import RangeQuery
@@ -179,11 +179,15 @@ class KvService:
         reader, selection, revision = await self._store.ranges.begin(rpc.context, query, required, rpc.disconnected)
         with reader:
             page = b""
-            async for items in selection.pages():
-                previous, page = page, encode_items(items)
-                if previous:
-                    check_still_valid(self._node, rpc.context.caller)
-                    await send_message(rpc, range_stream_response(previous), reader, 2 * (len(previous) + len(page)))
+            try:
+                async for items in selection.pages():
+                    previous, page = page, encode_items(items)
+                    if previous:
+                        check_still_valid(self._node, rpc.context.caller)
+                        kept_bytes = 2 * (len(previous) + len(page))  # Each page is in memory in two forms.
+                        await send_message(rpc, range_stream_response(previous), reader, kept_bytes)
+            except CompactedDuringRead as error:  # A stream fails as in etcd, and kube-apiserver then lists again.
+                raise RevisionCompacted(error.message, error.compact_revision) from None
             return range_stream_response(page, self._header(revision), selection.count, more=selection.more)
 
     async def put(self, rpc: Rpc, request: pb.PutRequest) -> bytes | None:

@@ -25,7 +25,7 @@ from oarlock.machine.interruption import current
 from oarlock.runtime.clients.pins import Pin
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.usage import RequestUsage
-from oarlock.service.errors import revision_error
+from oarlock.service.errors import CompactedDuringRead, ServiceError, revision_error
 from oarlock.service.long_operations import LongOperation, WaitForDisconnect
 
 PARTS: Final = 4  # A page that fits into one step is this many times smaller than a page of `/v1`.
@@ -63,6 +63,11 @@ class PinnedReader(LongOperation):
     def trees(self) -> AbstractContextManager[Trees]:
         """Opens a read transaction, which must be closed before the next `await`."""
         return self._pin.reader(optional=True)
+
+    def convert_error(self, error: kv.RevisionUnavailable) -> ServiceError:
+        if isinstance(error, kv.Compacted) and self._pin.ended:
+            return CompactedDuringRead(str(error), error.floor)
+        return revision_error(error)
 
     @property
     def is_short(self) -> bool:
@@ -115,7 +120,7 @@ class View(NamedTuple):
             try:
                 page = await reader.cold_reads.run(kv.range_page, reader.trees, *arguments)
             except kv.RevisionUnavailable as error:
-                raise revision_error(error) from None
+                raise reader.convert_error(error) from None
             if reader.may_keep(page.items):
                 reader.usage.keys += page.count
                 if page.more:
@@ -163,7 +168,7 @@ class View(NamedTuple):
             try:
                 page = await reader.cold_reads.run(self._read_values, reader.trees, items, position)
             except kv.RevisionUnavailable as error:
-                raise revision_error(error) from None
+                raise reader.convert_error(error) from None
             if reader.may_keep(page):
                 position += len(page)
                 yield page

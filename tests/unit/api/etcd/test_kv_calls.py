@@ -113,6 +113,18 @@ async def test_reads_outlast_their_pins(kv: KvCaller, monkeypatch: pytest.Monkey
     assert values((await kv.call("DeleteRange", prev_kv=True, **EVERYTHING)).prev_kvs) == LARGE_VALUES
 
 
+async def test_a_range_that_a_compaction_overtakes_can_be_retried(
+    kv: KvCaller, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await put_large_values(kv)
+    monkeypatch.setattr(pins, "MAX_PIN_SECONDS", 0)
+    call = kv.start("Range", slow=True, **EVERYTHING)
+    await call.stalled.wait()
+    await kv.call("Compact", revision=(await kv.call("Put", key=b"a")).header.revision)
+    call.resume()
+    assert await call.status() == (*TIMED_OUT, "not_applied")
+
+
 async def test_an_applied_write_that_loses_its_pin_has_an_unknown_outcome(
     kv: KvCaller, monkeypatch: pytest.MonkeyPatch
 ) -> None:
