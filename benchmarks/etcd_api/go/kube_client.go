@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/proto"
 )
 
 // A resource is a kind of Kubernetes object. The resources after these four have no objects, but they are watched.
@@ -48,16 +49,11 @@ func (r resource) prefix() []byte {
 
 func (r resource) end() []byte { return []byte(clientv3.GetPrefixRangeEnd(string(r.prefix()))) }
 
-type etcdMessage interface {
-	Marshal() ([]byte, error)
-	Unmarshal([]byte) error
-}
-
-func decodeInto(response etcdMessage) func(mem.BufferSlice) {
+func decodeInto(response proto.Message) func(mem.BufferSlice) {
 	return func(encoded mem.BufferSlice) {
 		buffer := encoded.MaterializeToBuffer(mem.DefaultBufferPool())
 		defer buffer.Free()
-		check(response.Unmarshal(buffer.ReadOnlyData()))
+		check(proto.Unmarshal(buffer.ReadOnlyData(), response))
 	}
 }
 
@@ -68,14 +64,14 @@ type resourceClient struct {
 	calls   atomic.Int64
 }
 
-func (c *resourceClient) call(deadline time.Time, method string, request, response etcdMessage) error {
+func (c *resourceClient) call(deadline time.Time, method string, request, response proto.Message) error {
 	ctx, cancel := context.WithDeadline(background, deadline)
 	defer cancel()
 	member := c.members[int(c.calls.Add(1))%len(c.members)]
 	return member.Invoke(ctx, "/etcdserverpb."+method, encode(request), decodeInto(response))
 }
 
-func (c *resourceClient) bulkCall(method string, request, response etcdMessage) error {
+func (c *resourceClient) bulkCall(method string, request, response proto.Message) error {
 	return c.call(time.Now().Add(bulkTimeout), method, request, response)
 }
 

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/proto"
 )
 
 // rawCodec sends a []byte as it is, and passes each encoded response to a func(mem.BufferSlice).
@@ -28,8 +29,8 @@ func (rawCodec) Unmarshal(response mem.BufferSlice, inspect any) error {
 	return nil
 }
 
-func encode(message interface{ Marshal() ([]byte, error) }) []byte {
-	encoded, err := message.Marshal()
+func encode(message proto.Message) []byte {
+	encoded, err := proto.Marshal(message)
 	check(err)
 	return encoded
 }
