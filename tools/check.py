@@ -25,6 +25,7 @@ CHECKS: dict[str, list[object]] = {
     "types": [BIN / "mypy", "--no-error-summary"],
     "types on macOS": [BIN / "mypy", "--no-error-summary", "--platform=darwin", f"--cache-dir={MYPY_CACHE}/darwin"],
     "types for users": [BIN / "mypy", "--no-error-summary", "examples", "tests/typing"],
+    "types in the manual": [sys.executable, "-m", "tools.manual_examples"],
     "import contracts": [BIN / "lint-imports"],
     "rendered manifests": [sys.executable, "tools/render.py", "--check"],
     "released interfaces": [sys.executable, "-m", "tools.interfaces"],

@@ -29,18 +29,19 @@ and [Write a state machine](../machines/write.md)."""
 SECTIONS: tuple[tuple[str, str, tuple[Any, ...]], ...] = (
     (
         "Synchronous client",
-        "Import `Client` from `oarlock.client`. Its methods return the other objects in this section.",
+        "Import these classes from `oarlock.client`. The methods of `Client` return the other objects.",
         (client.Client, sync.Transaction, sync_leases.Lease, sync_leases.Lock, sync_leases.Term, waiting.Waiting),
     ),
     (
         "Asynchronous client",
-        "Import `AsyncClient` from `oarlock.client`. Its methods return the other objects in this section.",
+        "Import `AsyncClient` from `oarlock.client`. Its methods return the other objects, whose classes you import"
+        " with the prefix `Async`, as in `AsyncLock`.",
         (client.AsyncClient, aio.Transaction, aio_leases.Lease, aio_leases.Lock, aio_leases.Term, waiting.AsyncWaiting),
     ),
     (
         "Results and utilities",
         "Import these names from `oarlock.client`.",
-        (client.Item, client.Change, client.uuid7, client.error_of),
+        (client.Item, client.Listing, client.Change, client.Cancellation, client.uuid7, client.error_of),
     ),
     (
         "Exceptions",
@@ -54,6 +55,7 @@ SECTIONS: tuple[tuple[str, str, tuple[Any, ...]], ...] = (
             client.Held,
             client.Lost,
             client.Compacted,
+            client.Canceled,
         ),
     ),
     (
@@ -80,8 +82,8 @@ SECTIONS: tuple[tuple[str, str, tuple[Any, ...]], ...] = (
     ("Member events", "Import these classes from `oarlock.embedded.events`.", events.Event.__args__),
     (
         "Testing",
-        "Import `LocalMember` and `isolated` from `oarlock.testing`.",
-        (testing.LocalMember, testing.LocalWaiting, testing.isolated),
+        "Import `LocalMember`, `isolated` and `LocalStore` from `oarlock.testing`.",
+        (testing.LocalMember, testing.LocalWaiting, testing.isolated, testing.LocalStore),
     ),
 )
 # Users call the constructors of these classes, and those of records and exceptions.

@@ -6,6 +6,7 @@ The public names are imported on first use, so `import oarlock` alone does not l
 from __future__ import annotations
 
 from importlib import import_module
+from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 from oarlock.version import __version__ as __version__
@@ -56,6 +57,8 @@ __all__ = [
 def __getattr__(name: str) -> Any:
     if name not in _PUBLIC:
         raise AttributeError(f"module 'oarlock' has no attribute {name!r}")
+    if find_spec(_PUBLIC[name]) is None:
+        raise ImportError(f"oarlock.{name} is not part of oarlock-client; install the package oarlock instead")
     value = globals()[name] = getattr(import_module(_PUBLIC[name]), name)
     return value
 

@@ -137,6 +137,13 @@ class Compacted(Error):
     status = 410
 
 
+class Canceled(Error):
+    """A `Cancellation` has ended the wait for a lock or an election. The client has left the queue."""
+
+    code = "canceled"
+    status = 499
+
+
 class CallError(Exception):
     """A call by the admin client or the CLI's client failed. This class is not part of the public API.
 

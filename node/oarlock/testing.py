@@ -1,4 +1,4 @@
-"""Runs a user's state machine without a cluster, so that its commands can be unit tested.
+"""Lets an application's tests run without a cluster. `LocalMember` runs a user's state machine:
 
     from oarlock.testing import LocalMember
 
@@ -13,7 +13,7 @@
 Commands run as they do on a real member. Each command is atomic. If a command raises an exception other than
 `Rejected`, the caller gets a `MachineError` with the original exception as its cause.
 
-To test an application that embeds a `Member`, use `isolated`.
+To test an application that embeds a `Member`, use `isolated`. To test a key-value client, use `LocalStore`.
 """
 
 from __future__ import annotations
@@ -49,6 +49,17 @@ from oarlock.typed.versions.active_version import ActiveVersion
 
 if TYPE_CHECKING:
     from oarlock.embedded import Member, ThreadedMember
+    from oarlock.embedded.local_store import LocalStore as LocalStore
+else:
+
+    def __getattr__(name: str) -> object:
+        """Imports `LocalStore` on first use, because tests that need only `LocalMember` should not load the server."""
+        if name != "LocalStore":
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from oarlock.embedded.local_store import LocalStore
+
+        return LocalStore
+
 
 M = TypeVar("M", bound=Machine)
 P = ParamSpec("P")

@@ -1,6 +1,7 @@
 """Describes the public Python names, and the signatures of the objects in the Python API reference.
 
-A class that users never import is named after the first class of its section, as in `AsyncClient/Lock`.
+A class that users never import, or that both clients have, is named after the first class of its section, as in
+`AsyncClient/Lock`.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from tools.python_reference import CONSTRUCTED, INTERNAL, SECTIONS
 _PACKAGES = ("oarlock", "oarlock.client", "oarlock.typed", "oarlock.embedded")  # Their `__all__` is public.
 _OTHER_NAMES = (  # The manual of this or an earlier release gives these import paths.
     *("oarlock:__version__", "oarlock.testing:LocalMember", "oarlock.testing:isolated", "oarlock.tls:TlsError"),
+    "oarlock.testing:LocalStore",
     *(f"oarlock.typed.failed_timers:{name}" for name in ("FailedTimer", "FailedTimers", "AsyncFailedTimers")),
     *("oarlock.kv:KvMachine", "oarlock.kv:list_page", "oarlock.machine:Environment"),
     "oarlock.runtime.checkpoints.durable_state:roll_back_offline",
@@ -32,7 +34,8 @@ def describe() -> Iterator[Item]:
     yield from ((f"import {path}", {}) for path in importable)
     for _, _, section in SECTIONS:
         for documented in section:
-            owner = "" if documented in importable.values() else f"{section[0].__name__}/"
+            is_part_of_client = section[0].__name__.endswith("Client") and documented is not section[0]
+            owner = "" if documented in importable.values() and not is_part_of_client else f"{section[0].__name__}/"
             name = f"python {owner}{documented.__name__}"
             if inspect.isclass(documented):
                 yield from describe_class(name, documented, is_constructed=documented in CONSTRUCTED)

@@ -23,7 +23,7 @@ from oarlock.api.peer_port import PeerApp
 from oarlock.api.transport.acceptor import TlsPolicy
 from oarlock.api.transport.connections import sweep_connections
 from oarlock.api.transport.http1.connection import SharedInput
-from oarlock.api.transport.http1.server import Detector, EmbeddedConfig, PortServer, configuration
+from oarlock.api.transport.http1.server import Config, Detector, EmbeddedConfig, PortServer, configuration
 from oarlock.api.transport.http2.detection import ProtocolDetector
 from oarlock.api.transport.http2.port import GrpcPort
 from oarlock.base import system
@@ -118,7 +118,12 @@ class Servers:
 
     @classmethod
     async def start(
-        cls, node: Node, listeners: Listeners, limits: Limits | None = None, tls_policies: TlsPolicies | None = None
+        cls,
+        node: Node,
+        listeners: Listeners,
+        limits: Limits | None = None,
+        tls_policies: TlsPolicies | None = None,
+        config_class: type[Config] = Config,
     ) -> Servers:
         """Starts the servers, and returns when all three ports accept requests."""
         limits = limits or Limits()
@@ -139,7 +144,7 @@ class Servers:
         ) -> PortServer:
             rejected = counts.port(name)
             shared = SharedInput(node.memory, node.scheduler) if app is client else None
-            config = configuration(app, port_limits, rejected, shared=shared)
+            config = configuration(app, port_limits, rejected, config_class, shared)
             return PortServer(config, tls, port_limits, rejected, detector)
 
         servers = [

@@ -18,14 +18,14 @@ if TYPE_CHECKING:  # Each command imports only the client that it needs, which s
     import httpx
 
     from oarlock.admin_client.client import AdminClient
-    from oarlock.client.command_client import CommandClient
+    from oarlock.cli.command_client import CommandClient
 
 _HOST_AND_PORT = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[\w.-]+):[0-9]+")
 
 
 def connect(endpoints: Sequence[str], token: str | None) -> CommandClient:
     """Returns a client for the endpoints, which prefers those with a cluster. Its errors never contain the token."""
-    from oarlock.client.command_client import CommandClient
+    from oarlock.cli.command_client import CommandClient
 
     urls = split_endpoints(endpoints)
     try:

@@ -20,13 +20,13 @@ import httpx
 import typer
 
 from oarlock.base.stdio import printable
+from oarlock.cli.command_client import CommandClient
 from oarlock.cli.connections import connect, split_endpoints
 from oarlock.cli.endpoint_survey import SEVERAL_CLUSTERS, describe_split
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import FAILED, UNKNOWN, CommandError, Output, print_result
 from oarlock.cli.redaction import redacted, without_credentials
 from oarlock.client import diagnostics
-from oarlock.client.command_client import CommandClient
 from oarlock.errors import CallError, WrongEndpoint
 
 if TYPE_CHECKING:

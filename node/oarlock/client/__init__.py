@@ -16,31 +16,44 @@ Invariants:
 * A write is retried on other members until the timeout expires. All attempts carry the same idempotency key, so the
   write is never applied twice.
 * An error has the outcome `not_applied` only if no attempt was applied. See safety rule 8 (write outcomes).
-* This package imports none of the server's modules.
+* This package imports none of the server's modules. node/pyproject.toml lists what it does import.
 """
 
 from typing import TYPE_CHECKING
 
 from oarlock.client.calls import uuid7
-from oarlock.client.responses import Change, Item, error_of
-from oarlock.client.sync import Client
-from oarlock.errors import Compacted, Conflict, Error, Held, Lost, MachineError, NotYet, Rejected
+from oarlock.client.cancellation import Cancellation
+from oarlock.client.responses import Change, Item, Listing, error_of
+from oarlock.client.sync import Client, Lease, Lock, Term, Transaction
+from oarlock.client.waiting import AsyncWaiting, Waiting
+from oarlock.errors import Canceled, Compacted, Conflict, Error, Held, Lost, MachineError, NotYet, Rejected
 
 if TYPE_CHECKING:
     from oarlock.client.aio import AsyncClient
+    from oarlock.client.aio import Lease as AsyncLease
+    from oarlock.client.aio import Lock as AsyncLock
+    from oarlock.client.aio import Term as AsyncTerm
+    from oarlock.client.aio import Transaction as AsyncTransaction
 else:
 
     def __getattr__(name: str) -> object:
-        """Imports `AsyncClient` on first use, so that a synchronous program starts without asyncio."""
-        if name != "AsyncClient":
+        """Imports `AsyncClient` and its classes on first use, so that a synchronous program starts without asyncio."""
+        if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        from oarlock.client.aio import AsyncClient
+        from oarlock.client import aio
 
-        return AsyncClient
+        return getattr(aio, name if name == "AsyncClient" else name.removeprefix("Async"))
 
 
 __all__ = [
     "AsyncClient",
+    "AsyncLease",
+    "AsyncLock",
+    "AsyncTerm",
+    "AsyncTransaction",
+    "AsyncWaiting",
+    "Canceled",
+    "Cancellation",
     "Change",
     "Client",
     "Compacted",
@@ -48,10 +61,16 @@ __all__ = [
     "Error",
     "Held",
     "Item",
+    "Lease",
+    "Listing",
+    "Lock",
     "Lost",
     "MachineError",
     "NotYet",
     "Rejected",
+    "Term",
+    "Transaction",
+    "Waiting",
     "error_of",
     "uuid7",
 ]

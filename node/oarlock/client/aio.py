@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import functools
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Sequence
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, overload
 
@@ -14,20 +14,21 @@ import httpx
 
 from oarlock.client.aio_leases import Lease, Lock, Term
 from oarlock.client.aio_queue import CallQueue
-from oarlock.client.aio_steps import cancellable, perform
-from oarlock.client.calls import TIMEOUT_SECONDS, Calls, FenceSource
+from oarlock.client.aio_steps import cancellable, interrupted_by, perform
+from oarlock.client.calls import TIMEOUT_SECONDS, Calls, FenceSource, conditions
+from oarlock.client.cancellation import Cancellation, check_type
 from oarlock.client.certificate import tls_context
 from oarlock.client.lease_lifecycle import INTERRUPTED_SECONDS
 from oarlock.client.live_queries import LiveQueryState
-from oarlock.client.pools import Pools, default_headers, inherited
-from oarlock.client.responses import Change, Item
+from oarlock.client.pools import Pools, QuietAsyncClient, default_headers, inherited
+from oarlock.client.responses import Change, Item, Listing
 from oarlock.client.retries import Steps
 from oarlock.client.txn_buffer import TxnBuffer
 from oarlock.client.typed_calls import Method
 from oarlock.client.waiting import AsyncWaiting
 from oarlock.client.watches import Reconnect, StreamState, WatchState
 from oarlock.client.with_blocks import fence_of, lease_id
-from oarlock.errors import Error
+from oarlock.errors import Canceled, Error
 
 __all__ = ["AsyncClient", "Lease", "Lock", "Term", "Transaction"]
 
@@ -75,7 +76,9 @@ class AsyncClient:
         """Creates a client. No connection is opened before the first call."""
         self._calls = Calls(endpoints, timeout)
         headers, context = default_headers(token), tls_context(ca_file, cert_file, key_file)
-        self._pools = Pools(lambda: httpx.AsyncClient(headers=headers, verify=context, trust_env=False))
+        self._pools = Pools[httpx.AsyncClient](
+            lambda: QuietAsyncClient(headers=headers, verify=context, trust_env=False)
+        )
         self._background: set[asyncio.Task[Any]] = set()  # releases and abandoned attempts, for which `close` waits
         self._queues: dict[asyncio.AbstractEventLoop, CallQueue] = {}  # only for loops with running calls
 
@@ -148,17 +151,19 @@ class AsyncClient:
         """Atomically deletes all keys that start with `prefix`, and returns how many were deleted.
 
         An empty prefix deletes every key. `fence` takes a held `Lock` or `Term`. If that lock or leadership is no
-        longer held, the call raises `Lost`.
+        longer held, the call raises `Lost`. A fenced deletion is rejected if the prefix covers that lock's own key.
         """
         return await self._run_queued(self._calls.delete_below(prefix, fence_of(fence)))
 
-    async def list(self, prefix: str = "", *, revision: int | None = None) -> list[Item]:
+    async def list(self, prefix: str = "", *, revision: int | None = None) -> Listing:
         """Returns all keys that start with `prefix`, with their values, in the byte order of the keys.
 
-        All items are read at `revision`, which defaults to the current revision. The client's timeout applies to each
-        page of up to 1,000 keys. Raises `Compacted` if the revision is compacted before the last page has been read.
+        All items are read at `revision`, which defaults to the current revision. The list has that revision in its
+        attribute `revision`. The client's timeout applies to each page of up to 1,000 keys. Raises `Compacted` if the
+        revision is compacted before the last page has been read.
         """
-        return (await self._run_queued(self._calls.listing(prefix, revision))).items
+        listing = await self._run_queued(self._calls.listing(prefix, revision))
+        return Listing(listing.items, listing.revision)
 
     async def watch(
         self,
@@ -168,8 +173,9 @@ class AsyncClient:
         since: int | None = None,
         current: bool = False,
         previous: bool = False,
-    ) -> AsyncIterator[Change]:
-        """Yields every change to `key`, or to the keys that start with `prefix`. The iteration never ends by itself.
+        cancel: Cancellation | None = None,
+    ) -> AsyncGenerator[Change, None]:
+        """Yields every change to `key`, or to the keys that start with `prefix`, until the watch is canceled.
 
         The changes arrive in revision order. No change is skipped or repeated, even if the client has to reconnect to a
         different member. The watch starts when the iteration starts.
@@ -179,6 +185,7 @@ class AsyncClient:
           recover if the history that it needs has been compacted, or if the cluster has been replaced. In both cases,
           the watch reads the keys again and reports what has changed.
         * `previous`: sets `Change.previous` to the value that the key had before the change.
+        * `cancel`: a `Cancellation`, which ends the iteration without an exception.
 
         Raises `TypeError` unless exactly one of `key` and `prefix` is given. Without `current`, the watch raises
         `Compacted` if the history that it needs has been compacted. It raises the same error if the cluster has been
@@ -188,9 +195,13 @@ class AsyncClient:
         member has responded, the client keeps retrying for as long as an outage lasts.
         """
         watch = WatchState(self._calls, key, prefix, since, previous, current)
+        check_type(cancel)
         async with contextlib.aclosing(self._follow(watch)) as changes:
-            async for change in changes:
-                yield change
+            with contextlib.suppress(Canceled):
+                while True:
+                    async with interrupted_by(cancel):
+                        change = await anext(changes)
+                    yield change
 
     @overload
     def watch_query(self, query: str, /, **named: Any) -> AsyncGenerator[Any, None]: ...
@@ -251,7 +262,17 @@ class AsyncClient:
             else:
                 inherited.append((http, response, pieces))
 
-    def transaction(self, work: Callable[Concatenate[Transaction, P], Awaitable[T]]) -> Callable[P, Awaitable[T]]:
+    @overload
+    def transaction(
+        self, work: Callable[Concatenate[Transaction, P], Awaitable[T]], *, fence: FenceSource | None = None
+    ) -> Callable[P, Coroutine[Any, Any, T]]: ...
+    @overload
+    def transaction(
+        self, *, fence: FenceSource | None = None
+    ) -> Callable[[Callable[Concatenate[Transaction, P], Awaitable[T]]], Callable[P, Coroutine[Any, Any, T]]]: ...
+    def transaction(
+        self, work: Callable[..., Any] | None = None, *, fence: FenceSource | None = None
+    ) -> Callable[..., Any]:
         """Decorates an async function so that it runs as an optimistic transaction.
 
         `work` receives a `Transaction` as its first argument. The returned function takes the remaining arguments, and
@@ -261,15 +282,20 @@ class AsyncClient:
         If the transaction reads a key and that key changes before the commit, `work` runs again, as often as necessary.
         `work` must therefore have no other side effects. A transaction that writes is limited to 128 written keys and
         128 read keys, or to the members' `--max-txn-ops`. A read-only transaction can read any number of keys.
+
+        `fence` takes a `Lock` or a `Term`, as in `transaction(work, fence=lock)` or `@transaction(fence=lock)`. If it
+        is no longer held at the commit, the call writes nothing and raises `Lost`, even if `work` has only read.
         """
+        if work is None:
+            return functools.partial(self.transaction, fence=fence)
 
         @functools.wraps(work)
-        async def committed(*arguments: P.args, **named: P.kwargs) -> T:
+        async def committed(*arguments: Any, **named: Any) -> Any:
+            fence_headers = conditions(None, fence_of(fence))
             while True:
                 transaction = Transaction(self)
                 result = await work(transaction, *arguments, **named)
-                draft = transaction.draft
-                if not draft.written or (await self._run_queued(self._calls.transact(draft.body())))["succeeded"]:
+                if await self._run_queued(self._calls.commit(transaction.draft, fence_headers)):
                     return result
 
         return committed
@@ -285,27 +311,39 @@ class AsyncClient:
         """
         return Lease(self, ttl)
 
-    def lock(self, name: str, ttl: float = 10.0, wait: float | None = None, owner: str = "") -> Lock:
+    def lock(
+        self,
+        name: str,
+        ttl: float = 10.0,
+        wait: float | None = None,
+        owner: str = "",
+        *,
+        cancel: Cancellation | None = None,
+    ) -> Lock:
         """Returns a `Lock` to use in an `async with` block. Entering the block acquires the lock `name`.
 
-        Waiters get the lock in the order of their arrival. Locks are not reentrant.
+        Waiters get the lock in the order of their arrival. Locks are not reentrant. The holder and each waiter are
+        stored as a key below `name/`, so choose a name outside your data, such as `locks/billing`.
 
         * `ttl`: the time to live in seconds. If the program dies, the lock expires this long after the last keepalive.
         * `wait`: the number of seconds to wait for the lock. None waits indefinitely, and 0 does not wait.
         * `owner`: the name under which other clients see the holder. The default is `HOSTNAME:PID`.
+        * `cancel`: a `Cancellation`, which ends the wait with `Canceled`. It does not affect a lock that is held.
 
         Entering the block raises `Held` if another client still holds the lock after `wait` seconds.
         """
-        return Lock(self, "locks", name, {"owner": owner}, ttl, wait)
+        return Lock(self, "locks", name, {"owner": owner}, ttl, wait, cancel)
 
-    def election(self, name: str, value: str, ttl: float = 10.0, wait: float | None = None) -> Term:
+    def election(
+        self, name: str, value: str, ttl: float = 10.0, wait: float | None = None, *, cancel: Cancellation | None = None
+    ) -> Term:
         """Returns a `Term` for an `async with` block. The block starts when this client wins the election `name`.
 
         While this client is the leader, any client can read `value` with the method `leader`. A typical value is this
-        program's address. `ttl` and `wait` work as for `lock`. Entering the block raises `Held` if another client still
-        leads after `wait` seconds. Leaving the block resigns the leadership.
+        program's address. `ttl`, `wait` and `cancel` work as for `lock`. Entering the block raises `Held` if another
+        client still leads after `wait` seconds. Leaving the block resigns the leadership.
         """
-        return Term(self, "elections", name, {"value": value}, ttl, wait)
+        return Term(self, "elections", name, {"value": value}, ttl, wait, cancel)
 
     async def leader(self, name: str) -> str | None:
         """Returns the value that the leader of the election `name` has published, or None if there is no leader."""
@@ -360,12 +398,13 @@ class AsyncClient:
         """
         return await self._run_queued(self._calls.query(query, named, arguments))
 
-    async def run(self, steps: Steps[T]) -> T:
+    async def run(self, steps: Steps[T], cancel: Cancellation | None = None) -> T:
         """Runs a client call that is written as a generator of requests and pauses, and returns the call's result.
 
         This method is for internal use.
         """
-        return await perform(steps, self._pools, self._background, self._pools.check_open)
+        async with interrupted_by(cancel):
+            return await perform(steps, self._pools, self._background, self._pools.check_open)
 
     async def _run_queued(self, steps: Steps[T]) -> T:
         self._pools.check_open()
@@ -391,12 +430,17 @@ class Transaction:
     * `await t[key]` returns the value as UTF-8 text, and raises `KeyError` if the key does not exist.
       To test whether a key exists, use `get`, because the `in` operator is not supported.
     * `t[key] = value` buffers a write. Bytes are stored unchanged, and any other value is converted with `str`.
+      The key loses its lease or TTL, so use `put` for such a key.
     * `del t[key]` buffers a deletion. The key does not have to exist.
     """
 
     def __init__(self, client: AsyncClient) -> None:
         self._client, self.draft = client, TxnBuffer()
 
+    @overload
+    async def get(self, key: str, default: str) -> str: ...
+    @overload
+    async def get(self, key: str, default: None = None) -> str | None: ...
     async def get(self, key: str, default: str | None = None) -> str | None:
         """Returns the value of a key as UTF-8 text, or `default` if the key does not exist.
 
@@ -410,6 +454,16 @@ class Transaction:
         text = draft.text(key)
         return default if text is None else text
 
+    def put(self, key: str, value: object, *, lease: Lease | str | None = None, keep_lease: bool = False) -> None:
+        """Buffers a write like `t[key] = value`, and determines the key's lease. Do not await this method.
+
+        * `lease`: a `Lease` or a lease ID. The commit raises `Lost` if that lease has ended.
+        * `keep_lease`: keeps the key's lease or TTL, if it has one, without renewing it. This counts as a read.
+
+        With neither argument, the key is detached from its lease.
+        """
+        self.draft.put(key, value, lease_id(lease), keep_lease=keep_lease)
+
     async def __getitem__(self, key: str) -> str:
         text = await self.get(key)
         if text is None:
@@ -421,7 +475,7 @@ class Transaction:
         raise TypeError("the `in` operator cannot be awaited; use `await transaction.get(key) is not None` instead")
 
     def __setitem__(self, key: str, value: object) -> None:
-        self.draft.write(key, value)
+        self.draft.assign(key, value)
 
     def __delitem__(self, key: str) -> None:
-        self.draft.written[key] = None
+        self.draft.delete(key)

@@ -15,6 +15,7 @@ from types import TracebackType
 from typing import Any, Protocol, Self, TypeVar
 
 from oarlock.client.calls import Calls
+from oarlock.client.cancellation import Cancellation, check_type
 from oarlock.client.lease_lifecycle import INTERRUPTED_SECONDS, LeaseLifecycle, LockLifecycle
 from oarlock.client.retries import Steps
 from oarlock.client.with_blocks import LeaseBlock, LockBlock
@@ -26,7 +27,7 @@ class AsyncStepRunner(Protocol):
     _calls: Calls
     _background: set[asyncio.Task[Any]]
 
-    def run(self, steps: Steps[T]) -> Coroutine[Any, Any, T]: ...
+    def run(self, steps: Steps[T], cancel: Cancellation | None = None) -> Coroutine[Any, Any, T]: ...
     def _run_even_if_closed(self, steps: Steps[T]) -> Coroutine[Any, Any, T]: ...
 
 
@@ -42,12 +43,13 @@ class Lease(LeaseBlock):
     def __init__(self, client: AsyncStepRunner, ttl: float) -> None:
         super().__init__(partial(LeaseLifecycle, client._calls, ttl))
         self._client = client
+        self._cancel: Cancellation | None = None
         self._renewals: dict[LeaseLifecycle, asyncio.Task[None]] = {}
 
     async def __aenter__(self) -> Self:
         claim = self._new_claim()
         try:
-            await self._client.run(claim.acquire())
+            await self._client.run(claim.acquire(), self._cancel)
         except GeneratorExit:  # the event loop is gone
             raise
         except BaseException as error:
@@ -120,10 +122,17 @@ class Lock(Lease, LockBlock):
     """
 
     def __init__(
-        self, client: AsyncStepRunner, kind: str, name: str, body: dict[str, Any], ttl: float, wait: float | None
+        self,
+        client: AsyncStepRunner,
+        kind: str,
+        name: str,
+        body: dict[str, Any],
+        ttl: float,
+        wait: float | None,
+        cancel: Cancellation | None = None,
     ) -> None:
         super().__init__(client, ttl)
-        self.name = name
+        self.name, self._cancel = name, check_type(cancel)
         self._new_claim = partial(LockLifecycle, client._calls, ttl, kind, name, body, wait)
 
 

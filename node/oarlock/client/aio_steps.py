@@ -6,11 +6,13 @@ Each attempt runs in its own asyncio task.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
 from typing import Any, TypeVar
 
 import httpx
 
+from oarlock.client.cancellation import Cancellation, on_cancel, raise_if_canceled
 from oarlock.client.pools import Pools
 from oarlock.client.retries import AttemptResult, AttemptStep, Steps
 
@@ -102,3 +104,31 @@ async def cancellable(call: Awaitable[T]) -> T:
     if task is not None and task.cancelling() > before:
         raise asyncio.CancelledError
     return result
+
+
+@asynccontextmanager
+async def interrupted_by(cancel: Cancellation | None) -> AsyncIterator[None]:
+    """Cancels the block and raises Canceled when any thread cancels `cancel`."""
+    if cancel is None:
+        yield
+        return
+    raise_if_canceled(cancel)
+    loop, scope, is_running = asyncio.get_running_loop(), asyncio.timeout(None), True
+
+    def expire() -> None:
+        if is_running and not scope.expired():
+            scope.reschedule(0)
+
+    def notify_loop() -> None:
+        with suppress(RuntimeError):  # The loop has been closed.
+            loop.call_soon_threadsafe(expire)
+
+    try:
+        async with scope:
+            with on_cancel(cancel, notify_loop):
+                yield
+    except TimeoutError:
+        raise_if_canceled(cancel)
+        raise
+    finally:
+        is_running = False

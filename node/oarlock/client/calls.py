@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Callable, Sequence
 from functools import cached_property
@@ -23,9 +24,12 @@ from oarlock.client.encoding import (
 from oarlock.client.endpoints import Endpoints, parse_urls
 from oarlock.client.responses import Item, check_response, error_of, item_in, item_of, result_of, text_in, was_found
 from oarlock.client.retries import QUICK_SECONDS, Retrier, Steps, WriteIdentity, sent_at, uuid7, wait_while_responsive
+from oarlock.client.txn_buffer import TxnBuffer
 from oarlock.client.typed_calls import Method, encode_call
 
 __all__ = ["JSON", "TIMEOUT_SECONDS", "Calls", "FenceSource", "KeyListing", "LockEntry", "uuid7"]
+
+log = logging.getLogger("oarlock.client")
 
 TIMEOUT_SECONDS = 10.0
 # A keepalive or a release gets this many attempts per TTL, so that it reaches a healthy member before the lease
@@ -67,6 +71,7 @@ class Calls:
         self.waiters: set[object] = set()  # this client's lock acquisitions (`LockLifecycle`) that are still waiting
         self._retrier = Retrier(self.endpoints, timeout)
         self.send = self._retrier.send
+        self._has_reported_detached_key = False
 
     # -- keys -------------------------------------------------------------------------------------------------------
 
@@ -126,15 +131,33 @@ class Calls:
         response = yield from self.send("GET", key_path(key, _revision_parameters(revision)))
         return item_of(key, response), revision or int(response.headers["oarlock-revision"])
 
-    def transact(self, body: dict[str, Any] | bytes) -> Steps[dict[str, Any]]:
+    def transact(self, body: dict[str, Any] | bytes, headers: dict[str, str] | None = None) -> Steps[dict[str, Any]]:
         """Sends a transaction to `/v1/txn`, and returns the decoded response.
 
         A dict is encoded as JSON. If `body` is bytes, it must already be JSON, and is sent unchanged.
         """
         content = body if isinstance(body, bytes) else to_json(body)
-        response = yield from self.send("POST", "/v1/txn", content, JSON, write=WriteIdentity())
+        response = yield from self.send("POST", "/v1/txn", content, JSON | (headers or {}), write=WriteIdentity())
         result: dict[str, Any] = check_response(response).json()
         return result
+
+    def commit(self, draft: TxnBuffer, fence_headers: dict[str, str]) -> Steps[bool]:
+        """Commits a client-side transaction. Returns False if a key that it has read has changed."""
+        if not draft.written and not fence_headers:
+            return True
+        for key in draft.keys_with_unknown_lease():
+            draft.read[key], draft.revision = yield from self.get_with_revision(key, draft.revision)
+        if not (yield from self.transact(draft.body(), fence_headers))["succeeded"]:
+            return False
+        if not self._has_reported_detached_key and (detached := draft.detached_keys()):
+            self._has_reported_detached_key = True
+            log.warning(
+                "A transaction assigned to the key %r, which therefore lost its lease or TTL and no longer expires. Use"
+                " t.put(key, value, keep_lease=True) to keep the lease, or t.put(key, value) to detach the key on"
+                " purpose. This client logs this warning only once.",
+                detached[0],
+            )
+        return True
 
     # -- leases -----------------------------------------------------------------------------------------------------
 

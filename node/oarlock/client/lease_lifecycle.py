@@ -16,6 +16,7 @@ import os
 import socket
 import time
 from typing import Any
+from weakref import WeakValueDictionary
 
 import httpx
 
@@ -31,7 +32,7 @@ from oarlock.client.retries import (
     Steps,
     WriteIdentity,
 )
-from oarlock.errors import Error, Held, Lost
+from oarlock.errors import Canceled, Error, Held, Lost
 
 log = logging.getLogger("oarlock.client")
 
@@ -52,6 +53,14 @@ OLD_MEMBER_WAIT_SECONDS = 4.0
 # interval as the number of waiters grows.
 POLLS_PER_SECOND = 25
 LONGEST_HEARTBEAT_SECONDS = 60
+
+_claims_by_lease: WeakValueDictionary[str, LeaseLifecycle] = WeakValueDictionary()
+
+
+def note_expiry(lease: str) -> None:
+    """Tells the lease's holder in this process that the TTL has passed. `LocalStore` simulates an expiry with this."""
+    if (claim := _claims_by_lease.get(lease)) is not None:
+        claim._lost = True
 
 
 class LeaseLifecycle:
@@ -93,6 +102,7 @@ class LeaseLifecycle:
         sent_at_seconds = time.monotonic()
         yield from self._obtain()
         self._calls.waiters.discard(self)
+        _claims_by_lease[self.lease] = self
         self._record_renewal(sent_at_seconds)
         # After a slow acquisition, renew immediately so that the block starts with a full TTL.
         if time.monotonic() > sent_at_seconds + min(self._ttl / 10, HEARTBEAT_SECONDS):
@@ -132,7 +142,7 @@ class LeaseLifecycle:
 
         `cause` is the type of the exception that ended the block, if any.
         """
-        if not self.acquired and cause is not None and issubclass(cause, Error):
+        if not self.acquired and cause is not None and issubclass(cause, Error) and cause is not Canceled:
             return 0.0  # the failed acquisition has used up the timeout
         interrupted = cause is not None and not issubclass(cause, Exception)
         return INTERRUPTED_SECONDS if interrupted or self._lost or not self.acquired else self._calls.timeout

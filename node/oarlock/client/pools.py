@@ -1,4 +1,4 @@
-"""Pools the idle HTTP connections of a client, separately for each process and event loop.
+"""Configures the HTTP connections of a client, and pools the idle ones, separately for each process and event loop.
 
 Each attempt of a request borrows an httpx client of its own, and closes that client if the attempt does not complete.
 Sharing one httpx client would be slow, because the overhead of its pool grows quadratically with the number of
@@ -15,11 +15,15 @@ connections.
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 import time
 from collections import deque
 from collections.abc import Callable, Hashable
-from typing import Generic, TypeVar
+from contextvars import ContextVar
+from typing import Any, Generic, TypeVar
+
+import httpx
 
 from oarlock.version import __version__
 
@@ -32,6 +36,41 @@ inherited: list[object] = []
 """In a forked child, this list keeps the parent's connections from being garbage collected, which would close them."""
 
 _BYTE_ORDER_MARKS = ("\ufeff", "\udcef\udcbb\udcbf")  # the second is how an ASCII locale decodes the UTF-8 mark
+_is_own_request: ContextVar[bool] = ContextVar("oarlock_request", default=False)
+_httpx_log = logging.getLogger("httpx")
+
+
+def _lower_own_request(record: logging.LogRecord) -> bool:
+    """httpx logs each request at the level INFO, so an idle client's keepalives would fill an application's log."""
+    if record.levelno != logging.INFO or not _is_own_request.get():
+        return True
+    record.levelno, record.levelname = logging.DEBUG, "DEBUG"
+    return _httpx_log.isEnabledFor(logging.DEBUG)
+
+
+_httpx_log.addFilter(_lower_own_request)
+
+
+class QuietClient(httpx.Client):
+    """An httpx client whose requests are logged at the level DEBUG. The application's own requests are unaffected."""
+
+    def send(self, request: httpx.Request, **options: Any) -> httpx.Response:
+        try:
+            _is_own_request.set(True)
+            return super().send(request, **options)
+        finally:
+            _is_own_request.set(False)
+
+
+class QuietAsyncClient(httpx.AsyncClient):
+    """The asyncio form of `QuietClient`."""
+
+    async def send(self, request: httpx.Request, **options: Any) -> httpx.Response:
+        try:
+            _is_own_request.set(True)
+            return await super().send(request, **options)
+        finally:
+            _is_own_request.set(False)
 
 
 def default_headers(token: str | None) -> dict[str, str]:

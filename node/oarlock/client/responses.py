@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import ssl
+from collections.abc import Iterable
 from typing import Any, Literal, NamedTuple
 
 import httpx
@@ -43,6 +44,17 @@ class Item(NamedTuple):
     def text(self) -> str:
         """The value decoded as UTF-8. Raises `UnicodeDecodeError` if the value is not valid UTF-8."""
         return self.value.decode()
+
+
+class Listing(list[Item]):
+    """The list of items that `list` returns. Its attribute `revision` is the revision at which they were read.
+
+    To follow the changes after this listing, watch with `since=revision + 1`.
+    """
+
+    def __init__(self, items: Iterable[Item] = (), revision: int = 0) -> None:
+        super().__init__(items)
+        self.revision = revision
 
 
 class Change(NamedTuple):

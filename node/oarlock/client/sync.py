@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 import threading
@@ -11,20 +12,21 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar, overload
 
 import httpx
 
-from oarlock.client.calls import TIMEOUT_SECONDS, Calls, FenceSource
+from oarlock.client.calls import TIMEOUT_SECONDS, Calls, FenceSource, conditions
+from oarlock.client.cancellation import Cancellation, check_type, raise_if_canceled
 from oarlock.client.certificate import tls_context
 from oarlock.client.live_queries import LiveQueryState
-from oarlock.client.pools import Pools, default_headers, inherited
-from oarlock.client.responses import Change, Item
+from oarlock.client.pools import Pools, QuietClient, default_headers, inherited
+from oarlock.client.responses import Change, Item, Listing
 from oarlock.client.retries import Steps
 from oarlock.client.sync_leases import Lease, Lock, Term, finish_releases
-from oarlock.client.sync_steps import StepExecutor
+from oarlock.client.sync_steps import StepExecutor, interrupted_by
 from oarlock.client.txn_buffer import TxnBuffer
 from oarlock.client.typed_calls import Method
 from oarlock.client.waiting import Waiting
 from oarlock.client.watches import Reconnect, StreamState, WatchState
 from oarlock.client.with_blocks import fence_of, lease_id
-from oarlock.errors import Error
+from oarlock.errors import Canceled, Error
 
 __all__ = ["Client", "Lease", "Lock", "Term", "Transaction"]
 
@@ -68,7 +70,7 @@ class Client:
         """Creates a client. No connection is opened before the first call."""
         self._calls = Calls(endpoints, timeout)
         headers, context = default_headers(token), tls_context(ca_file, cert_file, key_file)
-        self._pools = Pools(lambda: httpx.Client(headers=headers, verify=context, trust_env=False))
+        self._pools = Pools[httpx.Client](lambda: QuietClient(headers=headers, verify=context, trust_env=False))
         self._performer = StepExecutor(self._pools)
 
     def __enter__(self) -> Self:
@@ -139,17 +141,19 @@ class Client:
         """Atomically deletes all keys that start with `prefix`, and returns how many were deleted.
 
         An empty prefix deletes every key. `fence` takes a held `Lock` or `Term`. If that lock or leadership is no
-        longer held, the call raises `Lost`.
+        longer held, the call raises `Lost`. A fenced deletion is rejected if the prefix covers that lock's own key.
         """
         return self.run(self._calls.delete_below(prefix, fence_of(fence)))
 
-    def list(self, prefix: str = "", *, revision: int | None = None) -> list[Item]:
+    def list(self, prefix: str = "", *, revision: int | None = None) -> Listing:
         """Returns all keys that start with `prefix`, with their values, in the byte order of the keys.
 
-        All items are read at `revision`, which defaults to the current revision. The client's timeout applies to each
-        page of up to 1,000 keys. Raises `Compacted` if the revision is compacted before the last page has been read.
+        All items are read at `revision`, which defaults to the current revision. The list has that revision in its
+        attribute `revision`. The client's timeout applies to each page of up to 1,000 keys. Raises `Compacted` if the
+        revision is compacted before the last page has been read.
         """
-        return self.run(self._calls.listing(prefix, revision)).items
+        listing = self.run(self._calls.listing(prefix, revision))
+        return Listing(listing.items, listing.revision)
 
     def watch(
         self,
@@ -159,8 +163,9 @@ class Client:
         since: int | None = None,
         current: bool = False,
         previous: bool = False,
-    ) -> Iterator[Change]:
-        """Yields every change to `key`, or to the keys that start with `prefix`. The iteration never ends by itself.
+        cancel: Cancellation | None = None,
+    ) -> Generator[Change, None, None]:
+        """Yields every change to `key`, or to the keys that start with `prefix`, until the watch is canceled.
 
         The changes arrive in revision order. No change is skipped or repeated, even if the client has to reconnect to a
         different member. The watch starts when the iteration starts.
@@ -170,6 +175,7 @@ class Client:
           recover if the history that it needs has been compacted, or if the cluster has been replaced. In both cases,
           the watch reads the keys again and reports what has changed.
         * `previous`: sets `Change.previous` to the value that the key had before the change.
+        * `cancel`: a `Cancellation`, which ends the iteration without an exception.
 
         Raises `TypeError` unless exactly one of `key` and `prefix` is given. Without `current`, the watch raises
         `Compacted` if the history that it needs has been compacted. It raises the same error if the cluster has been
@@ -178,7 +184,11 @@ class Client:
         If no member has ever responded to this client, the watch raises `Error` after the client's timeout. Once any
         member has responded, the client keeps retrying for as long as an outage lasts.
         """
-        yield from self._follow(WatchState(self._calls, key, prefix, since, previous, current))
+        watch = WatchState(self._calls, key, prefix, since, previous, current)
+        with contextlib.closing(self._follow(watch, check_type(cancel))) as changes, contextlib.suppress(Canceled):
+            for change in changes:
+                raise_if_canceled(cancel)
+                yield change
 
     @overload
     def watch_query(self, query: str, /, **named: Any) -> Generator[Any, None, None]: ...
@@ -206,35 +216,48 @@ class Client:
         """
         return self._follow(LiveQueryState(self._calls, query, arguments, named))
 
-    def _follow(self, watch: StreamState[T]) -> Generator[T, None, None]:
+    def _follow(self, watch: StreamState[T], cancel: Cancellation | None = None) -> Generator[T, None, None]:
         while True:
             try:
-                yield from self.run(watch.prepare())
-                yield from self._stream(watch)
+                yield from self.run(watch.prepare(), cancel)
+                yield from self._stream(watch, cancel)
             except (httpx.HTTPError, Error, Reconnect) as error:
+                raise_if_canceled(cancel)
                 watch.ended(error)
             else:
+                raise_if_canceled(cancel)
                 watch.ended(None)
 
-    def _stream(self, watch: StreamState[T]) -> Iterator[T]:
-        pid, http, request = os.getpid(), self._pools.create(), watch.request()
+    def _stream(self, watch: StreamState[T], cancel: Cancellation | None) -> Iterator[T]:
+        pid, http, step = os.getpid(), self._pools.create(), watch.request()
         response = pieces = None
         try:
-            response = http.send(request.build(http, request.seconds), stream=True)
-            if not response.is_success:
-                response.read()
-            watch.opened(response)
-            for data in (pieces := response.iter_bytes()):
-                yield from watch.take(data)
-                if os.getpid() != pid or self._pools.closed:
-                    raise Reconnect
+            with interrupted_by(cancel, request := step.build(http, step.seconds)):
+                response = http.send(request, stream=True)
+                if not response.is_success:
+                    response.read()
+                watch.opened(response)
+                for data in (pieces := response.iter_bytes()):
+                    yield from watch.take(data)
+                    if os.getpid() != pid or self._pools.closed:
+                        raise Reconnect
         finally:
             if os.getpid() == pid:
                 http.close()
             else:
                 inherited.append((http, response, pieces))
 
-    def transaction(self, work: Callable[Concatenate[Transaction, P], T]) -> Callable[P, T]:
+    @overload
+    def transaction(
+        self, work: Callable[Concatenate[Transaction, P], T], *, fence: FenceSource | None = None
+    ) -> Callable[P, T]: ...
+    @overload
+    def transaction(
+        self, *, fence: FenceSource | None = None
+    ) -> Callable[[Callable[Concatenate[Transaction, P], T]], Callable[P, T]]: ...
+    def transaction(
+        self, work: Callable[..., Any] | None = None, *, fence: FenceSource | None = None
+    ) -> Callable[..., Any]:
         """Decorates a function so that it runs as an optimistic transaction.
 
         `work` receives a `Transaction` as its first argument. The returned function takes the remaining arguments, and
@@ -244,15 +267,20 @@ class Client:
         If the transaction reads a key and that key changes before the commit, `work` runs again, as often as necessary.
         `work` must therefore have no other side effects. A transaction that writes is limited to 128 written keys and
         128 read keys, or to the members' `--max-txn-ops`. A read-only transaction can read any number of keys.
+
+        `fence` takes a `Lock` or a `Term`, as in `transaction(work, fence=lock)` or `@transaction(fence=lock)`. If it
+        is no longer held at the commit, the call writes nothing and raises `Lost`, even if `work` has only read.
         """
+        if work is None:
+            return functools.partial(self.transaction, fence=fence)
 
         @functools.wraps(work)
-        def committed(*arguments: P.args, **named: P.kwargs) -> T:
+        def committed(*arguments: Any, **named: Any) -> Any:
+            fence_headers = conditions(None, fence_of(fence))
             while True:
                 transaction = Transaction(self)
                 result = work(transaction, *arguments, **named)
-                draft = transaction.draft
-                if not draft.written or self.run(self._calls.transact(draft.body()))["succeeded"]:
+                if self.run(self._calls.commit(transaction.draft, fence_headers)):
                     return result
 
         return committed
@@ -268,27 +296,39 @@ class Client:
         """
         return Lease(self, ttl)
 
-    def lock(self, name: str, ttl: float = 10.0, wait: float | None = None, owner: str = "") -> Lock:
+    def lock(
+        self,
+        name: str,
+        ttl: float = 10.0,
+        wait: float | None = None,
+        owner: str = "",
+        *,
+        cancel: Cancellation | None = None,
+    ) -> Lock:
         """Returns a `Lock` to use in a `with` block. Entering the block acquires the lock `name`.
 
-        Waiters get the lock in the order of their arrival. Locks are not reentrant.
+        Waiters get the lock in the order of their arrival. Locks are not reentrant. The holder and each waiter are
+        stored as a key below `name/`, so choose a name outside your data, such as `locks/billing`.
 
         * `ttl`: the time to live in seconds. If the program dies, the lock expires this long after the last keepalive.
         * `wait`: the number of seconds to wait for the lock. None waits indefinitely, and 0 does not wait.
         * `owner`: the name under which other clients see the holder. The default is `HOSTNAME:PID`.
+        * `cancel`: a `Cancellation`, which ends the wait with `Canceled`. It does not affect a lock that is held.
 
         Entering the block raises `Held` if another client still holds the lock after `wait` seconds.
         """
-        return Lock(self, "locks", name, {"owner": owner}, ttl, wait)
+        return Lock(self, "locks", name, {"owner": owner}, ttl, wait, cancel)
 
-    def election(self, name: str, value: str, ttl: float = 10.0, wait: float | None = None) -> Term:
+    def election(
+        self, name: str, value: str, ttl: float = 10.0, wait: float | None = None, *, cancel: Cancellation | None = None
+    ) -> Term:
         """Returns a `Term` for a `with` block. The block starts when this client wins the election `name`.
 
         While this client is the leader, any client can read `value` with the method `leader`. A typical value is this
-        program's address. `ttl` and `wait` work as for `lock`. Entering the block raises `Held` if another client still
-        leads after `wait` seconds. Leaving the block resigns the leadership.
+        program's address. `ttl`, `wait` and `cancel` work as for `lock`. Entering the block raises `Held` if another
+        client still leads after `wait` seconds. Leaving the block resigns the leadership.
         """
-        return Term(self, "elections", name, {"value": value}, ttl, wait)
+        return Term(self, "elections", name, {"value": value}, ttl, wait, cancel)
 
     def leader(self, name: str) -> str | None:
         """Returns the value that the leader of the election `name` has published, or None if there is no leader."""
@@ -343,12 +383,12 @@ class Client:
         """
         return self.run(self._calls.query(query, named, arguments))
 
-    def run(self, steps: Steps[T]) -> T:
+    def run(self, steps: Steps[T], cancel: Cancellation | None = None) -> T:
         """Runs a client call that is written as a generator of requests and pauses, and returns the call's result.
 
         This method is for internal use.
         """
-        return self._performer.run(steps, self._pools.check_open)
+        return self._performer.run(steps, self._pools.check_open, cancel)
 
     def _run_even_if_closed(self, steps: Steps[T]) -> T:
         return self._performer.run(steps, lambda: None)
@@ -362,12 +402,17 @@ class Transaction:
     * `t[key]` returns the value as UTF-8 text, and raises `KeyError` if the key does not exist.
     * `key in t` tests whether the key exists.
     * `t[key] = value` buffers a write. Bytes are stored unchanged, and any other value is converted with `str`.
+      The key loses its lease or TTL, so use `put` for such a key.
     * `del t[key]` buffers a deletion. The key does not have to exist.
     """
 
     def __init__(self, client: Client) -> None:
         self._client, self.draft = client, TxnBuffer()
 
+    @overload
+    def get(self, key: str, default: str) -> str: ...
+    @overload
+    def get(self, key: str, default: None = None) -> str | None: ...
     def get(self, key: str, default: str | None = None) -> str | None:
         """Returns the value of a key as UTF-8 text, or `default` if the key does not exist.
 
@@ -381,6 +426,16 @@ class Transaction:
         text = draft.text(key)
         return default if text is None else text
 
+    def put(self, key: str, value: object, *, lease: Lease | str | None = None, keep_lease: bool = False) -> None:
+        """Buffers a write like `t[key] = value`, and determines the key's lease.
+
+        * `lease`: a `Lease` or a lease ID. The commit raises `Lost` if that lease has ended.
+        * `keep_lease`: keeps the key's lease or TTL, if it has one, without renewing it. This counts as a read.
+
+        With neither argument, the key is detached from its lease.
+        """
+        self.draft.put(key, value, lease_id(lease), keep_lease=keep_lease)
+
     def __getitem__(self, key: str) -> str:
         text = self.get(key)
         if text is None:
@@ -391,7 +446,7 @@ class Transaction:
         return self.get(key) is not None
 
     def __setitem__(self, key: str, value: object) -> None:
-        self.draft.write(key, value)
+        self.draft.assign(key, value)
 
     def __delitem__(self, key: str) -> None:
-        self.draft.written[key] = None
+        self.draft.delete(key)

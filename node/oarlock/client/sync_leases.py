@@ -18,6 +18,7 @@ from types import TracebackType
 from typing import Any, Protocol, Self, TypeVar
 
 from oarlock.client.calls import Calls
+from oarlock.client.cancellation import Cancellation, check_type
 from oarlock.client.lease_lifecycle import INTERRUPTED_SECONDS, LeaseLifecycle, LockLifecycle
 from oarlock.client.retries import Steps
 from oarlock.client.with_blocks import LeaseBlock, LockBlock
@@ -28,7 +29,7 @@ T = TypeVar("T")
 class StepRunner(Protocol):
     _calls: Calls
 
-    def run(self, steps: Steps[T]) -> T: ...
+    def run(self, steps: Steps[T], cancel: Cancellation | None = None) -> T: ...
     def _run_even_if_closed(self, steps: Steps[T]) -> T: ...
 
 
@@ -117,6 +118,7 @@ class Lease(LeaseBlock):
     def __init__(self, client: StepRunner, ttl: float) -> None:
         super().__init__(partial(LeaseLifecycle, client._calls, ttl))
         self._client = client
+        self._cancel: Cancellation | None = None
         self._renewers: dict[LeaseLifecycle, RenewalThread] = {}
 
     def __enter__(self) -> Self:
@@ -124,7 +126,7 @@ class Lease(LeaseBlock):
         renewer = RenewalThread(self._client, claim)
         try:
             renewer.start()
-            self._client.run(claim.acquire())
+            self._client.run(claim.acquire(), self._cancel)
             renewer.wake()
             self._renewers[claim] = renewer
             self._opened(claim)
@@ -168,10 +170,17 @@ class Lock(Lease, LockBlock):
     """
 
     def __init__(
-        self, client: StepRunner, kind: str, name: str, body: dict[str, Any], ttl: float, wait: float | None
+        self,
+        client: StepRunner,
+        kind: str,
+        name: str,
+        body: dict[str, Any],
+        ttl: float,
+        wait: float | None,
+        cancel: Cancellation | None = None,
     ) -> None:
         super().__init__(client, ttl)
-        self.name = name
+        self.name, self._cancel = name, check_type(cancel)
         self._new_claim = partial(LockLifecycle, client._calls, ttl, kind, name, body, wait)
 
 

@@ -7,19 +7,25 @@ gets no response in time, its connection is closed, because the calling thread h
 
 from __future__ import annotations
 
+import contextlib
 import contextvars
+import os
 import queue
+import socket
 import threading
 import time
-from collections.abc import Callable
-from typing import TypeVar
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, TypeAlias, TypeVar
 
 import httpx
 
-from oarlock.client.pools import Pools
+from oarlock.client.cancellation import Cancellation, on_cancel, raise_if_canceled
+from oarlock.client.pools import Pools, inherited
 from oarlock.client.retries import AttemptResult, AttemptStep, Steps
 
 T = TypeVar("T")
+_Replies: TypeAlias = queue.SimpleQueue[AttemptResult | Exception | None]  # None only ends the wait.
 
 
 class StepExecutor:
@@ -27,18 +33,20 @@ class StepExecutor:
         self._pools = pools
         self._latency = float("inf")  # the duration of the latest attempt in seconds; infinite if it timed out
 
-    def run(self, steps: Steps[T], check: Callable[[], None]) -> T:
+    def run(self, steps: Steps[T], check: Callable[[], None], cancel: Cancellation | None = None) -> T:
         """Performs the attempts and pauses that `steps` yields, and returns the generator's result.
 
         `check` is called between steps, and may raise an exception to abort the call. If an attempt is no longer
         needed, its thread is not interrupted. The thread continues until the request finishes or reaches its deadline.
+        With `cancel`, every attempt runs in a thread, so that this thread can raise Canceled at any time.
         """
-        replies: queue.SimpleQueue[AttemptResult | Exception] = queue.SimpleQueue()
+        replies: _Replies = queue.SimpleQueue()
         reply: AttemptResult | None = None
         call = None
         while True:
             if reply is None or not reply.ends_wait:
                 check()
+                raise_if_canceled(cancel)
             try:
                 step = steps.send(reply)
             except StopIteration as done:
@@ -50,12 +58,13 @@ class StepExecutor:
             if isinstance(step, AttemptStep):
                 # A waiting command also runs in this thread, so that Ctrl-C closes its connection and ends the wait.
                 is_fast = is_first and (step.is_waiting_command or self._latency < step.seconds / 4)
-                if (is_fast and not step.may_be_slow) or not self._start(step, replies):
+                if (is_fast and not step.may_be_slow and cancel is None) or not self._start(step, replies):
                     reply = self._attempt(step, step.seconds)
                     continue
-            reply = _next_reply(replies, step.seconds)
+            with on_cancel(cancel, partial(replies.put, None)):
+                reply = _next_reply(replies, step.seconds)
 
-    def _start(self, request: AttemptStep, replies: queue.SimpleQueue[AttemptResult | Exception]) -> bool:
+    def _start(self, request: AttemptStep, replies: _Replies) -> bool:
         """Starts an attempt in a thread. Returns False if no thread can be started, as during interpreter shutdown."""
 
         def attempt() -> None:
@@ -90,7 +99,7 @@ class StepExecutor:
                 idle_client.close()
 
 
-def _next_reply(replies: queue.SimpleQueue[AttemptResult | Exception], seconds: float) -> AttemptResult | None:
+def _next_reply(replies: _Replies, seconds: float) -> AttemptResult | None:
     try:
         reply = replies.get(timeout=seconds)
     except queue.Empty:
@@ -113,3 +122,35 @@ def _exchange(http: httpx.Client, request: AttemptStep, seconds: float | None) -
     return httpx.Response(
         response.status_code, headers=response.headers, content=b"".join(pieces), request=response.request
     )
+
+
+@contextlib.contextmanager
+def interrupted_by(cancel: Cancellation | None, request: httpx.Request) -> Iterator[None]:
+    """Shuts the request's new connection down upon cancellation, which ends a read that blocks another thread."""
+    pid = os.getpid()
+    sockets: list[socket.socket] = []
+    closing = threading.RLock()  # A descriptor that is being closed could already belong to a different socket.
+
+    def shut_down() -> None:
+        with closing, contextlib.suppress(OSError):
+            for connection in sockets:
+                connection.shutdown(socket.SHUT_RDWR)
+
+    def trace(event: str, details: dict[str, Any]) -> None:
+        if cancel is not None and event == "connection.connect_tcp.complete":
+            with contextlib.suppress(OSError):  # Without a free descriptor, the next heartbeat ends the read.
+                sockets.append(details["return_value"].get_extra_info("socket").dup())  # TLS detaches the original.
+            if cancel.canceled:
+                shut_down()
+
+    if cancel is not None:
+        request.extensions["trace"] = trace
+    try:
+        with on_cancel(cancel, shut_down):
+            yield
+    finally:
+        if os.getpid() != pid:
+            inherited.append(sockets)
+        with closing:
+            while sockets and os.getpid() == pid:
+                sockets.pop().close()

@@ -5,17 +5,23 @@ All reads are at one revision.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, NamedTuple
 
 from oarlock.client.encoding import to_base64, to_bytes
 from oarlock.client.responses import Item
+
+
+class Write(NamedTuple):
+    value: bytes | None  # None marks a deletion.
+    lease: str | None = ""  # None keeps the lease that the key has in the store.
+    is_assignment: bool = False  # The program has not said what should happen to the key's lease.
 
 
 class TxnBuffer:
     def __init__(self) -> None:
         self.revision: int | None = None  # the store's revision at the first read
         self.read: dict[str, Item | None] = {}
-        self.written: dict[str, bytes | None] = {}  # None marks a deletion
+        self.written: dict[str, Write] = {}
 
     def known(self, key: str) -> bool:
         return key in self.written or key in self.read
@@ -26,33 +32,59 @@ class TxnBuffer:
         If the transaction has written the key, returns the written value rather than the value that it read.
         """
         if key in self.written:
-            value = self.written[key]
+            value = self.written[key].value
             return None if value is None else value.decode()
         item = self.read[key]
         return None if item is None else item.text
 
-    def write(self, key: str, value: object) -> None:
-        """Buffers a write. A value that is neither text nor bytes, such as a number, is converted with `str`."""
-        self.written[key] = to_bytes(value if isinstance(value, (bytes, bytearray, memoryview)) else _text(value))
+    def assign(self, key: str, value: object) -> None:
+        self.written[key] = Write(_encode(value), is_assignment=True)
+
+    def put(self, key: str, value: object, lease: str, *, keep_lease: bool) -> None:
+        """With `keep_lease`, the key keeps the lease of this transaction's earlier write, or else its stored lease."""
+        if lease and keep_lease:
+            raise TypeError("pass either lease or keep_lease, not both")
+        earlier = self.written.get(key, Write(None, None)) if keep_lease else Write(None, lease)
+        self.written[key] = earlier._replace(value=_encode(value))
+
+    def delete(self, key: str) -> None:
+        self.written[key] = Write(None)
+
+    def keys_with_unknown_lease(self) -> list[str]:
+        """Returns the keys that must be read before `body` is called."""
+        return [key for key, write in self.written.items() if write.lease is None and key not in self.read]
+
+    def detached_keys(self) -> list[str]:
+        """Returns the keys that were read with a lease, and that an assignment makes permanent."""
+        return [key for key, write in self.written.items() if write.is_assignment and self._stored_lease(key)]
 
     def body(self) -> dict[str, Any]:
         """Returns the body of the commit request.
 
-        The request applies the writes only if every key that the transaction has read is still unchanged.
+        The request applies the writes only if every key that the transaction has read is still unchanged. Reads alone
+        need no comparison, because they all saw one revision.
         """
         compares = [
             {"key_b64": _name(key), "mod_revision": item.revision if item else 0} for key, item in self.read.items()
         ]
-        writes = [
-            {"delete_b64": _name(key)} if value is None else {"put_b64": _name(key), "value_b64": to_base64(value)}
-            for key, value in self.written.items()
-        ]
-        return {"if": compares, "then": writes}
+        writes = [self._operation(key, write) for key, write in self.written.items()]
+        return {"if": compares if writes else [], "then": writes}
+
+    def _operation(self, key: str, write: Write) -> dict[str, str]:
+        if write.value is None:
+            return {"delete_b64": _name(key)}
+        lease = self._stored_lease(key) if write.lease is None else write.lease
+        return {"put_b64": _name(key), "value_b64": to_base64(write.value), **({"lease": lease} if lease else {})}
+
+    def _stored_lease(self, key: str) -> str:
+        item = self.read.get(key)
+        return item.lease if item else ""
 
 
 def _name(key: str) -> str:
     return to_base64(to_bytes(key))
 
 
-def _text(value: object) -> str:
-    return value if isinstance(value, str) else str(value)
+def _encode(value: object) -> bytes:
+    """A value that is neither text nor bytes, such as a number, is converted with `str`."""
+    return to_bytes(value if isinstance(value, (str, bytes, bytearray, memoryview)) else str(value))

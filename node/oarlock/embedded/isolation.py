@@ -28,7 +28,7 @@ from oarlock.embedded.thread_view import ThreadViews
 from oarlock.errors import Error
 from oarlock.runtime.lifecycle.participation import Stage
 from oarlock.runtime.node import Node
-from oarlock.runtime.settings import NodeSettings, Tuning
+from oarlock.runtime.settings import TEST_TUNING, NodeSettings
 from oarlock.typed import TypedMachine
 
 T = TypeVar("T")
@@ -36,7 +36,6 @@ T = TypeVar("T")
 URL = "http://isolated.invalid:2380"  # RFC 2606 reserves this domain.
 START_SECONDS = 60.0
 START_POLL_SECONDS = 0.005
-_SMALL_FILES = Tuning(segment_bytes=1 << 20, ballast_bytes=1 << 20)  # Each test creates these files.
 
 
 class Backends:
@@ -83,7 +82,7 @@ class _IsolatedLifecycle(Lifecycle):
             command_timeout_seconds=own.settings.command_timeout_seconds,
             query_timeout_seconds=own.settings.query_timeout_seconds,
             console=False,
-            tuning=_SMALL_FILES,
+            tuning=TEST_TUNING,
         )
         super().__init__(TypedMachine(own.machine.cls), settings, (), bootstrap=True, timeout=own.timeout, ca_file="")
 

@@ -71,6 +71,9 @@ class Tuning:
     defragment_after_seconds: float = 600.0
 
 
+TEST_TUNING = Tuning(segment_bytes=1 << 20, ballast_bytes=1 << 20)  # Each test of an application creates these files.
+
+
 @dataclass(frozen=True, slots=True)
 class NodeSettings:
     name: str  # a stable name, such as the Pod name; the node ID adds the data directory's random suffix (incarnation)

@@ -26,12 +26,12 @@ from tests.support.process_cluster import MemberProcess
 from tests.support.waiting import wait_until
 
 from oarlock.base.times import format_time
+from oarlock.cli.command_client import CommandClient
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE
 from oarlock.cli.undo.execution import CHECK_SECONDS, execute
 from oarlock.cli.undo.live_store import LiveStore
 from oarlock.cli.undo.plan import BATCH_KEYS, open_plan
 from oarlock.cli.undo.sources import Source, compared
-from oarlock.client.command_client import CommandClient
 from oarlock.kv.encoding import MAX_KEY_BYTES, MAX_VALUE_BYTES
 from oarlock.kv.reads.history_search import SEARCH_STEPS
 from oarlock.service.kv.undo import SEARCHES_PER_PAGE

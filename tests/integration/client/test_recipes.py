@@ -12,6 +12,7 @@ import os
 import pathlib
 import random
 import re
+import signal
 import subprocess
 import sys
 import time
@@ -139,13 +140,45 @@ def check_results(store: Client, made: Programs, jobs: list[str], file: pathlib.
     assert file.read_text().split()[1] == str(2 * rounds)
     wanted = [str({"config/number": str(number)}) for number in range(len(jobs))]
     until(lambda: (made.output("config-a") or [""])[-1].endswith(wanted[-1]), "the configuration is not told")
-    messages = [line.partition(" ")[2] for line in made.output("config-a")]
+    messages = [line.removeprefix("config: ") for line in made.output("config-a") if line.startswith("config: {'")]
     assert messages == wanted[-len(messages) :], "each change once, from the first one that it knew"
     assert len(messages) > len(wanted) / 2
 
-    leader = made.running["leader-a" if store.leader("billing") == "a" else "leader-b"]
+    leader = made.running["leader-a" if store.leader("locks/billing") == "a" else "leader-b"]
     for process in (leader, made.running["service-a"]):
         process.kill()
     other = "b" if leader is made.running["leader-a"] else "a"
-    until(lambda: store.leader("billing") == other, "nobody leads after the leader's death")
+    until(lambda: store.leader("locks/billing") == other, "nobody leads after the leader's death")
     until(lambda: [item.key for item in store.list("services/web/")] == ["services/web/b"], "a dead service is listed")
+    for label in (f"leader-{other}", "config-a"):
+        made.running[label].terminate()
+        assert made.running[label].wait(PATIENCE_SECONDS) == 0, made.output(label)[-20:]
+    assert store.leader("locks/billing") is None, "the leader must resign on SIGTERM"
+
+
+@pytest.mark.slow
+async def test_configuration_recipe_survives_a_start_during_an_outage_and_a_compaction(tmp_path: pathlib.Path) -> None:
+    async with cluster(tmp_path, "a") as running:
+        member = running.members["a"]
+        with programs(tmp_path, running) as made, Client(member.client_url, timeout=60) as store:
+            store.put("config/a", "1")
+            member.kill()
+            follower = made.start("config", name="a")
+            until(lambda: made.output("config-a"), "the program reports no outage")
+            member.start()
+            until(lambda: made.output("config-a")[-1] == "config: {'config/a': '1'}", "the program has not loaded")
+
+            follower.send_signal(signal.SIGSTOP)
+            member.kill()
+            member.start()
+            store.delete("config/a")
+            store.put("config/b", "2")
+            response = await running.http.post(
+                f"{member.client_url}/v1/compact",
+                json={"revision": store.put("other", "")},
+                headers={"Authorization": ""},
+            )
+            assert response.is_success, response.text
+            follower.send_signal(signal.SIGCONT)
+            until(lambda: made.output("config-a")[-1] == "config: {'config/b': '2'}", "the program has not reloaded")
+            assert "compacted" in made.output("config-a")[-2]

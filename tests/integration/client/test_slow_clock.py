@@ -10,8 +10,8 @@ import pytest
 from tests.support import releases
 from tests.support.process_cluster import cluster
 
+from oarlock.cli.command_client import CommandClient
 from oarlock.client import AsyncClient, Client, retries, uuid7
-from oarlock.client.command_client import CommandClient
 
 
 @pytest.mark.parametrize("release", ["", pytest.param(releases.V0_5_0, marks=pytest.mark.long)])

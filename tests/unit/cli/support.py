@@ -13,7 +13,7 @@ from tests.support.etcd_snapshot_files import Entry
 from typer.testing import CliRunner, Result
 
 from oarlock.cli.app import build_app
-from oarlock.client.command_client import CommandClient
+from oarlock.cli.command_client import CommandClient
 from oarlock.etcd_messages import authpb
 from oarlock.wire.admin_models import ConfigurationModel, MemberModel
 

@@ -157,7 +157,7 @@ SERVE = ["serve", "--data-dir", "{tmp}/data", "--cluster-token-file", "{tmp}/tok
 def test_invalid_arguments_are_rejected_with_a_clear_message(
     arguments: list[str], code: int, sentence: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("oarlock.client.command_client.PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr("oarlock.cli.command_client.PAUSE_SECONDS", 0.0)
     (tmp_path / "token").write_text("secret")
     for name in ("m1", "m2", "m3"):
         (tmp_path / "dev" / name).mkdir(parents=True)

@@ -7,8 +7,8 @@ import pytest
 from tests.unit.cli.support import URLS, Members, done, mocked, problem, status_response
 
 from oarlock.admin_client.client import AdminClient
+from oarlock.cli import command_client
 from oarlock.cli.output import UNKNOWN, exit_code
-from oarlock.client import command_client
 from oarlock.errors import CallError, WrongEndpoint
 
 KEYED = {"idempotency-key": "k"}

@@ -12,11 +12,12 @@ import pytest
 from tests.unit.cli.support import URLS, Members, done, problem
 
 from oarlock.base.stdio import printable
+from oarlock.cli import command_client
+from oarlock.cli.command_client import CommandClient
 from oarlock.cli.connections import split_endpoints
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, exit_code
 from oarlock.cli.process.token_reload import read_token
-from oarlock.client import command_client, diagnostics
-from oarlock.client.command_client import CommandClient
+from oarlock.client import diagnostics
 from oarlock.client.diagnostics import call_error
 from oarlock.errors import CallError, WrongEndpoint
 

@@ -220,7 +220,7 @@ def test_numbers_and_bytes_are_sent_unchanged_or_rejected():
         next(calls.do("add", {"amount": 2**63 + 1, "note": None})).content
         == b'{"amount":9223372036854775809,"note":null}'
     )
-    draft.write("k", bytearray(b"\xff"))
+    draft.assign("k", bytearray(b"\xff"))
     assert draft.written == {"k": b"\xff"}
     rejected = [calls.do("add", {"amounts": [float("nan")]}), calls.do("../txn", {}), calls.revoke("../kv/ready")]
     for steps in [*rejected, calls.keep_alive("abc\r"), calls.do("add", {"name": "caf\udce9"})]:

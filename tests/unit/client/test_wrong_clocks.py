@@ -12,9 +12,9 @@ from tests.support.queue_machine import Jobs
 from tests.unit.client.support import REFUSED, SILENT, URLS, ok, problem
 from tests.unit.client.support import world as world
 
+from oarlock.cli.command_client import CommandClient
 from oarlock.client import Error
 from oarlock.client.calls import Calls
-from oarlock.client.command_client import CommandClient
 from oarlock.client.lease_lifecycle import LockLifecycle
 from oarlock.client.retries import CORRECTION_SECONDS, MAX_KEYS
 from oarlock.machine.idempotency import LIFETIME_MS, rejects_new_key, uuid7_ms

@@ -19,12 +19,12 @@ from oarlock.cli.backup.backup_file import open_backup
 from oarlock.cli.backup.checked_download import CheckedDownload, checked_download
 from oarlock.cli.backup.snapshot_export import export
 from oarlock.cli.command_base import OutputCommand, is_on_command_line
+from oarlock.cli.command_client import TEMPORARY
 from oarlock.cli.connections import connect, connect_admin
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, TOKEN_FILE_VARIABLES, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_note, print_result
 from oarlock.cli.safe_text import json_field, plural, table, text_field
-from oarlock.client.command_client import TEMPORARY
 from oarlock.client.diagnostics import CONNECT_SECONDS, call_error, check_port, connect_failed, no_response, problem_of
 from oarlock.cluster.copy_time import MIN_SECONDS, copy_seconds
 from oarlock.errors import WrongEndpoint

@@ -14,6 +14,7 @@ import msgspec
 import typer
 
 from oarlock.cli.command_base import OutputCommand
+from oarlock.cli.command_client import CommandClient
 from oarlock.cli.connections import connect
 from oarlock.cli.inputs import read_body
 from oarlock.cli.kv.keys import key_text
@@ -21,7 +22,6 @@ from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOp
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, print_change, print_result
 from oarlock.cli.safe_text import json_field, number, text_field
 from oarlock.client import Change, Error
-from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import UNKNOWN_SENTENCE
 from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
 

@@ -11,13 +11,13 @@ import msgspec
 import typer
 
 from oarlock.base.times import format_time
+from oarlock.cli.command_client import CommandClient
 from oarlock.cli.connections import connect
 from oarlock.cli.kv.keys import KeyArgument, key_bytes
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_note, print_result
 from oarlock.cli.safe_text import caller_text, json_field, json_text, table, text_field
 from oarlock.cli.undo.live_store import LiveStore, bytes_in
-from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 
 PAGE_CHANGES = 100  # A member returns at most this many changes in one response.

@@ -13,12 +13,12 @@ import msgspec
 import typer
 
 from oarlock.base.stdio import printable
+from oarlock.cli.command_client import CommandClient
 from oarlock.cli.connections import connect
 from oarlock.cli.inputs import argument_bytes, read_body, stdin_is_terminal, too_large
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, ImpliedPrefixOption, OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_note, print_result, stdout_is_terminal
 from oarlock.cli.safe_text import json_text, number, plural, text_field
-from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import key_path, query_of
 from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES, KEY_BYTES

@@ -10,11 +10,11 @@ import typer
 
 from oarlock.base.release_version import parse_release_version
 from oarlock.cli.command_base import Group, OutputCommand
+from oarlock.cli.command_client import CommandClient
 from oarlock.cli.connections import connect
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note, print_result
 from oarlock.cli.safe_text import escaped, json_text, plural, table
-from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import query_of
 from oarlock.errors import CallError, WrongEndpoint

@@ -11,11 +11,11 @@ from urllib.parse import unquote, urlencode
 
 import httpx
 
+from oarlock.cli.command_client import CommandClient
 from oarlock.cli.output import CommandError
 from oarlock.cli.progress import progress_notes
 from oarlock.cli.undo.differences import Difference, Version
 from oarlock.client.calls import JSON
-from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import to_base64, to_json
 from oarlock.errors import CallError, WrongEndpoint

@@ -12,10 +12,10 @@ from typing import Any, Final
 import httpx
 import msgspec
 
+from oarlock.cli.command_client import CommandClient
 from oarlock.cli.output import print_note
 from oarlock.cli.safe_text import words
 from oarlock.client import diagnostics
-from oarlock.client.command_client import CommandClient
 from oarlock.client.encoding import query_of
 from oarlock.errors import CallError, WrongEndpoint
 from oarlock.wire.usage_models import UsageProgress, UsageResponse

@@ -100,7 +100,10 @@ class PortServer(uvicorn.Server):
         yield
 
 
-class EmbeddedConfig(uvicorn.Config):
+Config: TypeAlias = uvicorn.Config
+
+
+class EmbeddedConfig(Config):
     def configure_logging(self) -> None:
         """Does nothing. The inherited method would disable the access log of every uvicorn server in the process."""
 

@@ -94,7 +94,7 @@ class CommandClient(Client):
         return self._request(method, path, content, headers, write=True, repeat=repeat)
 
     def write_once(self, method: str, path: str) -> httpx.Response:
-        """Sends a write with a new UUIDv7 key, which it corrects as `retries.py` describes."""
+        """Sends a write with a new UUIDv7 key, which it corrects as `client/retries.py` describes."""
         self.ordered_urls()  # The probe must not make the response look late.
         clock = KeyClock()
         for _ in range(MAX_KEYS):

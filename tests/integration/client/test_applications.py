@@ -1,0 +1,296 @@
+"""Uses both clients as an application does, against `LocalStore`: listings, cancellation, transactions and logs."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import logging
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import httpx
+import pytest
+from tests.support import manual
+from tests.support.waiting import wait_until
+
+from oarlock.client import AsyncClient, Canceled, Cancellation, Client, Lost, watches
+from oarlock.testing import LocalStore
+
+PATIENCE_SECONDS = 20
+
+
+@pytest.fixture
+def local() -> Iterator[LocalStore]:
+    with LocalStore() as local:
+        yield local
+
+
+@pytest.fixture
+def store(local: LocalStore) -> Iterator[Client]:
+    with Client(local.url) as store:
+        yield store
+
+
+@pytest.fixture
+def silent(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
+    """A server that never responds. The client would wait for it for longer than any test."""
+    monkeypatch.setattr(watches, "QUIET_SECONDS", 3600)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.settimeout(PATIENCE_SECONDS)
+        yield server
+
+
+def url_of(server: socket.socket) -> str:
+    return f"http://127.0.0.1:{server.getsockname()[1]}"
+
+
+def wait_for_queue(store: Client, length: int) -> None:
+    wait_until(lambda: len(store.list("locks/a/")) == length, "the queue has a different length")
+
+
+# -- listings and watches
+
+
+async def test_listing_is_a_list_with_the_revision_of_the_read(local: LocalStore, store: Client) -> None:
+    written, revision = store.put("config/a", "1"), store.put("other", "1")
+    async with AsyncClient(local.url) as other:
+        listings = [store.list("config/"), await other.list("config/"), copy.deepcopy(store.list("c"))]
+    for listing in listings:
+        assert (listing, listing.revision) == ([store.get("config/a")], revision)
+    assert (store.list("none/"), store.list("none/").revision) == ([], revision)
+    assert store.list(revision=written).revision == written
+
+
+def test_cancellation_ends_a_watch_and_leaves_the_client_open(store: Client, monkeypatch) -> None:
+    monkeypatch.setitem(watches.HEADERS, "oarlock-heartbeat", "60")  # A heartbeat must not end the wait.
+    monkeypatch.setattr(watches, "QUIET_SECONDS", 3600)
+    stop, changes = Cancellation(), []
+    watch = store.watch(prefix="", since=store.put("a", "1"), cancel=stop)
+    with ThreadPoolExecutor() as pool:
+        watching = pool.submit(lambda: [changes.append(change) for change in watch])
+        wait_until(lambda: changes, "no change has arrived")
+        stop.cancel()
+        watching.result(5)
+    assert store.get("a").text == "1"
+    assert list(store.watch(prefix="", current=True, cancel=stop)) == []
+
+
+async def test_canceled_watch_yields_no_buffered_change(local: LocalStore, store: Client) -> None:
+    store.transaction(lambda t: [t.put(key, "") for key in "abc"])()
+    stop = Cancellation()
+    assert [stop.cancel() for _ in store.watch(prefix="", current=True, cancel=stop)] == [None]
+    stop = Cancellation()
+    async with AsyncClient(local.url) as other:
+        assert [stop.cancel() async for _ in other.watch(prefix="", current=True, cancel=stop)] == [None]
+
+
+@pytest.mark.parametrize("current", [False, True])
+def test_cancellation_ends_a_watch_on_a_silent_member(silent: socket.socket, current: bool) -> None:
+    stop = Cancellation()
+    with Client(url_of(silent), timeout=3600) as store, ThreadPoolExecutor() as pool:
+        watching = pool.submit(list, store.watch("a", current=current, cancel=stop))
+        with silent.accept()[0] as connection:
+            assert connection.recv(3) == b"GET"
+            stop.cancel()
+            assert watching.result(PATIENCE_SECONDS) == []
+
+
+async def test_another_thread_ends_an_async_watch_on_a_silent_member(silent: socket.socket) -> None:
+    stop = Cancellation()
+
+    def cancel_after_connect() -> None:
+        with silent.accept()[0] as connection:
+            stop.cancel()
+            while connection.recv(1000):
+                pass
+
+    async with AsyncClient(url_of(silent), timeout=3600) as store, asyncio.timeout(PATIENCE_SECONDS):
+        canceling = asyncio.create_task(asyncio.to_thread(cancel_after_connect))
+        assert [change async for change in store.watch("a", cancel=stop)] == []
+        await canceling
+    assert not asyncio.current_task().cancelling()
+
+
+def test_an_event_is_rejected_as_a_cancellation(store: Client) -> None:
+    with pytest.raises(TypeError, match="Cancellation, not Event"):
+        store.lock("locks/a", cancel=threading.Event())
+
+
+# -- locks
+
+
+def test_cancellation_removes_a_waiter_and_spares_the_holder(store: Client) -> None:
+    stop = Cancellation()
+    with store.lock("locks/a", cancel=stop) as held, ThreadPoolExecutor() as pool:
+        waiting = pool.submit(store.election("locks/a", "standby", cancel=stop).__enter__)
+        wait_for_queue(store, 2)
+        stop.cancel()
+        assert isinstance(waiting.exception(PATIENCE_SECONDS), Canceled)
+        assert [item.lease for item in store.list("locks/a/")] == [held.id]
+        store.put("a", "1", fence=held)
+    revision = store.list().revision
+    with pytest.raises(Canceled), store.lock("locks/a", cancel=stop):
+        pytest.fail("a canceled call must not acquire a free lock")
+    assert store.list().revision == revision
+
+
+async def test_another_thread_removes_an_async_waiter(local: LocalStore, store: Client) -> None:
+    stop = Cancellation()
+    with store.lock("locks/a") as held:
+        async with AsyncClient(local.url) as other:
+            waiting = asyncio.create_task(other.lock("locks/a", cancel=stop).__aenter__())
+            await asyncio.to_thread(lambda: (wait_for_queue(store, 2), stop.cancel()))
+            with pytest.raises(Canceled):
+                await waiting
+            assert [item.lease for item in await other.list("locks/a/")] == [held.id]
+
+
+# -- transactions
+
+
+def test_fenced_transaction_fails_after_its_lock_has_expired(local: LocalStore, store: Client) -> None:
+    lock = store.lock("locks/a", ttl=600)
+
+    @store.transaction(fence=lock)
+    def write(t, value):
+        t["a"] = value
+
+    with pytest.raises(TypeError, match="held"):
+        write(0)
+    with lock:
+        write(1)
+    lock.__enter__()
+    write(2)
+    assert store.transaction(lambda t: t["a"], fence=lock)() == "2"
+    local.expire_lock("locks/a")
+    assert lock.lost
+    for call in (
+        lambda: write(3),
+        store.transaction(lambda t: t["a"], fence=lock),
+        lambda: lock.__exit__(None, None, None),
+    ):
+        with pytest.raises(Lost):
+            call()
+    assert store.get("a").text == "2"
+
+
+async def test_async_transaction_is_fenced_and_keeps_a_lease(local: LocalStore) -> None:
+    async def increment(t):
+        t.put("a", int(await t.get("a", "0")) + 1, keep_lease=True)
+
+    async with AsyncClient(local.url) as store:
+        await store.put("a", "1", ttl=600)
+        lease = (await store.get("a")).lease
+        term = await store.election("locks/a", "me", ttl=600).__aenter__()
+        await store.transaction(increment, fence=term)()
+        local.expire_lease(term)
+        assert term.lost
+        for call in (store.transaction(fence=term)(increment), lambda: term.__aexit__(None, None, None)):
+            with pytest.raises(Lost):
+                await call()
+        assert (await store.get("a"))[1::3] == (b"2", lease)
+
+
+def test_transaction_sets_and_keeps_leases(local: LocalStore, store: Client, caplog) -> None:
+    for key in ("kept", "detached", "deleted"):
+        store.put(key, "0", ttl=600)
+    kept = store.get("kept").lease
+
+    def write(t):
+        t.put("kept", 1, keep_lease=True)
+        t.put("new", 1, keep_lease=True)
+        t.put("attached", 0, lease=lease)
+        t.put("attached", 1, keep_lease=True)
+        t.put("detached", t["detached"])
+        del t["deleted"]
+        t.put("deleted", 1, keep_lease=True)
+
+    with store.lease(ttl=600) as lease:
+        store.transaction(write)()
+        leases = {item.key: item.lease for item in store.list() if item.lease}
+        assert leases == {"kept": kept, "attached": lease.id}
+    local.expire_lease(kept)
+    assert [item.key for item in store.list()] == ["deleted", "detached", "new"]
+    with pytest.raises(Lost):
+        store.transaction(write)()
+    assert not [record for record in caplog.records if record.name == "oarlock.client"]
+
+
+def test_transaction_runs_again_if_the_kept_lease_expires(local: LocalStore, store: Client) -> None:
+    store.put("a", "5", ttl=600)
+
+    @store.transaction
+    def increment(t):
+        t.put("a", int(t.get("a", "0")) + 1, keep_lease=True)
+        if item := store.get("a"):
+            local.expire_lease(item.lease)
+
+    increment()
+    assert store.get("a")[1::3] == (b"1", "")
+
+
+def test_assignment_that_detaches_a_key_is_reported_once(store: Client, caplog) -> None:
+    @store.transaction
+    def increment(t, key):
+        t[key] = int(t.get(key, "0")) + 1
+
+    increment("permanent")
+    for key in ("first", "second"):
+        store.put(key, "1", ttl=600)
+        increment(key)
+        assert store.get(key).lease == ""
+    (warning,) = [record.getMessage() for record in caplog.records if record.name == "oarlock.client"]
+    assert "'first'" in warning
+
+
+# -- logs
+
+
+@pytest.mark.parametrize("level", [logging.INFO, logging.DEBUG])
+async def test_only_the_requests_of_the_application_are_logged_at_info(local: LocalStore, caplog, level: int) -> None:
+    caplog.set_level(level)
+    async with AsyncClient(local.url) as other, other.lock("locks/a"):
+        with Client(local.url) as store:
+            next(store.watch("a", since=store.put("a", "1")))
+        httpx.get(f"{local.url}/v1/status", trust_env=False)  # noqa: ASYNC210  # in the same context
+    levels = [record.levelno for record in caplog.records if record.name == "httpx"]
+    assert levels.count(logging.INFO) == 1
+    assert (logging.DEBUG in levels) == (level == logging.DEBUG)
+
+
+# -- the store
+
+
+def test_stores_are_independent_and_leave_nothing_behind(store: Client, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    access_log = logging.getLogger("uvicorn.access")
+    monkeypatch.setattr(access_log, "propagate", True)
+    store.put("a", "1")
+    with LocalStore() as second, Client(second.url) as other:
+        assert other.list() == []
+        watch = other.watch("b", since=other.put("b", "1"))
+        next(watch)  # An open watch must not prevent the stop.
+    second.close()
+    assert (list(tmp_path.iterdir()), access_log.propagate) == ([], True)
+    with pytest.raises(httpx.ConnectError):
+        httpx.get(second.url, trust_env=False)
+
+
+def test_expiry_of_something_absent_is_an_error(local: LocalStore) -> None:
+    for expire, name in ((local.expire_lock, "locks/a"), (local.expire_lease, "1234"), (local.expire_lease, "")):
+        with pytest.raises(LookupError):
+            expire(name)
+
+
+def test_fixture_of_the_guide_works_under_xdist(tmp_path: Path) -> None:
+    (block,) = manual.code_blocks(manual.sections(manual.page("use/python.md"))["Test your application"], "python")
+    for name in ("one", "two"):
+        (tmp_path / f"test_{name}.py").write_text(block)
+    command = [sys.executable, "-m", "pytest", "-n2", "-Werror", "-p", "no:schemathesis", "-p", "no:asyncio"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert "2 passed" in done.stdout, done.stdout + done.stderr
