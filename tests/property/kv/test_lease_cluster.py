@@ -304,7 +304,16 @@ def test_wait_seconds_count_from_the_request(cluster: ScriptedCluster, delay: fl
     assert 4 <= cluster.now - waiter.sent_at < 4.4
 
 
-@pytest.mark.parametrize("phase", [0.2, 2.8, 3.5])
+@pytest.mark.parametrize(("ttl", "entry_ttl"), [(1, 5), (7, 7), (60, 10)])
+def test_queue_entry_of_a_dead_waiter_expires_after_its_ttl(cluster: ScriptedCluster, ttl: int, entry_ttl: int) -> None:
+    cluster.finish(acquire(cluster, cluster.leader, ttl_seconds=600))
+    body = {"ttl_seconds": ttl, "wait_seconds": 600}
+    dead = cluster.call(cluster.followers[0], "POST", "/v1/locks/job", body, oarlock_heartbeat="1")
+    assert dead.status == 202
+    check_expiry(cluster, f"job/{dead.json['lease']}", dead.sent_at + entry_ttl, dead.sent_at + entry_ttl + LATE)
+
+
+@pytest.mark.parametrize("phase", [0.2, 1.4, 2.8, 3.5])
 def test_isolated_member_fails_a_waiting_request_before_its_queue_entry_expires(
     cluster: ScriptedCluster, phase: float
 ) -> None:

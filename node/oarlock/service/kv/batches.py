@@ -22,6 +22,7 @@ from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.errors import check_ok, invalid_argument
 from oarlock.service.kv.keys import put_result
 from oarlock.service.long_operations import complete, share_loop
+from oarlock.service.txn.fences import check_keeps_lock
 from oarlock.service.txn.plans import TxnRequest, TxnStep, check_permissions
 from oarlock.service.types import DeleteResult, PutResult
 
@@ -38,6 +39,7 @@ class Batches:
     ) -> list[PutResult | DeleteResult | RequestError | DeadlineExceeded]:
         """Proposes unconditional puts and deletes together. Each succeeds or fails independently of the others."""
         writes = check_batch(context.caller, steps)
+        await check_keeps_lock(self._consensus, context, writes)
         usage, tasks = context.usage, []
         usage.key, usage.keys = writes[0].key if writes else b"", len(writes)
         if not usage.reserve(len(writes) * WRITE_BYTES):

@@ -15,7 +15,19 @@ from functools import partial
 
 from oarlock import kv
 from oarlock.kv import KeyValue, encode_delete, encode_put, result_number
-from oarlock.kv.commands import Compare, DeleteKeys, Operator, PutKey, SeeKey, Target, Txn, encode, numbers_of
+from oarlock.kv.commands import (
+    Compare,
+    DeleteKeys,
+    DeleteRange,
+    Operator,
+    PutKey,
+    SeeKey,
+    Target,
+    Txn,
+    encode,
+    numbers_of,
+)
+from oarlock.kv.key_ranges import end_of_prefix
 from oarlock.kv.reads.history import last_change, oldest_complete_revision
 from oarlock.kv.reads.query import version_from
 from oarlock.machine import Result, Status
@@ -27,6 +39,7 @@ from oarlock.service.consensus import Consensus, check_version, fenced, idempote
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import PreconditionFailed, check_ok, error_for, revision_error
 from oarlock.service.long_operations import WaitForDisconnect, WaitingClient, share_loop
+from oarlock.service.txn.fences import check_keeps_lock
 from oarlock.service.types import (
     UNCONDITIONAL,
     Conditions,
@@ -147,6 +160,7 @@ class Keys:
     ) -> DeleteResult:
         context.usage.key, context.usage.keys = key, 1
         context.caller.check_write(key)
+        await check_keeps_lock(self._consensus, context, [DeleteRange(key)])
         if not conditions.compares:
             result = await self._consensus.propose(context, encode_delete(key, conditions.if_match), grows=False)
             if missing_ok and result.status == Status.NOT_FOUND:
@@ -165,6 +179,7 @@ class Keys:
         context.usage.key, context.usage.write_steps = prefix, RANGE_STEPS
         context.caller.check_write_prefix(prefix)
         check_version(self._node)
+        await check_keeps_lock(self._consensus, context, [DeleteRange(prefix, end_of_prefix(prefix))])
         command = encode(Txn((), (DeleteKeys(prefix, prefix=True),)))
         result = check_ok(await self._consensus.propose(context, command, grows=False))
         _, count = numbers_of(result.body)

@@ -40,7 +40,9 @@ from oarlock.service.long_operations import Disconnected, WaitForDisconnect, Wai
 from oarlock.service.types import LINEARIZABLE, Contender, Freshness, LeaseGrant, LockRequest, LockResult
 from oarlock.service.watch.hub import WatchHub
 
-ENTRY_TTL_SECONDS: Final = 10.0  # how long a waiting queue entry survives after its last renewal
+ENTRY_TTL_SECONDS: Final = 10.0  # A waiting queue entry survives for at most this long after its last renewal.
+MIN_ENTRY_TTL_SECONDS: Final = 5.0  # Members up to 0.6.0 renew every entry at the full RENEW_SECONDS.
+# The next three durations apply to the longest TTL, and shrink in proportion to a shorter one.
 RENEW_SECONDS: Final = 3.0
 RETRY_SECONDS: Final = 1.0  # the delay after a failed renewal
 GIVE_UP_SECONDS: Final = 7.0  # If renewals fail for this long, the client is told to use another member.
@@ -122,13 +124,14 @@ class Locks:
         queue.
         """
 
-        def enter(lease: int) -> bytes:
-            entry_ttl_ms = int(ENTRY_TTL_SECONDS * 1000) if request.ttl_ms else 0
+        def enter(lease: int, entry_ttl_seconds: float) -> bytes:
+            entry_ttl_ms = round(entry_ttl_seconds * 1000) if request.ttl_ms else 0
             waits = request.wait_seconds > 0
             return encode(Enter(request.name, request.value, lease, waits, request.ttl_ms, entry_ttl_ms))
 
-        command = enter(request.lease or self._consensus.new_lease_id())
-        result = await self._consensus.propose(context, command, grows=True, identity=enter(request.lease))
+        command = enter(request.lease or self._consensus.new_lease_id(), _entry_ttl_seconds(request))
+        identity = enter(request.lease, ENTRY_TTL_SECONDS)  # A retry through an earlier release must be recognized.
+        result = await self._consensus.propose(context, command, grows=True, identity=identity)
         if result.status == Status.HELD:
             await self._consensus.wait_for_revision(result.revision)
             raise LockHeld(self.holder(request.name))
@@ -156,9 +159,9 @@ class Locks:
         context: RequestContext,
     ) -> int | _NotAcquired:
         """Waits for the lock. Returns the revision at which it was acquired, or the reason why it was not acquired."""
-        loop = self._node.loop
+        loop, scale = self._node.loop, _entry_ttl_seconds(request) / ENTRY_TTL_SECONDS
         renewed_at = loop.time()
-        renew_at = renewed_at + RENEW_SECONDS
+        renew_at = renewed_at + scale * RENEW_SECONDS
         await self._consensus.wait_for_revision(entry.token)
         while True:
             with self._node.environment.reader() as trees:
@@ -178,16 +181,16 @@ class Locks:
                     if now >= return_at:
                         return _NotAcquired.STILL_QUEUED
                     if now >= renew_at:
-                        renewal = await self._renew_entry(request, entry.lease)
+                        renewal = await self._renew_entry(request, entry.lease, scale * (RENEW_SECONDS - RETRY_SECONDS))
                         if renewal is not None:
-                            renewed_at, renew_at = now, now + RENEW_SECONDS
+                            renewed_at, renew_at = now, now + scale * RENEW_SECONDS
                             if renewal.status != Status.OK:
                                 break  # The lease has expired, and the entry with it.
-                        elif loop.time() > renewed_at + GIVE_UP_SECONDS and not request.outlasts_outages:
+                        elif loop.time() > renewed_at + scale * GIVE_UP_SECONDS and not request.outlasts_outages:
                             message = "this member cannot renew your entry in the lock's queue; retry on another member"
                             raise ServiceError("no_leader", message, retryable=True, outcome="unknown")
                         else:
-                            renew_at = now + RETRY_SECONDS
+                            renew_at = now + scale * RETRY_SECONDS
                     await client.wait(changed, min(deadline, renew_at, return_at))
 
     async def _confirm_hold(
@@ -219,10 +222,10 @@ class Locks:
     async def _propose(self, command: Hold | Leave, token_number: int = MEMBER) -> Result:
         return await self._consensus.deadlines.wait(self._node.propose(encode(command), grows=False, by=token_number))
 
-    async def _renew_entry(self, request: LockRequest, lease: int) -> Result | None:
+    async def _renew_entry(self, request: LockRequest, lease: int, timeout_seconds: float) -> Result | None:
         """Sends the keepalive for a queue entry to the leader. Returns None if the leader could not be reached."""
         try:
-            async with asyncio.timeout(RENEW_SECONDS - RETRY_SECONDS):
+            async with asyncio.timeout(timeout_seconds):
                 return await self._consensus.ask_leader(_keepalive_request(request, lease))
         except (RequestError, DeadlineExceeded, TimeoutError) as error:
             log.debug("place_not_kept", why=repr(error))
@@ -340,6 +343,15 @@ class Locks:
                 if size > MAX_LISTED_BYTES:
                     break
         return contenders
+
+
+def _entry_ttl_seconds(request: LockRequest) -> float:
+    """A dead waiter delays its successors for this long. An entry on the client's own lease has that lease's TTL."""
+    return (
+        min(max(request.ttl_ms / 1000, MIN_ENTRY_TTL_SECONDS), ENTRY_TTL_SECONDS)
+        if request.ttl_ms
+        else ENTRY_TTL_SECONDS
+    )
 
 
 def _keepalive_request(request: LockRequest, lease: int) -> Renew | TimeLeft:

@@ -31,6 +31,7 @@ from oarlock.service.long_operations import STEP_ITEMS, WaitForDisconnect, compl
 from oarlock.service.reads.ranges import Ranges, required_freshness
 from oarlock.service.reads.selections import RangeQuery, Selection
 from oarlock.service.reads.views import PinnedReader, View
+from oarlock.service.txn.fences import check_keeps_lock
 from oarlock.service.txn.formats import LogFormat
 from oarlock.service.txn.plans import TxnPlan, TxnRequest, check_key_length, check_permissions
 from oarlock.service.txn.results import TxnResult, decode_result
@@ -130,6 +131,8 @@ class Transactions:
         only stale reads waits until the member has applied that revision.
         """
         check_version(self._node)
+        if plan.deletions:
+            await check_keeps_lock(self._consensus, context, [plan.request])
         if not plan.payload:
             stale = bool(plan.queries) and all(query.stale for query in plan.queries)
             await self._consensus.wait_until_fresh(context, required_freshness(stale, reported_revision))

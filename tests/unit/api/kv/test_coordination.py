@@ -320,3 +320,43 @@ async def test_new_features_return_503_until_every_member_is_upgraded(
     ):
         assert (response.status_code, response.json()["code"]) == (503, "version_not_in_force")
         assert "every member must run version 0.2 first" in response.json()["detail"]
+
+
+async def fence_of_lock(http: httpx.AsyncClient, name: str) -> tuple[dict[str, str], str]:
+    """Acquires a lock. Returns the header for its fence, and the lock's key."""
+    lock = await ok(await http.post(f"/v1/locks/{name}", json={"ttl_seconds": 60}), 201)
+    return {"oarlock-fence": f"{name};{lock['token']}"}, f"{name}/{lock['lease']}"
+
+
+async def test_fenced_deletion_of_its_own_lock_is_rejected_before_it_is_proposed(member: RunningMember) -> None:
+    http = member.client
+    fence, key = await fence_of_lock(http, "orders")
+    await http.put("/v1/kv/orders/17", content=b"paid")
+    last_index = member.node.driver.core.last_index
+    nested = {"else": [{"txn": {"then": [{"delete_prefix": "orders/"}]}}]}
+    for response in (
+        await http.delete("/v1/kv?prefix=orders/", headers=fence),
+        await http.delete("/v1/kv?prefix=ord", headers=fence),
+        await http.delete(f"/v1/kv?prefix={key[:-3]}", headers=fence),
+        await http.delete("/v1/kv?all=true", headers=fence),
+        await http.delete(f"/v1/kv/{key}", headers=fence),
+        await http.post("/v1/txn", json={"then": [{"delete": "orders/17"}, {"delete": key}]}, headers=fence),
+        await http.post("/v1/txn", json=nested, headers=fence),
+        await http.post("/v1/batch", json={"operations": [{"delete": "orders/17"}, {"delete": key}]}, headers=fence),
+    ):
+        problem = await ok(response, 400)
+        assert (problem["outcome"], "'locks/orders'" in problem["detail"]) == ("not_applied", True)
+    assert member.node.driver.core.last_index == last_index
+
+
+async def test_fenced_deletion_beside_its_own_lock_is_applied(http: httpx.AsyncClient) -> None:
+    fence, key = await fence_of_lock(http, "bills")
+    _, other_key = await fence_of_lock(http, "bills2")
+    for data in ("bills/17", "bills/0a", "bills/old/1", f"{key}0"):
+        await http.put(f"/v1/kv/{data}", content=b"paid")
+    for path in ("/bills/17", "?prefix=bills/0", "?prefix=bills/old/", f"/{key}0", f"/{other_key}"):
+        assert (await http.delete(f"/v1/kv{path}", headers=fence)).is_success, path
+    assert [item["key"] for item in (await ok(await http.get("/v1/kv?prefix=bills")))["items"]] == [key]
+    assert (await ok(await http.delete("/v1/kv?prefix=bills/")))["deleted"] == 1, "an unfenced deletion is unchanged"
+    for stale in (fence, {"oarlock-fence": f"bills;{1 << 62}"}):
+        assert (await ok(await http.delete("/v1/kv?prefix=bills/", headers=stale), 412))["code"] == "stale_fence"
