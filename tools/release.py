@@ -68,10 +68,11 @@ def copy_sources(registry: str, sources: Path) -> None:
 
 
 def build_files(sources: Path, output: Path) -> None:
-    """Replaces the content of `output` with the wheel, the charts, install.yaml and their checksums."""
+    """Replaces the content of `output` with the wheels, the charts, install.yaml and their checksums."""
     if output.exists():
         shutil.rmtree(output)
-    run(sys.executable, "-m", "hatchling", "build", "--target=wheel", f"--directory={output}", cwd=sources)
+    for project in (sources, sources / "node"):  # The second project is oarlock-client.
+        run(sys.executable, "-m", "hatchling", "build", "--target=wheel", f"--directory={output}", cwd=project)
     run(helm.path(), "package", *CHARTS, f"--destination={output}", cwd=sources)
     shutil.copy(sources / MANIFEST, output)
     write_checksums(output)
