@@ -30,7 +30,12 @@ class Billing(Machine):
 self: Billing
 invoice: str
 """
-_UPGRADE = "from oarlock.testing import LocalMember\nfrom seats import Seats as OldSeats\nfrom new_seats import Seats\n"
+_UPGRADE = """\
+from typing import Any
+from oarlock.testing import LocalMember
+from seats import Seats as OldSeats
+from new_seats import Seats
+"""
 # For each page, a block gets the context of the first text that it contains.
 CONTEXTS = {
     "docs/use/python.md": {
@@ -71,7 +76,7 @@ def main() -> int:
     for example in ROOT.glob("examples/*.py"):
         shutil.copy(example, OUTPUT)
     options = ("--no-error-summary", "--allow-untyped-defs", "--allow-incomplete-defs", "--allow-untyped-calls")
-    more = ("--allow-untyped-decorators", "--check-untyped-defs")
+    more = ("--allow-untyped-decorators", "--no-warn-return-any", "--check-untyped-defs")
     return subprocess.run([sys.executable, "-m", "mypy", *options, *more, OUTPUT], cwd=ROOT).returncode
 
 

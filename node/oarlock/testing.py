@@ -128,7 +128,7 @@ class LocalMember(Generic[M]):
         self.wall_time = wall_time
         self._directory = tempfile.TemporaryDirectory(prefix="oarlock-")
         self._time_ms = self._term = 0
-        self._active_class = machine
+        self._active_class: type[Machine] = machine
         self._open(machine)
         self._apply(EntryKind.VERSION, msgspec.msgpack.encode(self._machine.version))
         self._activate()
@@ -215,7 +215,7 @@ class LocalMember(Generic[M]):
         if failure is not None:
             raise MachineError(f"the timer for {failure[0]} raised {type(failure[1]).__name__}") from failure[1]
 
-    def upgrade(self, machine: type[M], *, activate: bool = True) -> None:
+    def upgrade(self, machine: type[Machine], *, activate: bool = True) -> None:
         """Switches to a different version of the state machine class, and runs its `migrate` if that version is newer.
 
         Raises an exception if the class is incompatible with the state. If the version cannot be activated, raises a
@@ -270,7 +270,7 @@ class LocalMember(Generic[M]):
         with self._environment.reader() as trees:
             return self._machine.active_version(trees)
 
-    def _open(self, machine: type[M]) -> None:
+    def _open(self, machine: type[Machine]) -> None:
         self._term += 1
         self._machine = TypedMachine(machine)
         self._machine.runtime = self._recorder = _ErrorRecorder(machine)

@@ -221,7 +221,7 @@ def test_numbers_and_bytes_are_sent_unchanged_or_rejected():
         == b'{"amount":9223372036854775809,"note":null}'
     )
     draft.assign("k", bytearray(b"\xff"))
-    assert draft.written == {"k": b"\xff"}
+    assert draft.written["k"].value == b"\xff"
     rejected = [calls.do("add", {"amounts": [float("nan")]}), calls.do("../txn", {}), calls.revoke("../kv/ready")]
     for steps in [*rejected, calls.keep_alive("abc\r"), calls.do("add", {"name": "caf\udce9"})]:
         with pytest.raises(Error) as failure:
