@@ -110,7 +110,7 @@ async def test_embedded_console_runs_a_query_once_and_watches_it(console: Consol
         await button(queries, "Run once").click()
         await expect(result).to_have_text("0.5")
         await expect(button(queries, "Stop")).to_be_hidden()
-        assert member._lifecycle.node.metrics.live_query_evaluations == 0
+        assert member._runner.node.metrics.live_query_evaluations == 0
         await console.check_accessibility()
         await button(queries, "Watch").click()
         await expect(queries).to_contain_text("Live")

@@ -2,7 +2,7 @@
 
 `Member` runs a member on the event loop of an ASGI application, and `problem` converts the member's errors to HTTP
 responses. A synchronous program calls `Member.in_thread`, which returns a `ThreadedMember` with its own thread and
-port. Both classes delegate to `Lifecycle`, which starts the node and joins or bootstraps the cluster, and to `Calls`,
+port. Both classes delegate to `NodeRunner`, which starts the node and joins or bootstraps the cluster, and to `Calls`,
 which passes commands and queries to `oarlock.service` without HTTP. A `Backend` holds these two objects, so that a test
 can replace them.
 

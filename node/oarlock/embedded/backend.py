@@ -11,8 +11,8 @@ from typing import Any, TypeVar
 
 from oarlock.embedded.calls import Calls
 from oarlock.embedded.host_server import HostServer
-from oarlock.embedded.lifecycle import Lifecycle
 from oarlock.embedded.live_queries import LiveQueries
+from oarlock.embedded.node_runner import NodeRunner
 from oarlock.runtime.node import Node
 
 T = TypeVar("T")
@@ -21,16 +21,16 @@ T = TypeVar("T")
 class Backend:
     """The backend of a member whose callers are already on its event loop."""
 
-    def __init__(self, lifecycle: Lifecycle) -> None:
-        self.lifecycle = lifecycle
-        self.calls = Calls(lifecycle)
-        self.live = LiveQueries(lifecycle, self.calls)
+    def __init__(self, runner: NodeRunner) -> None:
+        self.runner = runner
+        self.calls = Calls(runner)
+        self.live = LiveQueries(runner, self.calls)
 
     async def start(self, server: HostServer) -> None:
-        await self.lifecycle.start(server)
+        await self.runner.start(server)
 
     async def stop(self) -> None:
-        await self.lifecycle.stop()
+        await self.runner.stop()
 
     def run(self, work: Coroutine[Any, Any, T]) -> Awaitable[T]:
         """Runs `work` on the member's event loop."""
@@ -42,11 +42,11 @@ class Backend:
 
     def inspect(self, read: Callable[[Node], T]) -> T:
         """Calls `read` on the member's event loop."""
-        return read(self.lifecycle.running_node())
+        return read(self.runner.running_node())
 
     def read(self, *, stale: bool) -> AbstractAsyncContextManager[Any]:
         return self.calls.read(stale=stale)
 
     def node_with_peers(self) -> Node:
         """Returns the node for an operation that sends requests to the members' URLs. Raises Error."""
-        return self.lifecycle.running_node()
+        return self.runner.running_node()

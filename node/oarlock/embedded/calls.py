@@ -23,7 +23,7 @@ from typing import Any, Generic, TypeVar, cast
 from oarlock.base.event_logging import log
 from oarlock.base.wait_time import checked_wait
 from oarlock.client.retries import uuid7
-from oarlock.embedded.lifecycle import Lifecycle, public_error
+from oarlock.embedded.node_runner import NodeRunner, public_error
 from oarlock.embedded.retries import KeyBudget, KeySequence, WriteAttempts, is_temporary
 from oarlock.errors import Error, MachineError, NotYet, Rejected
 from oarlock.machine import Result, Status
@@ -109,8 +109,8 @@ class _Command:
 class Calls:
     """The commands, queries and reads of one member."""
 
-    def __init__(self, lifecycle: Lifecycle) -> None:
-        self._lifecycle = lifecycle
+    def __init__(self, runner: NodeRunner) -> None:
+        self._runner = runner
         self._budget = KeyBudget()
         self._keys = KeySequence(uuid7)
         self._watchdogs = _Watchdogs()
@@ -119,7 +119,7 @@ class Calls:
     def _service(self) -> MachineCalls:
         if self._machine_calls is None:
             self._machine_calls = MachineCalls(
-                Consensus(self._lifecycle.running_node(), self._lifecycle.timeout), self._lifecycle.machine
+                Consensus(self._runner.running_node(), self._runner.timeout), self._runner.machine
             )
         return self._machine_calls
 
@@ -138,10 +138,10 @@ class Calls:
         `key` is the caller's idempotency key. If it is empty, this method generates a key, unless the limit on
         generated keys has been reached (see `KeyBudget`).
         """
-        call = call_of(self._lifecycle.machine.cls, command)
-        timer = _Timer(max(self._lifecycle.timeout, wait_seconds))
+        call = call_of(self._runner.machine.cls, command)
+        timer = _Timer(max(self._runner.timeout, wait_seconds))
         pending = _Command(call, bound_arguments(call, arguments, named), key, timer.now() + wait_seconds)
-        node = await self._lifecycle.in_cluster(timer.deadline)
+        node = await self._runner.in_cluster(timer.deadline)
         if not wait_seconds:
             result = await self._submit(node, pending, None, timer)
         else:
@@ -152,14 +152,14 @@ class Calls:
 
     async def _wait(self, node: Node, command: _Command, timer: _Timer) -> Result:
         def attempt(wait: Wait | None) -> Awaitable[Result]:
-            return self._submit(node, command, wait, _Timer(max(self._lifecycle.timeout, command.until - timer.now())))
+            return self._submit(node, command, wait, _Timer(max(self._runner.timeout, command.until - timer.now())))
 
         async def sleep(woken: asyncio.Future[None], deadline: float) -> bool:
-            if command.until - timer.now() <= self._lifecycle.timeout:
+            if command.until - timer.now() <= self._runner.timeout:
                 # The wait is no longer than any other call may take.
                 return await _sleep(woken, deadline)
             try:
-                with self._lifecycle.until_draining(lambda: None if woken.done() else woken.set_result(None)):
+                with self._runner.until_draining(lambda: None if woken.done() else woken.set_result(None)):
                     return await _sleep(woken, deadline)
             except Error as error:
                 raise command.final_error(error) from None
@@ -217,7 +217,7 @@ class Calls:
         try:
             if node.clients.is_version_pending():
                 raise RequestError("not_ready", "the cluster is activating a new cluster version; try again shortly")
-            if wait is not None and node.environment.cluster_version < self._lifecycle.machine.executes_since:
+            if wait is not None and node.environment.cluster_version < self._runner.machine.executes_since:
                 reason = "waiting requires cluster version 3, which becomes active once every member has been upgraded"
                 raise Error(reason, code="not_ready", retryable=True, status=503)
             context = RequestContext(idempotency_key=key)
@@ -243,9 +243,9 @@ class Calls:
         return result
 
     async def run_timer_command(self, call: Call, timer_id: int | None, cursor: int) -> Handled:
-        timer = _Timer(self._lifecycle.timeout)
+        timer = _Timer(self._runner.timeout)
         pending = _Command(call, {"timer_id": timer_id, "cursor": cursor}, "", timer.now())
-        await self._submit(await self._lifecycle.in_cluster(timer.deadline), pending, None, timer)
+        await self._submit(await self._runner.in_cluster(timer.deadline), pending, None, timer)
         handled: Handled = pending.value
         return handled
 
@@ -253,7 +253,7 @@ class Calls:
 
     async def query(self, query: Callable[..., Any], arguments: tuple[Any, ...], named: dict[str, Any]) -> Any:
         """Returns the result of a linearizable query."""
-        call = query_of(self._lifecycle.machine.cls, query)
+        call = query_of(self._runner.machine.cls, query)
         bound = bound_arguments(call, arguments, named)
         await self.environment(stale=False)
         outcome = await self._service().evaluate(Group("", call.name), lambda state: call.run_query(state, bound))
@@ -270,7 +270,7 @@ class Calls:
         environment = await self.environment(stale=False)
         try:
             with environment.reader() as trees:
-                return failed_timers.read_page(self._lifecycle.machine.cls, trees, start)
+                return failed_timers.read_page(self._runner.machine.cls, trees, start)
         except RequestError as error:
             raise public_error(error) from None
 
@@ -291,8 +291,8 @@ class Calls:
 
         Unless `stale` is set, the state includes every command that was acknowledged before this call.
         """
-        timer = _Timer(self._lifecycle.timeout)
-        node = await self._lifecycle.in_cluster(timer.deadline)
+        timer = _Timer(self._runner.timeout)
+        node = await self._runner.in_cluster(timer.deadline)
         while True:
             try:
                 return await self._confirm_read(stale, timer)
@@ -303,11 +303,11 @@ class Calls:
     async def _confirm_read(self, stale: bool, timer: _Timer) -> Environment:
         try:
             if stale:
-                self._lifecycle.running_node().apply_now()
+                self._runner.running_node().apply_now()
             else:
                 async with asyncio.timeout_at(timer.deadline):
                     await self._node_with_leader().read()
-            return self._lifecycle.running_node().environment
+            return self._runner.running_node().environment
         except RequestError as error:
             raise public_error(error) from None
         except TimeoutError:
@@ -320,7 +320,7 @@ class Calls:
         Failing immediately is better than queueing a command until there is a leader. If a queued command timed out,
         the caller could not know whether it was applied. A command that was never queued is certainly not applied.
         """
-        node = self._lifecycle.running_node()
+        node = self._runner.running_node()
         if asyncio.get_running_loop() is not node.loop:
             raise RuntimeError(
                 "this member runs on a different event loop; use it from the event loop that started it, or use the"

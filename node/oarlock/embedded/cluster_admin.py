@@ -13,7 +13,7 @@ from oarlock.admin_client.catching_up import wait_for_remaining_voters
 from oarlock.admin_client.client import AdminClient
 from oarlock.admin_client.membership_edits import remove_member
 from oarlock.embedded.discovery import administer, explain
-from oarlock.embedded.lifecycle import public_error
+from oarlock.embedded.node_runner import public_error
 from oarlock.errors import CallError, Error, Outcome
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, Iterator
 from dataclasses import dataclass, replace
 from typing import TypeAlias
 
-from oarlock.embedded.lifecycle import POLL_SECONDS, Lifecycle
+from oarlock.embedded.node_runner import POLL_SECONDS, NodeRunner
 from oarlock.raft.types import Configuration
 from oarlock.runtime.node import Node
 from oarlock.runtime.status import NodeStatus
@@ -85,23 +85,23 @@ Event: TypeAlias = StateChanged | RoleChanged | LeaderChanged | Committed | Memb
 """Any of the events that `Member.events` yields. Their classes are in `oarlock.embedded.events`."""
 
 
-async def follow(lifecycle: Lifecycle) -> AsyncGenerator[Event, None]:
+async def follow(runner: NodeRunner) -> AsyncGenerator[Event, None]:
     """Yields a member's events until the member or its host server stops.
 
     The whole status is read only after `Node.changed`, and regularly for the conditions that depend on the time. A
     commit needs only the applied index, which is much cheaper.
     """
-    node, wakeup, loop = lifecycle.running_node(), asyncio.Event(), asyncio.get_running_loop()
+    node, wakeup, loop = runner.running_node(), asyncio.Event(), asyncio.get_running_loop()
     previous = last_committed = None
     relay = loop.create_task(_relay_changes(node, wakeup))
     node.subscribe(wakeup.set)
     try:
         while True:
-            changed, status = node.changed, lifecycle.running_node().status()
+            changed, status = node.changed, runner.running_node().status()
             for event in changes(previous, status, last_committed):
                 yield event
             previous, last_committed = status, status if status.configuration_committed else last_committed
-            if node.stopping or lifecycle.draining:
+            if node.stopping or runner.draining:
                 return
             poll_at = loop.time() + POLL_SECONDS
             while await _is_woken_before(wakeup, poll_at) and not changed.is_set() and node.driver is not None:

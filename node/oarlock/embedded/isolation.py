@@ -22,8 +22,8 @@ from typing import Any, TypeVar
 from oarlock.embedded.backend import Backend
 from oarlock.embedded.calls import VIEW_CLOSED
 from oarlock.embedded.host_server import HostServer
-from oarlock.embedded.lifecycle import Lifecycle
 from oarlock.embedded.member_thread import MemberThread
+from oarlock.embedded.node_runner import NodeRunner
 from oarlock.embedded.thread_view import ThreadViews
 from oarlock.errors import Error
 from oarlock.runtime.lifecycle.participation import Stage
@@ -51,7 +51,7 @@ class Backends:
     @contextmanager
     def isolate(self) -> Iterator[Backends]:
         """Yields backends that stay isolated after the block, so that they can never start the real member."""
-        own = self.own.lifecycle
+        own = self.own.runner
         if self.isolated is not None:
             raise RuntimeError(f"the member {own.settings.name} is already isolated; use one `isolated` block per test")
         if own.node is not None and not own.node.stopping:
@@ -60,19 +60,19 @@ class Backends:
                 " the test client, and do not start the member in a module that tests import"
             )
         with tempfile.TemporaryDirectory(prefix="oarlock-") as directory:
-            lifecycle = _IsolatedLifecycle(own, Path(directory))
-            isolated = self.isolated = IsolatedBackend(lifecycle)
+            runner = _IsolatedRunner(own, Path(directory))
+            isolated = self.isolated = IsolatedBackend(runner)
             try:
                 isolated.thread.start()
-                isolated.thread.run(lifecycle.activated, seconds=START_SECONDS)
+                isolated.thread.run(runner.activated, seconds=START_SECONDS)
                 yield Backends(isolated, isolated)
             finally:
                 self.isolated = None
                 isolated.thread.stop()
 
 
-class _IsolatedLifecycle(Lifecycle):
-    def __init__(self, own: Lifecycle, directory: Path) -> None:
+class _IsolatedRunner(NodeRunner):
+    def __init__(self, own: NodeRunner, directory: Path) -> None:
         settings = NodeSettings(
             own.settings.name,
             directory,
@@ -106,10 +106,10 @@ class _IsolatedLifecycle(Lifecycle):
 class IsolatedBackend(Backend):
     """Passes the calls of any event loop to the thread of an isolated member."""
 
-    def __init__(self, lifecycle: Lifecycle) -> None:
-        super().__init__(lifecycle)
-        self.thread = MemberThread(lifecycle, None, 0.0)
-        self.views = ThreadViews(self.calls, self.thread, lifecycle.timeout)
+    def __init__(self, runner: NodeRunner) -> None:
+        super().__init__(runner)
+        self.thread = MemberThread(runner, None, 0.0)
+        self.views = ThreadViews(self.calls, self.thread, runner.timeout)
 
     async def start(self, server: HostServer) -> None:
         self.set_application_running(True)
@@ -120,7 +120,7 @@ class IsolatedBackend(Backend):
     def set_application_running(self, is_running: bool) -> None:
         """Keeps the node running for the test, but ends the endless calls for which a stopping application may wait."""
         with suppress(Error):  # The test has already ended.
-            self.inspect(lambda _: self.lifecycle.set_draining(not is_running))
+            self.inspect(lambda _: self.runner.set_draining(not is_running))
 
     def run(self, work: Coroutine[Any, Any, T]) -> Awaitable[T]:
         return self.thread.submit(work)

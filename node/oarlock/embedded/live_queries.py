@@ -13,8 +13,8 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from typing import Any
 
 from oarlock.embedded.calls import Calls
-from oarlock.embedded.lifecycle import Lifecycle, public_error, stopped_error
 from oarlock.embedded.member_thread import MemberThread
+from oarlock.embedded.node_runner import NodeRunner, public_error, stopped_error
 from oarlock.embedded.retries import is_temporary
 from oarlock.errors import Error, MachineError
 from oarlock.runtime.errors import RequestError
@@ -34,8 +34,8 @@ RETRY_SECONDS = 0.2
 class LiveQueries:
     """The live queries of one member. Both `watch` methods raise TypeError immediately if the call is not valid."""
 
-    def __init__(self, lifecycle: Lifecycle, calls: Calls) -> None:
-        self._lifecycle, self._calls = lifecycle, calls
+    def __init__(self, runner: NodeRunner, calls: Calls) -> None:
+        self._runner, self._calls = runner, calls
         self._hub: LiveQueryHub | None = None
 
     def watch(
@@ -61,15 +61,15 @@ class LiveQueries:
                     yield thread.run(reader.next)
             finally:
                 # The garbage collector may run this in any thread, so it must neither wait nor take a lock.
-                if (node := self._lifecycle.node) is not None:
+                if (node := self._runner.node) is not None:
                     with contextlib.suppress(RuntimeError):  # The event loop may have been closed.
                         node.loop.call_soon_threadsafe(reader.close)
 
         return results()
 
     def _reader(self, query: Callable[..., Any], arguments: tuple[Any, ...], named: dict[str, Any]) -> _Reader:
-        call = query_of(self._lifecycle.machine.cls, query)
-        return _Reader(self._lifecycle, self._current_hub, call, bound_arguments(call, arguments, named))
+        call = query_of(self._runner.machine.cls, query)
+        return _Reader(self._runner, self._current_hub, call, bound_arguments(call, arguments, named))
 
     async def _current_hub(self) -> LiveQueryHub:
         """Returns the `LiveQueryHub`, which runs this member's live queries. Raises Error.
@@ -78,8 +78,8 @@ class LiveQueries:
         """
         await self._calls.environment(stale=False)
         if self._hub is None:
-            consensus = Consensus(self._lifecycle.running_node(), self._lifecycle.timeout)
-            self._hub = LiveQueryHub(MachineCalls(consensus, self._lifecycle.machine), keeps_values=True)
+            consensus = Consensus(self._runner.running_node(), self._runner.timeout)
+            self._hub = LiveQueryHub(MachineCalls(consensus, self._runner.machine), keeps_values=True)
         return self._hub
 
 
@@ -89,9 +89,9 @@ class _Reader:
     paused = False
 
     def __init__(
-        self, lifecycle: Lifecycle, hub: Callable[[], Awaitable[LiveQueryHub]], call: Call, arguments: dict[str, Any]
+        self, runner: NodeRunner, hub: Callable[[], Awaitable[LiveQueryHub]], call: Call, arguments: dict[str, Any]
     ) -> None:
-        self._lifecycle, self._current_hub, self._call, self._arguments = lifecycle, hub, call, arguments
+        self._runner, self._current_hub, self._call, self._arguments = runner, hub, call, arguments
         self._open: tuple[LiveQueryHub, Subscription] | None = None
         self._arrived = asyncio.Event()
         self._latest: QueryResult | None = None
@@ -107,7 +107,7 @@ class _Reader:
                 self.close()
                 if self._reported is None or not (is_temporary(error) or isinstance(error, VersionNotActive)):
                     raise
-                if self._lifecycle.running_node().stopping or self._lifecycle.draining:
+                if self._runner.running_node().stopping or self._runner.draining:
                     raise stopped_error() from None
                 await asyncio.sleep(RETRY_SECONDS)
                 continue
@@ -127,7 +127,7 @@ class _Reader:
                 self._arrived.clear()
                 # The first result arrives promptly, but a change may never come.
                 is_first = self._reported is None
-                with contextlib.nullcontext() if is_first else self._lifecycle.until_draining(self._arrived.set):
+                with contextlib.nullcontext() if is_first else self._runner.until_draining(self._arrived.set):
                     await self._arrived.wait()
         except QueryFailed as error:
             raise MachineError(f"the query {self._call.name} raised {describe(error.cause)}") from error.cause

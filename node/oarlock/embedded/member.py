@@ -31,7 +31,7 @@ from oarlock.embedded.cluster_admin import Peer
 from oarlock.embedded.events import Event, follow
 from oarlock.embedded.host_server import HostServer
 from oarlock.embedded.isolation import Backends
-from oarlock.embedded.lifecycle import Lifecycle
+from oarlock.embedded.node_runner import NodeRunner
 from oarlock.embedded.threaded import ThreadedMember
 from oarlock.errors import Error, Rejected
 from oarlock.runtime.memory_sizes import tuning_for
@@ -166,17 +166,17 @@ class Member(Generic[M]):
         )
         typed = TypedMachine(machine, _parse_skip(skip))
         ca_file = None if ca_file is None else str(ca_file)
-        lifecycle = Lifecycle(
+        runner = NodeRunner(
             typed, settings, join, bootstrap=bootstrap, timeout=timeout, metrics=metrics, ca_file=ca_file
         )
-        self._backends = Backends(Backend(lifecycle))
+        self._backends = Backends(Backend(runner))
         self._server = HostServer(url)
 
     @property
-    def _lifecycle(self) -> Lifecycle:
-        return self._backends.current.lifecycle
+    def _runner(self) -> NodeRunner:
+        return self._backends.current.runner
 
-    # -- lifecycle ----------------------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------------------------
 
     @asynccontextmanager
     async def lifespan(self, app: Any = None) -> AsyncIterator[None]:
@@ -245,7 +245,7 @@ class Member(Generic[M]):
         than the member's `timeout`, this method raises `Error` with the code `join_failed`. The member still keeps
         trying to join.
         """
-        await self._lifecycle.ready(timeout)
+        await self._runner.ready(timeout)
 
     async def leave(self) -> None:
         """Permanently removes this member from the cluster. The member's data directory can be deleted after `stop`.
@@ -268,7 +268,7 @@ class Member(Generic[M]):
         if root and path.startswith(root):
             path = path[len(root) :] or "/"
         with self._server.serving(scope):
-            await self._backends.own.lifecycle.serve(
+            await self._backends.own.runner.serve(
                 {**scope, "path": path, "raw_path": path.encode(), "root_path": ""}, receive, send
             )
 
@@ -384,7 +384,7 @@ class Member(Generic[M]):
     @property
     def id(self) -> str:
         """The node ID of this member."""
-        return self._lifecycle.running_node().node_id
+        return self._runner.running_node().node_id
 
     @property
     def members(self) -> list[Peer]:
@@ -397,7 +397,7 @@ class Member(Generic[M]):
         Events are computed by comparing successive statuses, so changes in quick succession may be merged. The
         iteration ends when the member stops, or when the application's server begins to shut down.
         """
-        async for event in self._backends.current.iterate(follow(self._lifecycle)):
+        async for event in self._backends.current.iterate(follow(self._runner)):
             yield event
 
     async def transfer(self, target: str = "") -> None:
@@ -413,7 +413,7 @@ class Member(Generic[M]):
 
         Members also take snapshots automatically. Raises `Error` if the snapshot cannot be taken.
         """
-        return await self._backends.current.run(cluster_admin.snapshot(self._lifecycle.running_node()))
+        return await self._backends.current.run(cluster_admin.snapshot(self._runner.running_node()))
 
 
 class Once(Generic[M]):

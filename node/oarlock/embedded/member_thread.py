@@ -32,7 +32,7 @@ from oarlock.api.http.asgi import Receive, Scope, Send, respond_problem
 from oarlock.api.http.errors import ApiError
 from oarlock.api.server import Servers, bind
 from oarlock.base.event_logging import log
-from oarlock.embedded.lifecycle import DirectoryBusy, Lifecycle, stopped_error
+from oarlock.embedded.node_runner import DirectoryBusy, NodeRunner, stopped_error
 from oarlock.errors import Error, Outcome
 from oarlock.peers.handshake import BadHandshake, split_url
 from oarlock.runtime.node import Node
@@ -54,10 +54,10 @@ _ADDRESS = re.compile(r"(?:\[(?P<v6>[^\]/]+)\]|(?P<host>[^\[\]:/\s]*)):(?P<port>
 class MemberThread:
     """The background thread of one member, which listens unless `address` is None. Public methods are thread-safe."""
 
-    def __init__(self, lifecycle: Lifecycle, address: tuple[str, int] | None, wait_seconds: float) -> None:
-        self._lifecycle, self._wait_seconds = lifecycle, wait_seconds
+    def __init__(self, runner: NodeRunner, address: tuple[str, int] | None, wait_seconds: float) -> None:
+        self._runner, self._wait_seconds = runner, wait_seconds
         self._address = address
-        self._path = mount_path(lifecycle.settings.peer_url)
+        self._path = mount_path(runner.settings.peer_url)
         self._pid: int | None = None  # the process in which `start` was called
         self._starting = threading.Lock()
         self._lock = threading.Lock()  # guards `_loop`
@@ -77,8 +77,8 @@ class MemberThread:
         """
         self._check_process()
         with self._starting:
-            if self._stop.done() or self._lifecycle.node is not None:
-                name = self._lifecycle.settings.name
+            if self._stop.done() or self._runner.node is not None:
+                name = self._runner.settings.name
                 reason = f"the member {name} has already been started; to restart it, create a new one"
                 raise Error(reason, code="already_started")
             deadline = time.monotonic() + self._wait_seconds
@@ -131,7 +131,7 @@ class MemberThread:
         interrupted by a shutdown, its error has the outcome `unknown` instead of `not_applied`.
         """
         self._check_process()
-        caller, node = threading.current_thread(), self._lifecycle.node
+        caller, node = threading.current_thread(), self._runner.node
         if caller is self._thread or (node and isinstance(caller, QueryThread) and caller.loop is node.loop):
             raise RuntimeError("a command or query must not call the member that runs it; that would deadlock")
         outcome: Outcome = "unknown" if changes else "not_applied"
@@ -160,9 +160,9 @@ class MemberThread:
         """Calls `read` on the member's event loop."""
 
         async def on_loop() -> T:
-            return read(self._lifecycle.running_node())
+            return read(self._runner.running_node())
 
-        return self.run(on_loop, seconds=self._lifecycle.timeout)
+        return self.run(on_loop, seconds=self._runner.timeout)
 
     def submit(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
         """Runs `work` on the member's event loop, for a caller on a different event loop. Raises Error."""
@@ -214,14 +214,14 @@ class MemberThread:
             _running.discard(self)
 
     async def _serve(self, listener: socket.socket | None, started: concurrent.futures.Future[None]) -> None:
-        await self._lifecycle.start(None)
+        await self._runner.start(None)
         async with contextlib.AsyncExitStack() as stack:
-            stack.push_async_callback(self._lifecycle.stop)
+            stack.push_async_callback(self._runner.stop)
             stack.push_async_callback(self._reject_calls)
             if listener is not None:
                 servers = await Servers.start_embedded(self._asgi, listener)
                 stack.push_async_callback(servers.stop)
-            stack.push_async_callback(self._lifecycle.stop)  # This runs first, because the handover needs the port.
+            stack.push_async_callback(self._runner.stop)  # This runs first, because the handover needs the port.
             self._loop = asyncio.get_running_loop()
             started.set_result(None)
             await asyncio.wrap_future(self._stop)
@@ -254,14 +254,14 @@ class MemberThread:
         """Serves a request on the peer port. Responds with 404 unless the request's path is under the member's URL."""
         if not scope["path"].startswith(f"{self._path}/"):
             reason = (
-                f"this member serves requests only under {self._path}; use the URL {self._lifecycle.settings.peer_url}"
+                f"this member serves requests only under {self._path}; use the URL {self._runner.settings.peer_url}"
             )
             await respond_problem(send, ApiError("wrong_path", reason, status=404), [(b"connection", b"close")])
             return
         # The scope is changed in place, because the connection reads the keys that the application adds to it.
         scope["path"] = scope["path"].removeprefix(self._path)
         scope["raw_path"] = scope["path"].encode()
-        await self._lifecycle.serve(scope, receive, send)
+        await self._runner.serve(scope, receive, send)
 
     # -- hooks --------------------------------------------------------------------------------------------------------
 
@@ -277,8 +277,8 @@ class MemberThread:
         with contextlib.suppress(OSError):
             if self._listener is not None:
                 self._listener.close()
-            if self._lifecycle.node is not None:
-                self._lifecycle.node.directory.close_after_fork()
+            if self._runner.node is not None:
+                self._runner.node.directory.close_after_fork()
 
 
 @functools.cache

@@ -20,8 +20,8 @@ from typing import Any, cast
 import lmdb
 
 from oarlock.embedded.calls import Calls
-from oarlock.embedded.lifecycle import public_error
 from oarlock.embedded.member_thread import MemberThread
+from oarlock.embedded.node_runner import public_error
 from oarlock.errors import Error
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import DAMAGE_ERRORS, is_damage

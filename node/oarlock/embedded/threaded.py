@@ -11,8 +11,8 @@ from oarlock.embedded import cluster_admin
 from oarlock.embedded.calls import Calls, checked_key, checked_keyed_wait
 from oarlock.embedded.cluster_admin import Peer
 from oarlock.embedded.isolation import Backends
-from oarlock.embedded.lifecycle import Lifecycle
 from oarlock.embedded.member_thread import MemberThread, listen_address
+from oarlock.embedded.node_runner import NodeRunner
 from oarlock.embedded.thread_view import ThreadViews
 from oarlock.runtime.node import Node
 from oarlock.typed import Machine
@@ -34,13 +34,13 @@ class ThreadedMember(Generic[M]):
     """
 
     def __init__(self, backends: Backends, listen: str | None, wait_seconds: float) -> None:
-        self._backends, lifecycle = backends, backends.own.lifecycle
-        self._own_thread = MemberThread(lifecycle, listen_address(listen, lifecycle.settings.peer_url), wait_seconds)
-        self._own_views = ThreadViews(backends.own.calls, self._own_thread, lifecycle.timeout)
+        self._backends, runner = backends, backends.own.runner
+        self._own_thread = MemberThread(runner, listen_address(listen, runner.settings.peer_url), wait_seconds)
+        self._own_views = ThreadViews(backends.own.calls, self._own_thread, runner.timeout)
 
     @property
-    def _lifecycle(self) -> Lifecycle:
-        return self._backends.current.lifecycle
+    def _runner(self) -> NodeRunner:
+        return self._backends.current.runner
 
     @property
     def _calls(self) -> Calls:
@@ -88,7 +88,7 @@ class ThreadedMember(Generic[M]):
 
     def ready(self, timeout: float | None = None) -> None:
         """Works like `Member.ready`. After `timeout` seconds, it raises `Error` with the code `timeout`."""
-        self._thread.run(lambda: self._lifecycle.ready(timeout), seconds=timeout)
+        self._thread.run(lambda: self._runner.ready(timeout), seconds=timeout)
 
     def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Replicates a command and returns its result, like `Member.do`."""
@@ -105,7 +105,7 @@ class ThreadedMember(Generic[M]):
     def query(self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Runs a linearizable query and returns its result, like `Member.query`."""
         # The time limit applies once to the wait for a thread, and once to the query itself.
-        seconds = self._lifecycle.timeout + 2 * self._lifecycle.settings.query_timeout_seconds
+        seconds = self._runner.timeout + 2 * self._runner.settings.query_timeout_seconds
         result: R = self._thread.run(lambda: self._calls.query(query, arguments, named), seconds=seconds)
         return result
 
@@ -134,7 +134,7 @@ class ThreadedMember(Generic[M]):
     @property
     def failed_timers(self) -> FailedTimers:
         """Lists, retries and discards the cluster's failed timers, as in `member.failed_timers.retry_all()`."""
-        seconds = self._lifecycle.timeout
+        seconds = self._runner.timeout
         return FailedTimers(
             lambda start: self._thread.run(lambda: self._calls.read_failed_timers(start), seconds=seconds),
             lambda *arguments: self._thread.run(
@@ -158,7 +158,7 @@ class ThreadedMember(Generic[M]):
 
     def snapshot(self) -> int:
         """Takes a snapshot and returns the index of its last log entry, like `Member.snapshot`."""
-        return self._thread.run(lambda: cluster_admin.snapshot(self._lifecycle.running_node()))
+        return self._thread.run(lambda: cluster_admin.snapshot(self._runner.running_node()))
 
     def leave(self) -> None:
         """Permanently removes this member from the cluster, like `Member.leave`."""
@@ -179,7 +179,7 @@ class ThreadedOnce(Generic[M]):
         member = self._member
         result: R = member._thread.run(
             lambda: member._calls.do(self._key, command, arguments, named),
-            seconds=member._lifecycle.timeout,
+            seconds=member._runner.timeout,
             changes=True,
         )
         return result
@@ -207,7 +207,7 @@ class ThreadedWaiting(Generic[M]):
         result: R = member._thread.run(
             lambda: member._calls.do(self._key, command, arguments, named, self._seconds),
             seconds=self._seconds
-            + 2 * member._lifecycle.timeout,  # One attempt may overlap the end, and another follows it.
+            + 2 * member._runner.timeout,  # One attempt may overlap the end, and another follows it.
             changes=True,
         )
         return result

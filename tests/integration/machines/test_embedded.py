@@ -175,11 +175,11 @@ async def test_data_of_another_state_machine_and_invalid_usage_are_rejected(tmp_
     url = f"http://127.0.0.1:{free_ports(1)[0]}"
     first = Member(Bank, name="b", data_dir=tmp_path / "b", url=url)
     async with first.lifespan():
-        assert first._lifecycle.node is not None
-        while first._lifecycle.node.status().state != "Idle":  # noqa: ASYNC110
+        assert first._runner.node is not None
+        while first._runner.node.status().state != "Idle":  # noqa: ASYNC110
             await asyncio.sleep(0.01)
-        await first._lifecycle.node.bootstrap("r", "bank", 1)  # nobody serves its URL here
-        first._lifecycle.joined = True
+        await first._runner.node.bootstrap("r", "bank", 1)  # nobody serves its URL here
+        first._runner.joined = True
         assert await first.do(Bank.open, "ann", 1) == 1
     second = Member(Counter, name="b", data_dir=tmp_path / "b", url=url)
     async with second.lifespan():
@@ -198,7 +198,7 @@ def test_member_follows_the_memory_limit(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, limit_mib: int, budget_mib: int
 ) -> None:
     monkeypatch.setattr("oarlock.embedded.member.memory_limit_bytes", lambda: limit_mib << 20)
-    settings = Member(Bank, name="b", data_dir=tmp_path, url="http://127.0.0.1:8000")._lifecycle.settings
+    settings = Member(Bank, name="b", data_dir=tmp_path, url="http://127.0.0.1:8000")._runner.settings
     assert (settings.memory_limit_bytes, settings.request_memory_bytes) == (limit_mib << 20, budget_mib << 20)
     assert settings.tuning == tuning_for(limit_mib << 20)
 
@@ -245,12 +245,12 @@ async def test_member_stops_if_its_server_closes_right_after_startup(
         pass
 
     async with member.lifespan():
-        assert member._lifecycle.node is not None
+        assert member._runner.node is not None
         await asyncio.sleep(2 * WATCH_SECONDS)
-        assert not member._lifecycle.node.stopping, "the port opens after the member has started"
+        assert not member._runner.node.stopping, "the port opens after the member has started"
         await member.asgi({"type": "http", "method": "GET", "path": "/x", "headers": []}, receive, send)
         async with asyncio.timeout(PATIENCE_SECONDS):
-            while not member._lifecycle.node.stopping:  # noqa: ASYNC110
+            while not member._runner.node.stopping:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
 
 

@@ -48,7 +48,7 @@ def test_backup_of_three_members_is_restored_into_three_new_members(tmp_path: Pa
     assert json.loads(oarlock("snapshot inspect backup --json").stdout)["machine"] == "Tally"
 
     with started(tmp_path / "new", urls, bootstrap=False) as members:
-        until(lambda: all(member._lifecycle.running_node().status().state != "Replaying" for member in members))
+        until(lambda: all(member._runner.running_node().status().state != "Replaying" for member in members))
         with pytest.raises(Error, match="waiting for `oarlock cluster bootstrap`"):
             members[0].ready(1.5)
         oarlock(f"cluster bootstrap --from backup --peer {','.join(urls)} --token-file token")

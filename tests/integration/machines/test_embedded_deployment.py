@@ -84,7 +84,7 @@ def test_readiness_needs_a_majority_and_returns_after_an_outage(tmp_path: Path) 
 
     with cluster(tmp_path, 3) as (leader, second, third):
         urls = [peer.url for peer in sorted(leader.members)]
-        second_url = second._lifecycle.settings.peer_url
+        second_url = second._runner.settings.peer_url
         third.stop()
         for member in (leader, second):
             member.ready(PATIENCE_SECONDS)
@@ -94,7 +94,7 @@ def test_readiness_needs_a_majority_and_returns_after_an_outage(tmp_path: Path) 
             reason(leader)
         second.stop()
         until(lambda: second_url in reason(leader))
-        restarted = configured(tmp_path, urls, urls.index(third._lifecycle.settings.peer_url))
+        restarted = configured(tmp_path, urls, urls.index(third._runner.settings.peer_url))
         with restarted.in_thread() as third:
             asyncio.run(restarted.ready(PATIENCE_SECONDS))  # A different event loop may wait, too.
             with third.read(stale=True) as tally:

@@ -17,14 +17,14 @@ def test_failed_members_report_the_cause_and_do_not_count_as_voters(tmp_path, mo
         raise OSError(errno.EIO, "Input/output error")
 
     def break_disk(member):
-        node = member._lifecycle.node
+        node = member._runner.node
         monkeypatch.setattr(node.directory.files, "write", fail_to_write)
         with contextlib.suppress(oarlock.Error):
             member.do(Tally.add, 1)
         until(lambda: node.participation.failure)
 
     def request(member, path, body=None):
-        settings = member._lifecycle.settings
+        settings = member._runner.settings
         url, headers = settings.peer_url + path, {"authorization": f"Bearer {settings.token}"}
         return httpx.request("POST" if body else "GET", url, json=body, headers=headers, trust_env=False)
 

@@ -18,7 +18,7 @@ from oarlock.machine import idempotency
 @pytest.mark.long
 def test_command_is_applied_once_if_the_leader_stalls_before_it_responds(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as (leader, follower, other), ThreadPoolExecutor(1) as pool:
-        node, stalled, resume = leader._lifecycle.running_node(), threading.Event(), threading.Event()
+        node, stalled, resume = leader._runner.running_node(), threading.Event(), threading.Event()
         revision, send = node.revision, node.transport.send
 
         def stall_before_the_response(message: object) -> bool:
@@ -42,14 +42,14 @@ def test_command_is_applied_once_if_the_leader_stalls_before_it_responds(tmp_pat
 def test_outcome_is_unknown_only_if_an_attempt_was_sent(tmp_path: Path) -> None:
     with cluster(tmp_path, 2) as (leader, follower), ThreadPoolExecutor(1) as pool:
         with paused(leader):
-            follower._lifecycle.timeout = 6.0  # This is long enough for the last attempt to find no leader.
+            follower._runner.timeout = 6.0  # This is long enough for the last attempt to find no leader.
             with pytest.raises(Error) as sent:
                 follower.do(Tally.add, 1)
             until(lambda: not any(peer.leader for peer in follower.members))
-            follower._lifecycle.timeout = 0.5
+            follower._runner.timeout = 0.5
             with pytest.raises(Error) as unsent:
                 follower.do(Tally.add, 10)
-            follower._lifecycle.timeout = PATIENCE_SECONDS
+            follower._runner.timeout = PATIENCE_SECONDS
             reading = pool.submit(follower.query, Tally.current)
             assert follower.members
             assert not reading.done()
@@ -71,10 +71,10 @@ def test_command_succeeds_while_the_idempotency_table_is_full(tmp_path: Path, mo
     with cluster(tmp_path, 1) as (member,):
         member.once("large").do(Tally.add_and_return, 2000)
         assert [member.do(Tally.add, 1) for _ in range(3)] == [2, 3, 4]
-        member._lifecycle.timeout = 1.0
+        member._runner.timeout = 1.0
         with pytest.raises(Error):
             member.once("another").do(Tally.add, 1)
-        member._lifecycle.timeout = PATIENCE_SECONDS
+        member._runner.timeout = PATIENCE_SECONDS
         assert member.query(Tally.current) == 4
 
 

@@ -81,7 +81,7 @@ def test_member_works_until_the_requests_of_the_application_have_ended(tmp_path:
     with ThreadPoolExecutor(1 + len(PATHS)) as pool, httpx.Client(timeout=PATIENCE_SECONDS, trust_env=False) as http:
         serving = pool.submit(server.run)
         try:
-            until(lambda: member._server._reached and member._lifecycle.joined)
+            until(lambda: member._server._reached and member._runner.joined)
             if has_peer:
                 peer.start()
                 peer.ready(PATIENCE_SECONDS)

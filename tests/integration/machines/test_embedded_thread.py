@@ -153,7 +153,7 @@ def test_stop_ends_the_calls_and_read_blocks_of_other_threads(
 def test_caller_times_out_if_the_event_loop_is_blocked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with cluster(tmp_path, 1) as (member,), paused(member):
         monkeypatch.setattr(member_thread, "LATE_SECONDS", 0.0)
-        member._lifecycle.timeout = 0.2
+        member._runner.timeout = 0.2
         with pytest.raises(Error, match="did not respond") as late:
             member.do(Tally.add, 1)
     assert (late.value.code, late.value.outcome) == ("timeout", "unknown")
@@ -296,7 +296,7 @@ def test_ready_waits_for_absent_members_until_its_timeout_or_the_stop(tmp_path: 
 
 def test_skip_reaches_the_state_machine(tmp_path: Path) -> None:
     with cluster(tmp_path, 1, skip=[2]) as (member,):
-        assert member._lifecycle.machine.runtime.skip == {2}
+        assert member._runner.machine.runtime.skip == {2}
         assert [member.do(Tally.add, 1) for _ in range(2)] == [1, 2]  # Only replayed calls are skipped.
     for wrong in (2, "2", [0]):
         with pytest.raises(ValueError, match="positive integers"):

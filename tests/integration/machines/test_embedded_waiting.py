@@ -17,12 +17,12 @@ from oarlock.testing import LocalMember
 
 
 def parked(leader, count):
-    execution = leader._lifecycle.running_node().driver.execution
+    execution = leader._runner.running_node().driver.execution
     until(lambda: execution._pipeline is not None and len(execution._pipeline.executor.waits) == count)
 
 
 def read_positions(leader):
-    pipeline = leader._lifecycle.running_node().driver.execution._pipeline
+    pipeline = leader._runner.running_node().driver.execution._pipeline
     waiters = pipeline.executor.waits._waiters.copy() if pipeline is not None else {}
     return {ticket: waiter.order for ticket, waiter in waiters.items()}
 
@@ -106,8 +106,8 @@ def test_invalid_snapshot_policy_is_rejected(tmp_path):
 
 
 def test_automatic_defragmentation_can_be_turned_off(tmp_path):
-    assert configured(tmp_path, local_urls(1))._lifecycle.settings.auto_defragment
-    assert not configured(tmp_path, local_urls(1), auto_defragment=False)._lifecycle.settings.auto_defragment
+    assert configured(tmp_path, local_urls(1))._runner.settings.auto_defragment
+    assert not configured(tmp_path, local_urls(1), auto_defragment=False)._runner.settings.auto_defragment
 
 
 def test_local_member_accepts_the_command_as_a_keyword_and_validates_the_wait():

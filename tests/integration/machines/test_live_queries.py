@@ -154,7 +154,7 @@ def test_threaded_follower_watches_through_an_outage_until_it_stops(
 ) -> None:
     monkeypatch.setattr(hub, "NO_LEADER_SECONDS", 0.0)
     with threaded_members.cluster(tmp_path, 2, machine=Board) as (leader, follower):
-        metrics = follower._lifecycle.running_node().metrics
+        metrics = follower._runner.running_node().metrics
         best = follower.watch_query(Board.best)
         assert next(best) is None
         leader.do(Board.set, 1, 5)
@@ -175,10 +175,10 @@ def test_threaded_follower_watches_through_an_outage_until_it_stops(
 async def test_embedded_member_yields_separate_copies_and_raises_query_errors(tmp_path: Path) -> None:
     member = threaded_members.configured(tmp_path, threaded_members.local_urls(1), machine=Board)
     async with member.lifespan(), asyncio.timeout(40):
-        node = member._lifecycle.running_node()
+        node = member._runner.running_node()
         await until(node, lambda: node.status().state == "Idle")
         await node.bootstrap("test", "test", 1)  # No server hosts the member, so it cannot bootstrap itself.
-        member._lifecycle.joined = True
+        member._runner.joined = True
         await member.do(Board.set, 1, 2)
         first, second = member.watch_query(Board.between, 0, 9), member.watch_query(Board.between, 0, 9)
         (await anext(first)).clear()
@@ -194,4 +194,4 @@ async def test_embedded_member_yields_separate_copies_and_raises_query_errors(tm
             member.watch_query(Board.set, 1, 1)
         await first.aclose()
         await second.aclose()
-        assert member._lifecycle.running_node().metrics.live_queries == 0
+        assert member._runner.running_node().metrics.live_queries == 0

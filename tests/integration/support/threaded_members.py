@@ -95,7 +95,7 @@ def _has_formed(member: ThreadedMember[Any], count: int) -> bool:
 def paused(member: ThreadedMember[Any]) -> Iterator[None]:
     """Blocks the member's event loop. Its connections stay open, as they do when a process is suspended."""
     blocked, resume = threading.Event(), threading.Event()
-    member._lifecycle.running_node().loop.call_soon_threadsafe(lambda: (blocked.set(), resume.wait()))
+    member._runner.running_node().loop.call_soon_threadsafe(lambda: (blocked.set(), resume.wait()))
     try:
         assert blocked.wait(PATIENCE_SECONDS)
         yield

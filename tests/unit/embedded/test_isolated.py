@@ -149,7 +149,7 @@ def test_a_failing_test_leaves_nothing_behind(application: Application) -> None:
     for member in (application.member, application.threaded):
         with pytest.raises(ZeroDivisionError), isolated(member) as counter:
             _ = 1 / (counter.do(Counter.add) - 1)
-        assert not counter._lifecycle.settings.data_dir.exists()
+        assert not counter._runner.settings.data_dir.exists()
         with pytest.raises(Error, match="has stopped"):
             counter.start().do(Counter.add)
         with pytest.raises(Error, match=r"not been started.*oarlock\.testing\.isolated"):

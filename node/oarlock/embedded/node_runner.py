@@ -1,6 +1,6 @@
 """Starts and stops the node of an embedded member, joins it to its cluster, and reports whether it can be used.
 
-Both `Member` and `ThreadedMember` use the class `Lifecycle`. Its methods must be called on the event loop that started
+Both `Member` and `ThreadedMember` use the class `NodeRunner`. Its methods must be called on the event loop that started
 it.
 """
 
@@ -45,7 +45,7 @@ class DirectoryBusy(Error):
     code = "data_directory"
 
 
-class Lifecycle:
+class NodeRunner:
     """Starts and stops the node of one embedded member. `timeout` limits each command or read, in seconds."""
 
     def __init__(
