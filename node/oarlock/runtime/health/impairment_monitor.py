@@ -1,4 +1,14 @@
-"""Collects the observations for `impairment.judge`, tests a suspect disk, and publishes the result."""
+"""Collects the observations for `impairment.judge`, tests a suspect disk, and publishes the result.
+
+For example, with the default unit of one second, a follower's disk hangs at 0 s, and the others keep committing:
+
+* At 1 s, the write has waited for a unit, and much longer than the others needed. The judgment becomes a suspicion. The
+  monitor starts to probe the disk, because an idle cluster would otherwise produce no further evidence.
+* At 4 s, the symptom has lasted for three units, so `cause` becomes DISK_SLOW. The member keeps its clients.
+* At 5 s, `cause` becomes DISK_HUNG. The others have committed the write, so `steps_aside` becomes True. The member
+  fails its readiness probe, and later drains its clients.
+* If the disk recovers at 20 s, both fields are reset at 26 s, after six units without a symptom.
+"""
 
 from __future__ import annotations
 
@@ -19,14 +29,36 @@ ELECTION_UNITS = 4
 
 class ImpairmentMonitor:
     def __init__(self, context: Context, replica: Replica, log_tail: LogTail, on_change: Callable[[], None]) -> None:
-        self.cause: Impairment | None = None
-        self.steps_aside = False  # The member cannot serve, and knows that the others can.
         self._context, self._replica, self._log_tail, self._on_change = context, replica, log_tail, on_change
         self._unit_seconds = max(1.0, context.settings.election_timeout_seconds)
+
+        # The confirmed impairment. The status and the heartbeat replies report it.
+        self.cause: Impairment | None = None
+        # True if the member cannot serve its clients, and knows that the others can. It then drains them.
+        self.steps_aside = False
+        # The state of `judge`. Unlike `cause`, it can be a mere suspicion.
         self._judgment: Judgment | None = None
-        self._probed_at = self._spare_at = self._supplied_at = self._checked_at = -inf
-        self._last_index, self._write_seconds = 0, 0.0
-        self._is_probing = self._has_passed_probe = self._lacks_space = False
+
+        # The time of the previous check. A long gap means that this process was paused.
+        self._checked_at = -inf
+        # How long the oldest unfinished write has waited, without most of the time in such pauses.
+        self._write_seconds = 0.0
+        # True if a write has been waiting for free space. That is no impairment, but the leader must know of it.
+        self._lacks_space = False
+
+        # True while a test write is in the log's queue. There is at most one.
+        self._is_probing = False
+        # When the latest test write was queued. The next one waits for at least a unit.
+        self._probed_at = -inf
+        # True from the quick end of a test write until the next observation, which can then drop a suspicion.
+        self._has_passed_probe = False
+
+        # The end of the log at the previous check. A change shows that entries are arriving.
+        self._last_index = 0
+        # The last time at which entries arrived, or at which the leader reported none as missing.
+        self._supplied_at = -inf
+        # The last time at which the others were known to work without this member. It bridges a brief election.
+        self._spare_at = -inf
 
     def check(self, now: float) -> None:
         """Call this method once per heartbeat interval."""

@@ -10,6 +10,14 @@ Invariants:
 * An upload belongs to the caller of its own request, even if a proxy sends several callers' requests on one connection.
 * An upload waits only while other uploads are in progress, and while the member can serve writes.
 * Uploads and grants wait in different lines, because an admitted request may still need a grant.
+
+For example, the budget is 96 MiB, memory is scarce, and every upload needs 4 MiB. An upload may start while a sum is at
+most half of the budget, or 48 MiB. That sum counts every upload in its turn once. It counts the uploads of the same
+caller a second time, and those of the same connection a third time:
+
+* One connection starts five uploads. Its sixth waits, because 3 * 20 MiB exceeds 48 MiB. That is a sixth of the budget.
+* A caller with a new connection for each upload starts seven, because 2 * 28 MiB exceeds 48 MiB. That is a quarter.
+* Beside those seven, a different caller's upload starts at once, because its sum is only 28 MiB.
 """
 
 from __future__ import annotations
@@ -37,15 +45,33 @@ class Upload:
     )
 
     def __init__(self, connection: Account, token_name: str, size_bytes: int) -> None:
-        account = self.account = connection.for_uploads(token_name)
-        self._caller, self._needed_bytes = account.caller, REQUEST_COPIES * size_bytes
-        self._turn: asyncio.TimerHandle | None = None
-        self._reserved_bytes = self._share_bytes = self.received_bytes = 0
-        self.is_admitted = False
-        self.outage: RequestError | None = None  # the reason for a rejection, unless that is a lack of memory
         self._loop = asyncio.get_running_loop()
+        # The account of this connection and token. The upload's memory is charged to it.
+        account = self.account = connection.for_uploads(token_name)
+        # The owner of that account, who may have many connections.
+        self._caller = account.caller
+        # When the wait began. It starts the limit of STALL_SECONDS, unless the caller has made progress since.
         self._created_at = self._loop.time()
+
+        # The memory for the whole request, in all the forms that it will have.
+        self._needed_bytes = REQUEST_COPIES * size_bytes
+        # The content that has arrived, including any that was discarded.
+        self.received_bytes = 0
+        # The memory that this object holds: the content that arrived during the wait, then `_needed_bytes` from the
+        # admission on, and nothing once the request is complete.
+        self._reserved_bytes = 0
+        # This upload's weight in `_may_start`, from the admission until `close`. It is at most an eighth of the budget.
+        self._share_bytes = 0
+
+        # The timer that ends the turn. It is None before and after the turn.
+        self._turn: asyncio.TimerHandle | None = None
+        # This future completes when the upload is admitted, rejected or closed.
         self.ready: asyncio.Future[None] = self._loop.create_future()
+        # True from the admission on, even after the turn.
+        self.is_admitted = False
+        # The reason for a rejection, unless that is a lack of memory.
+        self.outage: RequestError | None = None
+
         if (Upload, account) in account.budget.waiting or not self.take():
             account.budget.enqueue((Upload, account), self)
 
