@@ -9,8 +9,8 @@ import pathlib
 import subprocess
 from dataclasses import dataclass
 
-from tools import go_build
 from tools.cache import CACHE
+from tools.programs import go_build
 
 SOURCES = pathlib.Path(__file__).parent / "etcd"
 

@@ -12,7 +12,7 @@ data:
   oarlock.json: |
     {
      "annotations": {},
-     "description": "Shows the members of one RaftCluster and the operator's work on it. Generated from charts/dashboards/oarlock.py.",
+     "description": "Shows the members of one RaftCluster and the operator's work on it. Generated from tools/monitoring/dashboards/oarlock.py.",
      "editable": true,
      "fiscalYearStartMonth": 0,
      "graphTooltip": 1,

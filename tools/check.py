@@ -25,13 +25,13 @@ CHECKS: dict[str, list[object]] = {
     "types": [BIN / "mypy", "--no-error-summary"],
     "types on macOS": [BIN / "mypy", "--no-error-summary", "--platform=darwin", f"--cache-dir={MYPY_CACHE}/darwin"],
     "types for users": [BIN / "mypy", "--no-error-summary", "examples", "tests/typing"],
-    "types in the manual": [sys.executable, "-m", "tools.manual_examples"],
+    "types in the manual": [sys.executable, "-m", "tools.checks.manual_examples"],
     "import contracts": [BIN / "lint-imports"],
     "rendered manifests": [sys.executable, "tools/render.py", "--check"],
     "released interfaces": [sys.executable, "-m", "tools.interfaces"],
-    "locked packages": [sys.executable, "tools/locked.py"],
+    "locked packages": [sys.executable, "tools/checks/locked.py"],
     "manual": [sys.executable, "-m", "tools.docs_site"],
-    "guarantees": [sys.executable, "tools/guarantees.py"],
+    "guarantees": [sys.executable, "tools/checks/guarantees.py"],
 }
 
 
@@ -49,7 +49,7 @@ def main() -> int:
             failed += 1
             print(done.stdout + done.stderr, flush=True)
             ElementTree.SubElement(case, "failure", message=f"exit status {done.returncode}")
-    subprocess.run([sys.executable, "tools/evidence.py"], cwd=ROOT)
+    subprocess.run([sys.executable, "tools/ci/evidence.py"], cwd=ROOT)
     if sys.argv[1:]:
         ElementTree.ElementTree(suite).write(sys.argv[1])
     return 1 if failed else 0

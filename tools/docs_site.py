@@ -13,8 +13,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tools import redirects
-from tools.redirects import DEVELOPMENT, DOCS
+from tools.generators import redirects
+from tools.generators.redirects import DEVELOPMENT, DOCS
 
 BUILD = DOCS.parent / "build"
 INDEX = "README.md"
@@ -23,7 +23,7 @@ INDEX = "README.md"
 def pages() -> set[str]:
     """Returns the paths below docs/ of the site's pages."""
     names = {file.relative_to(DOCS).as_posix() for file in DOCS.rglob("*.md")}
-    stubs = {redirect.page for redirect in redirects.load() if redirect.has_stub}
+    stubs = {redirect.page for redirect in redirects.load() if redirect.has_stub} | {"guides/README.md"}
     return {name for name in names - stubs if not name.startswith(DEVELOPMENT)}
 
 

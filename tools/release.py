@@ -16,8 +16,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tools import helm
 from tools.images.build import NAMES, ROOT, SOURCES
+from tools.programs import helm
 from tools.versions import VERSION
 
 DIST = ROOT / "dist"

@@ -22,12 +22,11 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT)]
 
-from charts.dashboards import oarlock as dashboard  # noqa: E402
-from tools import (  # noqa: E402
+from tools.console import runbook as console_runbook  # noqa: E402
+from tools.generators import (  # noqa: E402
     cli_reference,
     cluster_chart,
     error_reference,
-    helm,
     metrics,
     protos,
     python_reference,
@@ -36,9 +35,10 @@ from tools import (  # noqa: E402
     route_reference,
     values,
 )
-from tools.console import runbook as console_runbook  # noqa: E402
+from tools.monitoring import alerts  # noqa: E402
+from tools.monitoring.dashboards import oarlock as dashboard  # noqa: E402
+from tools.programs import helm  # noqa: E402
 
-from charts import alerts  # noqa: E402
 from oarlock_operator import crd, names  # noqa: E402
 
 NAMESPACE = "oarlock-system"

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from subprocess import PIPE, STDOUT
 
 from benchmarks.harness.load_generators import LoadFailed
-from tools import go_build
+from tools.programs import go_build
 
 MODULE = pathlib.Path(__file__).parent / "go"
 CHECK_SECONDS = 60  # the duration of `etcdctl check perf`

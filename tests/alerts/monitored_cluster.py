@@ -16,8 +16,7 @@ import httpx
 from tests.chaos.disks import Disk
 from tests.chaos.scenario import ChaosCluster
 from tests.e2e.prometheus import Prometheus, scraping
-
-from charts import alerts
+from tools.monitoring import alerts
 
 NAMES = ("db-0", "db-1", "db-2")
 FASTER = 60  # a minute is a second

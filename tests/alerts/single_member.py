@@ -13,8 +13,7 @@ from tests.e2e.prometheus import scraping
 from tests.support.archives import archiving
 from tests.support.disk.page_damage import hide_key
 from tests.support.process_cluster import cluster
-
-from charts import alerts
+from tools.monitoring import alerts
 
 DAY = 86_400
 

@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 import yaml
-from tools import go_build
+from tools.programs import go_build
 
 from oarlock_operator.api.base import Manifest
 

@@ -21,7 +21,7 @@ from tests.operator.controller.support import AuthSim
 from tests.operator.fake.cluster import NAME, FakeKube, Sim
 from tests.operator.lasting_faults import fall_sick, healthy_cluster
 from tests.operator.status.support import outcome, wait_for_result
-from tools import helm
+from tools.programs import helm
 
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest

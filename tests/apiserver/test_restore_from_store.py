@@ -24,7 +24,7 @@ from tests.apiserver.support import until
 from tests.charts.rendering import CLUSTER
 from tests.e2e.shell import Shell
 from tests.operator.kubectl.support import AVAILABLE, SPEC, entry, put
-from tools import helm
+from tools.programs import helm
 
 from oarlock.object_store.interface import StoreError
 from oarlock_kubectl.kubectl import Kubectl

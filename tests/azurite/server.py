@@ -21,7 +21,7 @@ from urllib.parse import urlencode
 import httpx
 import pytest
 from tests.support.waiting import wait_until
-from tools.npm import node_modules
+from tools.programs.npm import node_modules
 
 from oarlock.tls import TlsFiles
 

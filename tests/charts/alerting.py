@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 import yaml
-from charts.alerts import ALERTS, Alert, describe, section
+from tools.monitoring.alerts import ALERTS, Alert, describe, section
 
 STEP, BEGIN, END = 30, 40, 160  # seconds between two samples; a scenario's first sample, and the last one
 LEADER, NUMBERS = 0, (0, 1, 2)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from tools import helm
+from tools.programs import helm
 
 ROOT = Path(__file__).resolve().parents[2]
 OPERATOR, CLUSTER = ROOT / "charts/oarlock-operator", ROOT / "charts/oarlock-cluster"

@@ -41,8 +41,8 @@ from tests.charts.rendering import ROOT, manifests
 from tests.e2e.prometheus import scraping
 from tests.support.in_process_member import running_member
 from tests.support.process_cluster import cluster
+from tools.monitoring import alerts
 
-from charts import alerts
 from oarlock.api.metrics.machine import MACHINE_METRICS
 from oarlock.archive.metrics import ARCHIVER_METRICS
 from oarlock.cli.dev.ca import DevCa

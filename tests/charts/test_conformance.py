@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from tests.charts.matrix import FULL, MATRIX
 from tests.charts.rendering import CLUSTER, MONITORING, OPERATOR, ROOT, crds, template
-from tools import conform
+from tools.checks import conform
 
 pytestmark = pytest.mark.skipif(not shutil.which("go"), reason="needs Go, to compile kubeconform")
 

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 import yaml
-from charts.dashboards.oarlock import LEFT_OUT
 from examples.seats import Seats
 from grafana_foundation_sdk.cog.encoder import JSONEncoder
 from grafana_foundation_sdk.models import dashboard as model
@@ -19,6 +18,7 @@ from grafana_foundation_sdk.models import units
 from tests.charts.rendering import OPERATOR, manifests
 from tests.support import grafana
 from tests.support.in_process_member import running_member
+from tools.monitoring.dashboards.oarlock import LEFT_OUT
 
 from oarlock.archive.metrics import ARCHIVER_METRICS
 from oarlock.typed import TypedMachine

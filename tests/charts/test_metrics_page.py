@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tools.metrics import page
+from tools.generators.metrics import page
 
 from oarlock.base.metric_declarations import Metric, Section
 

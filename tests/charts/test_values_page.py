@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tools import values
+from tools.generators import values
 
 
 def test_values_are_parsed_into_rows_with_their_comments() -> None:

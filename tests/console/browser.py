@@ -14,7 +14,7 @@ from typing import Any
 
 from playwright.async_api import Browser, ConsoleMessage, Page, async_playwright, expect
 from tools.console.check import HERE as CONSOLE_TOOLS
-from tools.npm import node_modules
+from tools.programs.npm import node_modules
 
 TIMEOUT_MS = 60_000
 DESKTOP = {"width": 1280, "height": 800}

@@ -10,7 +10,7 @@ from playwright.async_api import Browser
 from tests.console.browser import Console, chromium, console_tab
 from tests.console.clusters import Served, serve
 from tools.console.check import HERE as CONSOLE_TOOLS
-from tools.npm import node_modules
+from tools.programs.npm import node_modules
 
 pytest_plugins = ["tests.support.levels"]
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import httpx
 from tests.support.process_cluster import free_ports
-from tools.conform import ROOT
+from tools.checks.conform import ROOT
 
 START_SECONDS = 60
 

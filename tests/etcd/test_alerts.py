@@ -21,8 +21,8 @@ from tests.e2e.prometheus import Prometheus, scraping
 from tests.etcd import real_etcd
 from tests.support.etcd_client import EtcdClient
 from tests.support.process_cluster import cluster
-from tools import go_build
-from tools.conform import ROOT
+from tools.checks.conform import ROOT
+from tools.programs import go_build
 
 PAGE = (ROOT / "docs/reference/etcd.md").read_text()
 WORKS = {name: works == "Yes" for name, works in re.findall(r"^\| `(etcd[A-Z]\w+)` \| (Yes|No) \|", PAGE, re.M)}

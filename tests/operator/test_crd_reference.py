@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tools import reference
+from tools.generators import reference
 
 from oarlock_operator import crd
 

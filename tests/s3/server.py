@@ -24,8 +24,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT)]
 
-from tools import go_build  # noqa: E402
 from tools.cache import CACHE  # noqa: E402
+from tools.programs import go_build  # noqa: E402
 
 SOURCES = Path(__file__).parent
 PACKAGE = "github.com/versity/versitygw/cmd/versitygw"

@@ -28,10 +28,10 @@ from typing import Any
 
 import yaml
 from tests.e2e import audit
-from tools import evidence, prometheus
-from tools.ci import long_results, tiers
+from tools.ci import evidence, long_results, tiers
 from tools.ci import run as runner
 from tools.ci.long_results import Result
+from tools.programs import prometheus
 
 Scenarios = Mapping[str, Callable[[], Result]]
 

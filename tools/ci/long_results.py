@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from tools import evidence
+from tools.ci import evidence
 
 Result = dict[str, Any]
 """A scenario returns `passed`, `seconds` and `counts`, and perhaps `pauses`, `survivors` or `permissions`.

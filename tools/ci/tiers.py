@@ -108,11 +108,11 @@ def prepare_tier(tier: Tier) -> None:
 
 def conformance() -> None:
     if shutil.which("go"):  # Without Go, the conformance tests are skipped.
-        prepare(PYTHON, "tools/conform.py")
+        prepare(PYTHON, "tools/checks/conform.py")
 
 
 def helm() -> None:
-    prepare(PYTHON, "tools/helm.py", "version")
+    prepare(PYTHON, "tools/programs/helm.py", "version")
 
 
 def health_checks() -> None:
@@ -128,7 +128,7 @@ def npm_packages(directory: str) -> None:
     """Installs the npm packages that are locked in this directory. A host without Node.js gets Debian's."""
     if not (shutil.which("node") and shutil.which("npm")):
         install(("nodejs", "npm"))
-    prepare(PYTHON, "-m", "tools.npm", directory)
+    prepare(PYTHON, "-m", "tools.programs.npm", directory)
 
 
 def console_tools() -> None:

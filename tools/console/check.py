@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tools.npm import node_modules
+from tools.programs.npm import node_modules
 
 HERE = Path(__file__).resolve().parent
 STATIC = HERE.parents[1] / "node/oarlock/api/console/static"

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import yaml
+from tools.generators.values import value_paths
 from tools.interfaces.items import Item, present
 from tools.interfaces.schemas import SchemaReader
-from tools.values import value_paths
 
 
 def describe(charts: Path) -> Iterator[Item]:

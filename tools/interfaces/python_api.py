@@ -15,8 +15,8 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
+from tools.generators.python_reference import CONSTRUCTED, INTERNAL, SECTIONS
 from tools.interfaces.items import Item, present
-from tools.python_reference import CONSTRUCTED, INTERNAL, SECTIONS
 
 _PACKAGES = ("oarlock", "oarlock.client", "oarlock.typed", "oarlock.embedded")  # Their `__all__` is public.
 _OTHER_NAMES = (  # The manual of this or an earlier release gives these import paths.

@@ -16,8 +16,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests.e2e.cluster import Kubernetes, die_with_us
-from tools import go_build
 from tools.cache import KUBERNETES_CACHE, made_once
+from tools.programs import go_build
 
 SOURCES = Path(__file__).with_name("certmanager")
 MODULE = "github.com/cert-manager/cert-manager"

@@ -7,7 +7,7 @@ import shutil
 from pathlib import Path
 
 import yaml
-from tools import conda
+from tools.programs import conda
 
 CHART = Path(__file__).resolve().parents[2] / "charts/oarlock-operator/Chart.yaml"
 VERSION = yaml.safe_load(CHART.read_text())["kubeVersion"].removeprefix(">=").removesuffix(".0-0")

@@ -1,4 +1,4 @@
-# Generated from charts/alerts.py. Do not edit. The chart wraps this rule file in a PrometheusRule.
+# Generated from tools/monitoring/alerts.py. Do not edit. The chart wraps these rules in a PrometheusRule.
 groups:
   - name: oarlock
     rules:

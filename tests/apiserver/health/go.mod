@@ -1,4 +1,4 @@
-// The version of cli-utils is that of the Helm in tools/helm.py.
+// The version of cli-utils is that of the Helm in tools/programs/helm.py.
 // The other versions are those of tools/kube/server/go.mod, so that both programs share compiled packages.
 module health
 

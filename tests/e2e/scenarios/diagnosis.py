@@ -20,8 +20,7 @@ from tests.e2e.scenarios.nodes import on_a_worker
 from tests.e2e.scenarios.storage import fill
 from tests.e2e.shell import Shell
 from tools.images import build
-
-from charts import alerts
+from tools.monitoring import alerts
 
 pytestmark = pytest.mark.timeout(900)
 SECONDS = 180

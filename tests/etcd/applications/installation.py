@@ -15,11 +15,11 @@ import subprocess
 from pathlib import Path
 
 from tests.support import manual
-from tools import conda, go_build
 from tools.cache import CACHE, made_once
+from tools.checks.conform import ROOT
 from tools.ci import tiers
-from tools.conform import ROOT
-from tools.helm import pip
+from tools.programs import conda, go_build
+from tools.programs.helm import pip
 
 HERE = Path(__file__).parent
 GUIDE = manual.sections(manual.page("etcd/clients.md"))

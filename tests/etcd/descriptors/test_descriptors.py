@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
-from tools.conform import ROOT
-from tools.go_build import go
+from tools.checks.conform import ROOT
+from tools.programs.go_build import go
 
 from oarlock.api.etcd.gateway.routes import ROUTES
 from oarlock.etcd_messages import FILES

@@ -13,7 +13,7 @@ import pytest
 from tests.etcd import etcd_3_5, real_etcd
 from tests.etcd.suites import programs
 from tests.support.etcd_client import EtcdClient
-from tools import go_build
+from tools.programs import go_build
 
 from oarlock.kv import KeyValue
 from oarlock.kv.leases.lease_ids import unsigned

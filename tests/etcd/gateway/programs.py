@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from tools.cache import CACHE, made_once
-from tools.helm import pip
+from tools.programs.helm import pip
 
 REQUIREMENTS = Path(__file__).with_name("etcd3gw-requirements.txt")
 

@@ -14,9 +14,9 @@ import shutil
 import tomllib
 from pathlib import Path
 
-from tools import go_build
 from tools.cache import made_once
-from tools.conform import ROOT
+from tools.checks.conform import ROOT
+from tools.programs import go_build
 
 BASE = ROOT / "tools/kube/server"
 PACKAGES = tomllib.loads((Path(__file__).parent / "integration.toml").read_text())

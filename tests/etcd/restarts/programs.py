@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tools import go_build
+from tools.programs import go_build
 
 
 def build() -> Path:

@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from tools import go_build
+from tools.programs import go_build
 
 PATIENCE_SECONDS = 1400  # This exceeds every timeout of the program itself.
 

@@ -15,8 +15,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tools.cache import made_once
-from tools.conform import ROOT
-from tools.go_build import FLAGS, cache_directory, go
+from tools.checks.conform import ROOT
+from tools.programs.go_build import FLAGS, cache_directory, go
 
 ADAPTERS = Path(__file__).parent / "go"
 BASE = ROOT / "tools/kube/server"

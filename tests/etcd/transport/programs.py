@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tools.go_build import program
+from tools.programs.go_build import program
 
 MODULE = Path(__file__).parent
 

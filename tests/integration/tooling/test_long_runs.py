@@ -9,8 +9,7 @@ from functools import partial
 
 import pytest
 from tests.e2e import audit
-from tools import evidence
-from tools.ci import long, long_results, tiers
+from tools.ci import evidence, long, long_results, tiers
 
 
 class Project:

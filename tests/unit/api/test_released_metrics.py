@@ -17,7 +17,7 @@ from pathlib import Path
 from prometheus_client.core import Metric
 from tests.support.in_process_member import running_member
 from tests.support.tls_files import read_credentials
-from tools.metrics import declared_metrics
+from tools.generators.metrics import declared_metrics
 
 from oarlock import Machine, command
 from oarlock.api.http.recording import RequestRecorder

@@ -8,10 +8,9 @@ import pathlib
 import pytest
 from tests.alerts.scenarios import ELSEWHERE
 from tests.mutants.catalog import all_mutants
-from tools import evidence, guarantees
-from tools.ci import long
-
-from charts import alerts
+from tools.checks import guarantees
+from tools.ci import evidence, long
+from tools.monitoring import alerts
 
 FAULTS = evidence.ROOT / "tests/alerts/scenarios.py"
 SOAK = evidence.Run("soak", "0123456789ab", "2026-01-02", "passed", "7 scenarios, 0 failed")

@@ -1,4 +1,4 @@
-"""tools/guarantees.py reports a guarantee that CI does not test, a row without a guarantee, and a missing test."""
+"""The check reports a guarantee that CI does not test, a row without a guarantee, and a missing test."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tools import evidence, guarantees
+from tools.checks import guarantees
+from tools.ci import evidence
 
 HERE = "tests/unit/tooling/test_guarantees.py::test_a_row_needs_a_test_that_runs"
 LONG = "tests/chaos/test_partitions.py::test_ring_of_overlapping_majorities_keeps_accepting_writes"  # marked `long`

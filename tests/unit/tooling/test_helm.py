@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tools import helm
+from tools.programs import helm
 
 find_helm = helm.path.__wrapped__  # This bypasses the cache.
 real_download = helm._download

@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 from tests.support import manual
 from tests.support.manual import DOCS
-from tools import docs_site, python_reference, redirects
+from tools import docs_site
+from tools.generators import python_reference, redirects
 
 ROOT = DOCS.parent
 DIRECTORIES = ("benchmarks", "charts", "docs", "examples", "manifests", "node", "operator", "tests", "tools", ".github")

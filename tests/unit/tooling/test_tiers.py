@@ -6,8 +6,7 @@ import json
 
 import pytest
 from tests.simulation.soak import KEPT
-from tools import evidence
-from tools.ci import host_capabilities, long, run, tiers
+from tools.ci import evidence, host_capabilities, long, run, tiers
 
 TIERS = {tier.name: tier for tier in tiers.TIERS}
 

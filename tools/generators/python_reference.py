@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from tools.markdown import GENERATED, escape
+from tools.generators.markdown import GENERATED, escape
 
 import oarlock
 from oarlock import client, embedded, testing, typed

@@ -5,8 +5,8 @@ A cluster that runs the key-value store does not export these metrics, so the pa
 
 from __future__ import annotations
 
-from charts.dashboards.kit import Panel, Query, graph
-from charts.dashboards.promql import gauge, m, rate, rise
+from tools.monitoring.dashboards.kit import Panel, Query, graph
+from tools.monitoring.dashboards.promql import gauge, m, rate, rise
 
 
 def class_versions() -> list[Panel]:

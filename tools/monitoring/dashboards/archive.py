@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from charts.dashboards.kit import Panel, Query, graph
-from charts.dashboards.promql import rate
+from tools.monitoring.dashboards.kit import Panel, Query, graph
+from tools.monitoring.dashboards.promql import rate
 
 ARCHIVER = 'namespace="$namespace",pod=~"$cluster-archiver-.+"'
 

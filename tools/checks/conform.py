@@ -19,11 +19,11 @@ import zipfile
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT)]
 
-from tools import go_build, helm  # noqa: E402
 from tools.cache import CACHE, made_once  # noqa: E402
+from tools.programs import go_build, helm  # noqa: E402
 
 SOURCES = ROOT / "tests/charts/go"
 WHEEL, VERSION = "kubernetes-validate", "1.37.0"

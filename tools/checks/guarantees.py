@@ -21,7 +21,7 @@ import re
 import sys
 from collections.abc import Collection, Iterator
 
-ROOT = pathlib.Path(__file__).resolve().parents[1]
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT)]
 
 USER_PAGE = ROOT / "docs/concepts/guarantees.md"

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from charts.dashboards.kit import Panel, Query, graph, number
-from charts.dashboards.promql import EVERY, by_peer, by_pod, gauge, m, quantile, rate, rise
+from tools.monitoring.dashboards.kit import Panel, Query, graph, number
+from tools.monitoring.dashboards.promql import EVERY, by_peer, by_pod, gauge, m, quantile, rate, rise
 
 
 def summary() -> list[Panel]:

@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from tools.reference import MARKED
+from tools.generators.reference import MARKED
 
-CHARTS = Path(__file__).resolve().parents[1] / "charts"
+CHARTS = Path(__file__).resolve().parents[2] / "charts"
 PARTS = {"operator": "oarlock-operator", "cluster": "oarlock-cluster"}
 
 

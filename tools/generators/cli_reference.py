@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import typer
-from tools.markdown import GENERATED, cell, escape, table
+from tools.generators.markdown import GENERATED, cell, escape, table
 
 from oarlock.cli.app import build_app
 from oarlock.cli.help_page import DURATION_FORMS

@@ -12,7 +12,7 @@ import pathlib
 import subprocess
 from dataclasses import dataclass
 
-ROOT = pathlib.Path(__file__).resolve().parents[1]
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs/development/long-test-results.md"
 RESULTS = "tests/long-results"  # This directory has the result of each scenario (tools/ci/long_results.py).
 PARTS = (

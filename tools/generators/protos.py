@@ -15,7 +15,7 @@ from pathlib import Path
 from google.protobuf.descriptor_pb2 import DescriptorProto, EnumDescriptorProto, FileDescriptorSet
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto as Field
 
-PACKAGE = Path(__file__).resolve().parents[1] / "node/oarlock/etcd_messages"
+PACKAGE = Path(__file__).resolve().parents[2] / "node/oarlock/etcd_messages"
 SOURCES = sorted((PACKAGE / "proto").glob("*.proto"))
 SCALARS = {Field.TYPE_BOOL: "bool", Field.TYPE_BYTES: "bytes", Field.TYPE_STRING: "str"}
 IMPORTS = """\

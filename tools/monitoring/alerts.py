@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Literal
 
-from charts.elections import elections
+from tools.monitoring.elections import elections
 
 from oarlock.cluster import problems
 from oarlock.cluster.problems import Problem
@@ -487,7 +487,7 @@ def rules(*, faster: int = 1) -> str:
 
 
 def _lines(faster: int) -> Iterator[str]:
-    yield "# Generated from charts/alerts.py. Do not edit. The chart wraps this rule file in a PrometheusRule.\n"
+    yield "# Generated from tools/monitoring/alerts.py. Do not edit. The chart wraps these rules in a PrometheusRule.\n"
     yield "groups:\n  - name: oarlock\n    rules:\n"
     for alert in ALERTS:
         yield f"      - alert: {alert.name}\n        expr: |-\n"

@@ -7,9 +7,9 @@
 
 from __future__ import annotations
 
-from charts.dashboards.kit import Panel, Query, graph, number, timeline
-from charts.dashboards.promql import CLUSTER, STEP, aggregate, by_pod, o
-from charts.elections import elections
+from tools.monitoring.dashboards.kit import Panel, Query, graph, number, timeline
+from tools.monitoring.dashboards.promql import CLUSTER, STEP, aggregate, by_pod, o
+from tools.monitoring.elections import elections
 
 READY = {1: ("ready", "green"), 0: ("not ready", "red")}
 LEADS = {1: ("leader", "blue"), 0: ("not leader", "transparent")}

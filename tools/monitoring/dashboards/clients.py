@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from charts.dashboards.kit import Panel, Query, graph
-from charts.dashboards.promql import gauge, m, quantile, rate, rise
+from tools.monitoring.dashboards.kit import Panel, Query, graph
+from tools.monitoring.dashboards.promql import gauge, m, quantile, rate, rise
 
 
 def etcd_api() -> list[Panel]:

@@ -12,11 +12,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal, TypeVar
 
-from charts.dashboards.promql import EVERY, STEP
 from grafana_foundation_sdk.builders import common as build_common
 from grafana_foundation_sdk.builders import dashboard as build
 from grafana_foundation_sdk.builders import prometheus, stat, statetimeline, timeseries
 from grafana_foundation_sdk.models import common, dashboard
+from tools.monitoring.dashboards.promql import EVERY, STEP
 
 SOURCE = dashboard.DataSourceRef(type_val="prometheus", uid="${datasource}")
 Colour = Literal["green", "orange", "red"]

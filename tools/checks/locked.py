@@ -13,7 +13,7 @@ import tomllib
 
 from packaging.requirements import Requirement
 
-ROOT = pathlib.Path(__file__).resolve().parents[1]
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 
 
 def locked(name: str) -> dict[str, list[str]]:

@@ -1,4 +1,4 @@
-"""Installs the npm packages of a package-lock.json into the cache: python -m tools.npm DIRECTORY."""
+"""Installs the npm packages of a package-lock.json into the cache: python -m tools.programs.npm DIRECTORY."""
 
 from __future__ import annotations
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tools import go_build
+from tools.programs import go_build
 
 HERE = Path(__file__).parent
 COMMAND = ("build", "-tags=remove_all_sd,enable_kubernetes_sd,grpcnotrace", "-ldflags=-s -w")  # It omits the clouds.

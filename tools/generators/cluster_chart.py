@@ -16,7 +16,7 @@ from oarlock_operator.api.spec import USAGE, Spec
 from oarlock_operator.api.user import UserSpec
 from oarlock_operator.crd import Schema, make_structural
 
-CHART = Path(__file__).resolve().parents[1] / "charts/oarlock-cluster"
+CHART = Path(__file__).resolve().parents[2] / "charts/oarlock-cluster"
 MARKED = re.compile(r"(# BEGIN member settings[^\n]*\n\n).*?(# END member settings)", re.DOTALL)
 KEYWORDS = ("type", "enum", "minimum", "maximum", "minLength", "maxLength", "pattern", "maxItems")
 

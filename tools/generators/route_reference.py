@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import cast
 
 from fastapi.routing import APIRoute
-from tools.reference import MARKED
+from tools.generators.reference import MARKED
 
 from oarlock.api.client_routes import client_app
 from oarlock.api.framework.app_factory import STRICT_QUERY

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import json
 
-from charts.dashboards import archive, clients, consensus, machines, overview, service
-from charts.dashboards.kit import assembled, source_variable, variable
 from grafana_foundation_sdk.cog.encoder import JSONEncoder
+from tools.monitoring.dashboards import archive, clients, consensus, machines, overview, service
+from tools.monitoring.dashboards.kit import assembled, source_variable, variable
 
 UID = "oarlock-cluster"
 NAME = "oarlock-dashboard"
@@ -97,7 +97,7 @@ def render() -> str:
         "Oarlock cluster",
         UID,
         "Shows the members of one RaftCluster and the operator's work on it. Generated from "
-        "charts/dashboards/oarlock.py.",
+        "tools/monitoring/dashboards/oarlock.py.",
         VARIABLES,
         {name: row() for name, row in ROWS.items()},
     )

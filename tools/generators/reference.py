@@ -17,7 +17,7 @@ from typing import Any
 from oarlock_operator import crd
 from oarlock_operator.api.spec import RECORDED_FIELDS
 
-BACKUP_GUIDE = Path(__file__).resolve().parents[1] / "docs/run/backup.md"
+BACKUP_GUIDE = Path(__file__).resolve().parents[2] / "docs/run/backup.md"
 MARKED = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->\n)", re.DOTALL)
 
 
