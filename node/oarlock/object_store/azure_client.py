@@ -17,7 +17,10 @@ KEY, SAS_TOKEN, AUTHORITY = "AZURE_STORAGE_KEY", "AZURE_STORAGE_SAS_TOKEN", "AZU
 WORKLOAD_IDENTITY = ("AZURE_CLIENT_ID", "AZURE_TENANT_ID", "AZURE_FEDERATED_TOKEN_FILE")  # AKS sets these.
 PUBLIC_AUTHORITY = "https://login.microsoftonline.com"
 _FORMATS = {  # the pattern of each value, and its description
-    KEY: (r"[A-Za-z0-9+/]+={0,2}", "only the account key, and not a connection string"),
+    KEY: (
+        r"([A-Za-z0-9+/]{4})*[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]{2}",
+        "only the complete account key, and not a connection string",
+    ),
     SAS_TOKEN: (r"\??(?=(.*&)?sig=)[a-z]+=[^&\s]*(&[a-z]+=[^&\s]*)*", "only the token, as in sv=...&sig=..."),
     "AZURE_TENANT_ID": (r"[A-Za-z0-9.-]+", "the ID of a tenant"),
 }
@@ -32,7 +35,9 @@ class ContainerSettings:
     ca_certificate: bytes | None = None  # in PEM format
 
 
-def create_azure_client(destination: ContainerSettings, environment: Mapping[str, str], **settings: Any) -> AzureStore:
+def create_azure_client(
+    destination: ContainerSettings, environment: Mapping[str, str], *, is_reader: bool = False, **settings: Any
+) -> AzureStore:
     """Raises StoreError. See `creating_client` for the use with threads."""
     settings |= _choose_credentials(read_variables(environment))
     if destination.endpoint is not None:
@@ -40,7 +45,9 @@ def create_azure_client(destination: ContainerSettings, environment: Mapping[str
         settings["endpoint"] = checked_url("the Azure endpoint", destination.endpoint.rstrip("/"), example)
         if urlsplit(settings["endpoint"]).path not in ("", f"/{destination.account}"):  # Azurite needs the second form.
             raise StoreError(f"the Azure endpoint must name the account, without a container, as in {example}")
-    with creating_client(f"the container {destination.container}", destination.ca_certificate) as options:
+    with creating_client(
+        f"the container {destination.container}", destination.ca_certificate, is_reader=is_reader
+    ) as options:
         return AzureStore(destination.container, account_name=destination.account, client_options=options, **settings)
 
 

@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import copy
 import html
 import re
+import sys
+import threading
+import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -28,6 +32,7 @@ from oarlock.object_store.s3_client import BucketSettings, create_s3_client
 MAX_PARTS = 9_000  # S3 allows at most 10,000.
 PAGE_KEYS = 1000  # the number of keys in a full page of an S3 listing
 ABORT_SECONDS = 20.0  # less than the grace period of the Job's Pod
+EXIT_SECONDS = 5.0
 MAX_ERROR_CHARACTERS = 500
 _CHECKSUMS: dict[str, Any] = {"checksum_algorithm": "SHA256"}
 _NO_RETRIES: dict[str, Any] = {"retry_config": {"max_retries": 0}}
@@ -38,6 +43,20 @@ _AZURE_MESSAGES = {  # Azure's own messages for these codes name no likely cause
     "AuthenticationFailed": _AZURE_DENIAL,
     "AuthorizationFailure": _AZURE_DENIAL,
 }
+
+
+@atexit.register
+def _wait_for_native_threads() -> None:
+    """Waits until no thread of obstore runs Python code, because Python's shutdown would then abort the process.
+
+    Such a thread delivers a result with `call_soon_threadsafe`. A program can reach its end before that call returns.
+    """
+    deadline = time.monotonic() + EXIT_SECONDS
+    while time.monotonic() < deadline:
+        own = {thread.ident for thread in threading.enumerate() if not isinstance(thread, threading._DummyThread)}
+        if sys._current_frames().keys() <= own:
+            return
+        time.sleep(0.001)
 
 
 @dataclass(slots=True)
@@ -73,7 +92,7 @@ class Bucket:
             for checksums in {False, self._features.checksums}
             for retries in (False, True)
         }
-        self._store = self._clients[False, True]
+        self._store = create(environment, is_reader=True)  # for every request without a body
 
     @property
     def _writer(self) -> S3Store | AzureStore:

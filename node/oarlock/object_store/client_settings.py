@@ -21,6 +21,7 @@ from oarlock.object_store.interface import StoreError
 if TYPE_CHECKING:
     from obstore.store import ClientConfig
 
+READ_TIMEOUT = "60s"  # obstore retries a stalled download only within its first three minutes.
 _URL = re.compile(r"https?://([\w-]+(\.[\w-]+)*\.?|\[[0-9A-Fa-f:.]+\])(:\d+)?(/[\w./~%-]*)?", re.ASCII)
 
 
@@ -53,12 +54,14 @@ def checked_url(what: str, url: str, example: str = "https://minio.example.com:9
 
 
 @contextmanager
-def creating_client(subject: str, ca_certificate: bytes | None) -> Iterator[ClientConfig]:
+def creating_client(subject: str, ca_certificate: bytes | None, *, is_reader: bool) -> Iterator[ClientConfig]:
     """Yields the HTTP options of a new client. Raises StoreError if obstore rejects the client's settings.
 
     Use it before other threads start, because it changes the process's environment for a moment.
     """
     options: ClientConfig = {"allow_http": True, "timeout": "10min", "connect_timeout": "10s"}
+    if is_reader:  # An upload receives nothing until it is complete, so only other requests can have this limit.
+        options["read_timeout"] = READ_TIMEOUT
     if ca_certificate is not None:
         options["root_certificate"] = ca_certificate
     hidden = {name: os.environ.pop(name) for name in list(os.environ) if name.startswith(("AWS_", "AZURE_"))}

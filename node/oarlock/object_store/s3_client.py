@@ -37,7 +37,9 @@ class BucketSettings:
     ca_certificate: bytes | None = None  # in PEM format
 
 
-def create_s3_client(destination: BucketSettings, environment: Mapping[str, str], **settings: Any) -> S3Store:
+def create_s3_client(
+    destination: BucketSettings, environment: Mapping[str, str], *, is_reader: bool = False, **settings: Any
+) -> S3Store:
     """Raises StoreError. See `creating_client` for the use with threads.
 
     A complete set of credentials is required, because obstore would otherwise fall back to the identity of the host.
@@ -54,7 +56,9 @@ def create_s3_client(destination: BucketSettings, environment: Mapping[str, str]
     if endpoint:
         host = f"://{destination.bucket}." if destination.virtual_hosted_style else "://"
         settings["endpoint"] = checked_url("the S3 endpoint with the bucket's name", endpoint.replace("://", host, 1))
-    with creating_client(f"the bucket {destination.bucket}", destination.ca_certificate) as options:
+    with creating_client(
+        f"the bucket {destination.bucket}", destination.ca_certificate, is_reader=is_reader
+    ) as options:
         return S3Store(
             destination.bucket,
             region=destination.region,

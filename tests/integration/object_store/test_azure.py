@@ -6,6 +6,8 @@ import asyncio
 import base64
 import json
 import os
+import subprocess
+import sys
 import time
 from urllib.parse import parse_qs
 
@@ -18,6 +20,7 @@ from tests.s3.proxy import proxying
 from tests.support.client_certificates import new_ca
 from tests.support.process_cluster import free_ports
 
+from oarlock.object_store import client_settings
 from oarlock.object_store.azure_client import AUTHORITY, KEY, SAS_TOKEN, WORKLOAD_IDENTITY
 from oarlock.object_store.bucket import PAGE_KEYS
 from oarlock.object_store.interface import NoCredentials, ObjectExists, StoreError
@@ -127,7 +130,14 @@ def test_incomplete_credentials_create_no_client(missing) -> None:
 @pytest.mark.parametrize("variable", [KEY, SAS_TOKEN])
 @pytest.mark.parametrize(
     "value",
-    ["AccountName=a;AccountKey=hunter2", "https://a/b?sv=1&sig=hunter2", "sv=hunter2", "hunter2\nb", "hunter2ü"],
+    [
+        "AccountName=a;AccountKey=hunter2",
+        "https://a/b?sv=1&sig=hunter2",
+        "sv=hunter2",
+        "hunter2\nb",
+        "hunter2ü",
+        "hunter2",
+    ],
 )
 def test_a_malformed_credential_is_named_but_not_shown(variable, value) -> None:
     with pytest.raises(StoreError, match=variable) as raised:
@@ -162,3 +172,59 @@ async def test_other_variables_change_neither_the_identity_nor_the_endpoint(monk
             await open_url(f"azure://account/backups?endpoint={url}", os.environ).size("name")
     seen = [(request.path, request.headers["Authorization"].partition(":")[0]) for request in requests]
     assert seen == [("/backups/name", "SharedKey account")]
+
+
+async def test_a_stalled_download_is_resumed(monkeypatch) -> None:
+    monkeypatch.setattr(client_settings, "READ_TIMEOUT", "500ms")
+    monkeypatch.setenv("NO_PROXY", "*")
+    content, is_done, starts = b"0123456789", asyncio.Event(), []
+
+    async def respond(request: web.BaseRequest) -> web.StreamResponse:
+        starts.append(start := request.http_range.start)
+        headers = {
+            "content-range": f"bytes {start}-9/10",
+            "etag": '"1"',
+            "last-modified": "Fri, 01 Jan 2027 00:00:00 GMT",
+        }
+        response = web.StreamResponse(status=206, headers=headers)
+        response.content_length = len(content) - start
+        await response.prepare(request)
+        await response.write(content[start : start + 5])
+        if not start:
+            await is_done.wait()
+        return response
+
+    async with RawTestServer(respond) as service, asyncio.timeout(30):
+        store = open_url(f"azure://account/backups?endpoint=http://127.0.0.1:{service.port}", {KEY: server.KEY})
+        try:
+            assert b"".join([part async for part in store.read("name", len(content))]) == content
+        finally:
+            is_done.set()
+    assert starts[-1] == 5
+
+
+SLOW_DELIVERY = """
+import asyncio, os, sys, threading, time
+from oarlock.object_store.urls import open_url
+
+class SlowShutdown:
+    def __del__(self, sleep=time.sleep):
+        sleep(1)
+
+async def main():
+    loop = asyncio.get_running_loop()
+    deliver = loop._write_to_self
+    loop._write_to_self = lambda: (deliver(), time.sleep(0.5))  # The thread loses its processor at the worst moment.
+    print(await open_url(sys.argv[1], os.environ).size("absent"))
+
+sys.modules["slow_shutdown"] = SlowShutdown()
+asyncio.run(main())
+"""
+
+
+def test_a_program_can_exit_while_obstore_is_still_delivering_its_last_result(azurite) -> None:
+    running, ca_file = azurite
+    environment = {**os.environ, KEY: server.KEY, "AZURE_CA_BUNDLE": ca_file, "NO_PROXY": "*"}
+    command = [sys.executable, "-c", SLOW_DELIVERY, running.location("backups")]
+    done = subprocess.run(command, env=environment, capture_output=True, text=True)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "None\n", "")
