@@ -147,7 +147,14 @@ class Calls:
             return True
         for key in draft.keys_with_unknown_lease():
             draft.read[key], draft.revision = yield from self.get_with_revision(key, draft.revision)
-        if not (yield from self.transact(draft.body(), fence_headers))["succeeded"]:
+        draft.check_kept_leases()
+        granted = {}
+        for key, write in draft.written.items():
+            if write.ttl is not None:
+                granted[key] = yield from self.grant(write.ttl)
+        if not (yield from self.transact(draft.body(granted), fence_headers))["succeeded"]:
+            for lease in granted.values():  # After an error, they expire instead, because the outcome may be unknown.
+                yield from self.revoke(lease)
             return False
         if not self._has_reported_detached_key and (detached := draft.detached_keys()):
             self._has_reported_detached_key = True

@@ -426,15 +426,25 @@ class Transaction:
         text = draft.text(key)
         return default if text is None else text
 
-    def put(self, key: str, value: object, *, lease: Lease | str | None = None, keep_lease: bool = False) -> None:
+    def put(
+        self,
+        key: str,
+        value: object,
+        *,
+        lease: Lease | str | None = None,
+        ttl: float | None = None,
+        keep_lease: bool = False,
+    ) -> None:
         """Buffers a write like `t[key] = value`, and determines the key's lease.
 
         * `lease`: a `Lease` or a lease ID. The commit raises `Lost` if that lease has ended.
-        * `keep_lease`: keeps the key's lease or TTL, if it has one, without renewing it. This counts as a read.
+        * `ttl`: the number of seconds after which the key expires. The client grants a lease just before the commit.
+        * `keep_lease`: keeps the key's lease or TTL, without renewing it. This counts as a read. If the key does not
+          exist, the transaction raises `KeyError` and writes nothing.
 
-        With neither argument, the key is detached from its lease.
+        With none of these arguments, the key is detached from its lease.
         """
-        self.draft.put(key, value, lease_id(lease), keep_lease=keep_lease)
+        self.draft.put(key, value, lease_id(lease), ttl, keep_lease=keep_lease)
 
     def __getitem__(self, key: str) -> str:
         text = self.get(key)

@@ -5,6 +5,7 @@ All reads are at one revision.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from oarlock.client.encoding import to_base64, to_bytes
@@ -14,6 +15,7 @@ from oarlock.client.responses import Item
 class Write(NamedTuple):
     value: bytes | None  # None marks a deletion.
     lease: str | None = ""  # None keeps the lease that the key has in the store.
+    ttl: float | None = None  # If this is set, the commit first grants a lease for the key.
     is_assignment: bool = False  # The program has not said what should happen to the key's lease.
 
 
@@ -40,26 +42,34 @@ class TxnBuffer:
     def assign(self, key: str, value: object) -> None:
         self.written[key] = Write(_encode(value), is_assignment=True)
 
-    def put(self, key: str, value: object, lease: str, *, keep_lease: bool) -> None:
+    def put(self, key: str, value: object, lease: str, ttl: float | None, *, keep_lease: bool) -> None:
         """With `keep_lease`, the key keeps the lease of this transaction's earlier write, or else its stored lease."""
-        if lease and keep_lease:
-            raise TypeError("pass either lease or keep_lease, not both")
-        earlier = self.written.get(key, Write(None, None)) if keep_lease else Write(None, lease)
-        self.written[key] = earlier._replace(value=_encode(value))
+        if bool(lease) + (ttl is not None) + keep_lease > 1:
+            raise TypeError("pass only one of lease, ttl and keep_lease")
+        write = self.written.get(key, Write(b"", None)) if keep_lease else Write(b"", lease, ttl)
+        if write.value is None:
+            raise _missing(key)
+        self.written[key] = write._replace(value=_encode(value))
 
     def delete(self, key: str) -> None:
         self.written[key] = Write(None)
 
     def keys_with_unknown_lease(self) -> list[str]:
-        """Returns the keys that must be read before `body` is called."""
+        """Returns the keys that must be read before the commit."""
         return [key for key, write in self.written.items() if write.lease is None and key not in self.read]
+
+    def check_kept_leases(self) -> None:
+        """Raises KeyError for a missing key. It may just have expired, and must not return as a permanent key."""
+        for key, write in self.written.items():
+            if write.lease is None and self.read[key] is None:
+                raise _missing(key)
 
     def detached_keys(self) -> list[str]:
         """Returns the keys that were read with a lease, and that an assignment makes permanent."""
         return [key for key, write in self.written.items() if write.is_assignment and self._stored_lease(key)]
 
-    def body(self) -> dict[str, Any]:
-        """Returns the body of the commit request.
+    def body(self, granted: Mapping[str, str]) -> dict[str, Any]:
+        """Returns the body of the commit request. `granted` has the lease of each key that is written with a TTL.
 
         The request applies the writes only if every key that the transaction has read is still unchanged. Reads alone
         need no comparison, because they all saw one revision.
@@ -67,18 +77,22 @@ class TxnBuffer:
         compares = [
             {"key_b64": _name(key), "mod_revision": item.revision if item else 0} for key, item in self.read.items()
         ]
-        writes = [self._operation(key, write) for key, write in self.written.items()]
+        writes = [self._operation(key, write, granted.get(key)) for key, write in self.written.items()]
         return {"if": compares if writes else [], "then": writes}
 
-    def _operation(self, key: str, write: Write) -> dict[str, str]:
+    def _operation(self, key: str, write: Write, granted: str | None) -> dict[str, str]:
         if write.value is None:
             return {"delete_b64": _name(key)}
-        lease = self._stored_lease(key) if write.lease is None else write.lease
+        lease = self._stored_lease(key) if write.lease is None else granted or write.lease
         return {"put_b64": _name(key), "value_b64": to_base64(write.value), **({"lease": lease} if lease else {})}
 
     def _stored_lease(self, key: str) -> str:
         item = self.read.get(key)
         return item.lease if item else ""
+
+
+def _missing(key: str) -> KeyError:
+    return KeyError(f"{key!r} does not exist, so it has no lease to keep; create it with ttl or lease instead")
 
 
 def _name(key: str) -> str:

@@ -11,6 +11,7 @@ import asyncio
 import secrets
 import tempfile
 import threading
+import time
 from concurrent.futures import Future
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -111,6 +112,7 @@ class LocalStore:
             started.set_exception(error)
 
     async def _serve(self, directory: Path, started: Future[str]) -> None:
+        _check_clock(asyncio.get_running_loop())
         async with AsyncExitStack() as stack:
             listeners = Listeners(*(stack.enter_context(bind("127.0.0.1", 0)) for _ in range(3)))
             url, peer_url = (f"http://127.0.0.1:{one.getsockname()[1]}" for one in (listeners.client, listeners.peer))
@@ -123,6 +125,14 @@ class LocalStore:
             await _bootstrap(node)
             started.set_result(url)
             await asyncio.wrap_future(self._stop)
+
+
+def _check_clock(loop: asyncio.AbstractEventLoop) -> None:
+    """With a frozen clock, no timer would ever fire, so the start would hang."""
+    before = loop.time()
+    time.sleep(0.001)
+    if loop.time() == before:
+        raise RuntimeError("LocalStore needs a running clock; with freezegun, pass real_asyncio=True")
 
 
 async def _bootstrap(node: Node) -> None:

@@ -197,41 +197,53 @@ async def test_async_transaction_is_fenced_and_keeps_a_lease(local: LocalStore) 
 
 
 def test_transaction_sets_and_keeps_leases(local: LocalStore, store: Client, caplog) -> None:
-    for key in ("kept", "detached", "deleted"):
+    for key in ("kept", "detached"):
         store.put(key, "0", ttl=600)
     kept = store.get("kept").lease
 
     def write(t):
         t.put("kept", 1, keep_lease=True)
-        t.put("new", 1, keep_lease=True)
         t.put("attached", 0, lease=lease)
         t.put("attached", 1, keep_lease=True)
         t.put("detached", t["detached"])
-        del t["deleted"]
-        t.put("deleted", 1, keep_lease=True)
 
     with store.lease(ttl=600) as lease:
         store.transaction(write)()
         leases = {item.key: item.lease for item in store.list() if item.lease}
         assert leases == {"kept": kept, "attached": lease.id}
     local.expire_lease(kept)
-    assert [item.key for item in store.list()] == ["deleted", "detached", "new"]
+    assert [item.key for item in store.list()] == ["detached"]
+    store.put("kept", "0")
     with pytest.raises(Lost):
         store.transaction(write)()
     assert not [record for record in caplog.records if record.name == "oarlock.client"]
 
 
-def test_transaction_runs_again_if_the_kept_lease_expires(local: LocalStore, store: Client) -> None:
+def test_transaction_does_not_revive_an_expired_key_as_a_permanent_one(local: LocalStore, store: Client) -> None:
     store.put("a", "5", ttl=600)
 
     @store.transaction
     def increment(t):
         t.put("a", int(t.get("a", "0")) + 1, keep_lease=True)
+        t["b"] = 1
         if item := store.get("a"):
             local.expire_lease(item.lease)
 
-    increment()
-    assert store.get("a")[1::3] == (b"1", "")
+    with pytest.raises(KeyError, match="no lease to keep"):
+        increment()
+    assert store.list() == []
+
+
+def test_transaction_grants_a_ttl_and_revokes_that_of_a_failed_attempt(local: LocalStore, store: Client) -> None:
+    @store.transaction
+    def start_counter(t):
+        if "other" not in t:
+            store.put("other", "1")
+        t.put("a", 0, ttl=600)
+        t.put("a", 1, keep_lease=True)
+
+    start_counter()
+    assert store.run(store._calls.leases()) == [{"lease": store.get("a").lease, "ttl_seconds": 600}]
 
 
 def test_assignment_that_detaches_a_key_is_reported_once(store: Client, caplog) -> None:
@@ -294,3 +306,9 @@ def test_fixture_of_the_guide_works_under_xdist(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "pytest", "-n2", "-Werror", "-p", "no:schemathesis", "-p", "no:asyncio"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
     assert "2 passed" in done.stdout, done.stdout + done.stderr
+
+
+def test_frozen_clock_is_reported_instead_of_hanging_the_start(monkeypatch) -> None:
+    monkeypatch.setattr(asyncio.SelectorEventLoop, "time", lambda _: 1.0)
+    with pytest.raises(RuntimeError, match="real_asyncio=True"):
+        LocalStore()
