@@ -53,6 +53,18 @@ def test_almost_equal_concurrent_runs_leave_one_writable_cluster(rival: str) -> 
                 assert f"data directory of {' and of '.join(one.peer_url for one in abandoned)}," in advice, context
 
 
+def test_interrupted_run_is_not_resumed_with_a_different_member() -> None:
+    """Both lists have the same first member and the same length."""
+    with idle_members(4) as cluster:
+        run = Run(cluster, ALL).advance(0)
+        while cluster.members[0].node.cluster_id is None:
+            run.step()
+        run.interrupt()
+        assert "already belongs to the cluster" in str(Run(cluster, (0, 1, 3)).advance().error)
+        assert Run(cluster, ALL).advance().error is None
+        assert list(writable_clusters(cluster).values()) == [node_ids(cluster.members[:3])]
+
+
 def check_resumes(cluster: ScriptedCluster, context: object) -> None:
     everyone = [node_ids(cluster.members)]
     if any(member.node.cluster_id is None for member in cluster.members):

@@ -11,6 +11,7 @@ from tests.support.in_process_member import running_member
 from oarlock.archive.catalog import build_catalog
 from oarlock.archive.formats import pack_chunk, unpack_chunk
 from oarlock.archive.reading import dating
+from oarlock.archive.writing.backlog import Backlog
 from oarlock.archive.writing.follower import Follower, Position
 from oarlock.archive.writing.members import Members
 from oarlock.archive.writing.settings import ArchiverSettings
@@ -29,6 +30,7 @@ class Log:
     has_quorum: bool = True
     cluster_id: str = "c+1"
     wall_ms: int = 1000
+    term: int = 1
 
 
 class Scene(Members):
@@ -41,9 +43,9 @@ class Scene(Members):
     async def page(self, url, after=None):
         log = self._logs[url]
         after = log.last if after is None else after
-        entries = [Entry(index, 1, EntryKind.NOOP, 0, b"") for index in range(after + 1, log.last + 1)]
-        previous = EntryId(after, 1, 0) if log.first <= after <= log.last else None
-        head = log.cluster_id, False, False, log.wall_ms, log.has_quorum, EntryId(log.last, 1, 0), 0, "hash"
+        entries = [Entry(index, log.term, EntryKind.NOOP, 0, b"") for index in range(after + 1, log.last + 1)]
+        previous = EntryId(after, log.term, 0) if log.first <= after <= log.last else None
+        head = log.cluster_id, False, False, log.wall_ms, log.has_quorum, EntryId(log.last, log.term, 0), 0, "hash"
         return LogPage(*head, previous, entries if after + 1 >= log.first else None)
 
     async def follow(self, a, b=None):
@@ -87,6 +89,18 @@ async def test_only_a_member_with_a_quorum_changes_the_timeline(scene):
     await scene.follow(Log(50, cluster_id="c+2"))
     await scene.follow(Log(40, cluster_id="c+2"))
     assert await scene.uploaded() == [("c-2", 50, 50, 1000), ("c-2.2", 40, 40, 1000)]
+
+
+@pytest.mark.parametrize(("term", "chunks"), [(1, [("c-1", 5, 9)]), (2, [("c-1.2", 9, 9)])])
+async def test_a_backlog_continues_the_archive_unless_the_cluster_was_rolled_back(scene, tmp_path, term, chunks):
+    """After a rollback of all disks, the cluster has the same ID, but different entries at the archived indexes."""
+    backlog = Backlog(tmp_path, ArchiverSettings(), scene.state)
+    scene._logs = dict.fromkeys("ab", Log(9, term=term))
+    await backlog.poll(scene)
+    await scene._follower.add_backlog(backlog)
+    assert (scene._follower._position.last.index == 9) == (term == 1)
+    await scene.follow(Log(9, term=term))
+    assert [chunk[:3] for chunk in await scene.uploaded()] == chunks
 
 
 async def test_a_fast_member_clock_is_reported_and_not_recorded(scene):
