@@ -49,6 +49,7 @@ _FOOT = """
 * **e2e** installs, scales, updates, breaks and deletes clusters under load, on a real three-Node Kubernetes.
 * **chaos** injects process, network, disk and clock faults into real members under load.
 * **alerts** causes a real fault for each alert, waits until the alert fires, and follows the runbook until it clears.
+  It builds Prometheus 3, and also repeats the tests of the rules and the dashboard with it.
 * **deployment** runs the manual's commands with a real Docker and Compose, and on three hosts with a real systemd.
 * **etcd** runs the test suites of etcd and Kubernetes against Oarlock, compares Oarlock with a real etcd, and runs
   Patroni, CoreDNS and the client libraries for Java and Node.js.

@@ -251,12 +251,14 @@ def pytest(part: str, name: str, *arguments: str, **environment: str) -> Result:
     seen = [json.loads(line) for line in loads.read_text().splitlines()] if loads.exists() else []
     pauses = [pause for load in seen for pause in load["pauses"]]
     counts = {"scenarios": 1, "disturbances": len(pauses), "writes acknowledged": sum(s["acknowledged"] for s in seen)}
+    is_passed = code == 0 and all(passed.values())
     return {
-        "passed": code == 0 and all(passed.values()),
+        "passed": is_passed,
         "seconds": seconds,
         "tests": [test for test, succeeded in passed.items() if succeeded],
         "counts": counts,
         "pauses": pauses,
+        **({"failure": first_failure(report) or f"pytest exited with status {code}"} if not is_passed else {}),
     }
 
 
@@ -268,7 +270,8 @@ def complete_tier(tier: tiers.Tier) -> Result:
     )
     runner.print_result(result)
     passed = result.state == "ran" and not result.skipped
-    return {"passed": passed, "seconds": result.seconds, "counts": {"tests passed": result.passed}}
+    failure = {} if passed else {"failure": next(iter((*result.failures, *result.skips)), result.why)}
+    return {"passed": passed, "seconds": result.seconds, "counts": {"tests passed": result.passed}, **failure}
 
 
 def after_build(module: str, scenario: Callable[[], Result]) -> Result:
@@ -287,6 +290,15 @@ def outcomes(report: pathlib.Path) -> dict[str, bool]:
     return passed_by_name
 
 
+def first_failure(report: pathlib.Path) -> str:
+    """Returns the name and the message of the first test in a JUnit report that has not passed."""
+    for case in ElementTree.parse(report).iter("testcase") if report.exists() else ():
+        for child in case:
+            if child.tag in ("failure", "error", "skipped"):
+                return f"{case.get('name')}: {child.get('message', '')[: runner.MESSAGE_CHARACTERS]}"
+    return ""
+
+
 def log_of(part: str, name: str, kind: str) -> pathlib.Path:
     return tiers.LOGS / f"long-{part}-{name.replace(', ', '-').replace(' ', '-')}.{kind}"
 
@@ -297,12 +309,13 @@ def e2e(name: str, *arguments: str) -> Result:
     log, rules = log_of("e2e", name, "audit"), operator_rules()
     if not log.exists():
         print(f"The scenario did not write its audit log to {log}.", flush=True)
-        return {**result, "passed": False}
+        return {"failure": "there is no audit log", **result, "passed": False}
     report = audit.report(log, rules)
     for refusal in report.refusals:
         print(f"The operator was denied: {refusal}", flush=True)
     used = sorted(map(str, set(audit.granted(rules)) - set(report.unused)))
-    return {**result, "passed": result["passed"] and not report.refusals, "permissions": used}
+    denied = {"failure": f"the operator was denied: {next(iter(report.refusals))}"} if report.refusals else {}
+    return {**denied, **result, "passed": result["passed"] and not report.refusals, "permissions": used}
 
 
 def check_permissions(results: Iterable[Result]) -> list[str]:
@@ -404,6 +417,8 @@ def mutants(group: list[str], earlier: Result) -> Result:
     counts = {what: int(count) for what, count in re.findall(r"(\w+) (\d+)", last)}
     passed = process.wait() == 0 and counts.get("survived") == 0
     result = {"passed": passed, "seconds": time.monotonic() - started_at, "counts": counts, "survivors": survivors}
+    if not passed:
+        result["failure"] = f"survived: {', '.join(survivors)}" if survivors else last.strip()
     if names and "survived" in counts:
         total = earlier["counts"]["mutants"]
         counts.update(mutants=total, caught=total - counts["survived"])
@@ -429,7 +444,9 @@ def soak(hours: float) -> Result:
         "failed": totals["failed"],
         "writes acknowledged": totals["acknowledged"],
     }
-    return {"passed": not totals["failed"] and code == 0, "seconds": time.time() - started_at, "counts": counts}
+    passed = not totals["failed"] and code == 0
+    failure = {} if passed else {"failure": f"{totals['failed']} seeds failed, and the recipes exited with {code}"}
+    return {"passed": passed, "seconds": time.time() - started_at, "counts": counts, **failure}
 
 
 if __name__ == "__main__":

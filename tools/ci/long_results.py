@@ -3,6 +3,7 @@
 * A result applies to the content of the sources, so it stays valid in another clone and after unrelated commits.
 * A scenario runs only once on the same sources, because a repetition could hide a failure.
 * A result lists the failed attempts that directly preceded it, so a pass after several attempts is visible.
+  The page gives the cause of each attempt from `CAUSES`, or says that it is unknown.
 * A part has passed only if each of its scenarios has a result, and all of them have passed.
 """
 
@@ -10,6 +11,7 @@ from __future__ import annotations
 
 import json
 import statistics
+import tomllib
 from collections import Counter
 from collections.abc import Collection, Mapping
 from typing import Any
@@ -17,11 +19,13 @@ from typing import Any
 from tools.ci import evidence
 
 Result = dict[str, Any]
-"""A scenario returns `passed`, `seconds` and `counts`, and perhaps `pauses`, `survivors` or `permissions`.
+"""A scenario returns `passed`, `seconds`, `counts`, and perhaps `failure`, `pauses`, `survivors` or `permissions`.
 
 A stored result also has the hash of its `sources`, and `commits`, which maps each tested commit to the time of its run.
 If earlier attempts have failed since the previous pass, `failed_attempts` lists their commits, oldest first.
+`failure_messages` then has the `failure` of each of those commits.
 """
+CAUSES = "causes.toml"  # For each part, this file maps "SCENARIO on COMMIT" to one line, which is written by hand.
 
 
 def read(part: str) -> dict[str, Result]:
@@ -49,7 +53,14 @@ def with_failed_attempts(result: Result, previous: Result | None) -> Result:
     if previous is None or previous["passed"]:
         return result
     commits = previous["commits"]  # A group of mutants has several commits if only its survivors were repeated.
-    return {**result, "failed_attempts": [*previous.get("failed_attempts", ()), max(commits, key=commits.get)]}
+    commit = max(commits, key=commits.get)
+    messages = {**previous.get("failure_messages", {}), commit: previous.get("failure", "")}
+    return {**result, "failed_attempts": [*previous.get("failed_attempts", ()), commit], "failure_messages": messages}
+
+
+def read_causes(part: str) -> dict[str, str]:
+    file = evidence.ROOT / evidence.RESULTS / CAUSES
+    return tomllib.loads(file.read_text()).get(part, {}) if file.exists() else {}
 
 
 def summarize(
@@ -57,12 +68,14 @@ def summarize(
 ) -> evidence.Run:
     """Returns the row of a part whose scenarios are `names`. At least one scenario must have a result."""
     time, commit = min((time, commit) for result in results.values() for commit, time in result["commits"].items())
-    notes = [_figures(results.values())]
+    notes, causes = [_figures(results.values())], read_causes(part)
     if missing := [name for name in names if name not in results]:
         notes.append(f"no result for {len(missing)} of {len(names)} scenarios")
     for name, result in sorted(results.items()):
         if attempts := result.get("failed_attempts"):
-            notes.append(f'"{name}" {"passed" if result["passed"] else "failed"} on attempt {len(attempts) + 1}')
+            why = ", then ".join(causes.get(f"{name} on {attempt}", "unknown") for attempt in attempts)
+            verb = "passed" if result["passed"] else "failed"
+            notes.append(f'"{name}" {verb} on attempt {len(attempts) + 1} (cause: {" ".join(why.split())})')
     if failed := [*(name for name, result in results.items() if not result["passed"]), *failed_checks]:
         notes.append("failed: " + ", ".join(f'"{name}"' for name in failed))
     outcome = "failed" if failed else "incomplete" if missing else "passed"
