@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import yaml
 from tests.support import manual
 from tests.support.manual import DOCS
 from tools import docs_site
@@ -111,9 +112,9 @@ def test_every_page_of_the_site_is_in_the_navigation_once() -> None:
     assert sorted(listed) == sorted(docs_site.pages() - {"README.md"})
 
 
-def test_diagram_of_the_readme_is_a_copy_from_the_design_page() -> None:
-    (diagram,) = manual.code_blocks((ROOT / "README.md").read_text(), "mermaid")
-    assert diagram in manual.code_blocks(manual.page("concepts/design.md"), "mermaid")
+def test_resource_of_the_readme_is_the_sample() -> None:
+    (resource,) = manual.code_blocks((ROOT / "README.md").read_text(), "yaml")
+    assert yaml.safe_load(resource) == yaml.safe_load((ROOT / "manifests/samples/three.yaml").read_text())
 
 
 def test_public_name_without_a_docstring_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
