@@ -18,7 +18,7 @@ from tests.support.dev_cluster import dev_cluster
 from oarlock.testing import LocalStore
 
 ROOT = Path(__file__).parents[3]
-SENSITIVE_TESTS = ("golden", "unit/codec", "unit/cli", "unit/tls", "unit/client")  # They depend most on libraries.
+SENSITIVE_TESTS = ("golden", "unit/codec", "unit/cli", "unit/tls", "unit/client", "unit/api/test_bad_input.py")
 USE = """
 import oarlock.client, pathlib
 from oarlock import *
@@ -69,7 +69,7 @@ except ImportError as error:
     print(error)
 """
 NEEDS_FULL_PACKAGE = "oarlock.Machine is not part of oarlock-client; install the package oarlock instead"
-TEST_PACKAGES = ("pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist", "hypothesis")
+TEST_PACKAGES = ("pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist", "hypothesis", "pyyaml")
 
 
 def build_wheel(directory: Path, project: Path = ROOT) -> Path:
@@ -132,12 +132,14 @@ def test_wheel_runs_a_cluster_with_the_permitted_dependencies(tmp_path: Path, ve
     """Every other test uses the locked versions, but an application may have older or newer ones."""
     run, programs = partial(run_in, tmp_path), tmp_path / "venv/bin"
     run(sys.executable, "-m", "venv", programs.parent)
-    pins = lowest_versions(ROOT) if versions == "lowest" else []
-    run(programs / "pip", "install", f"{build_wheel(tmp_path)}[operator]", *TEST_PACKAGES, *pins)
+    # The operator's packages need a newer pydantic than Oarlock does.
+    extra, pins = ("archive", lowest_versions(ROOT)) if versions == "lowest" else ("operator", [])
+    run(programs / "pip", "install", f"{build_wheel(tmp_path)}[{extra}]", *TEST_PACKAGES, *pins)
     with dev_cluster(tmp_path, program=[str(programs / "oarlock")]) as cluster:
         endpoint = f"--endpoint=http://127.0.0.1:{cluster.port}"
         run(programs / "oarlock", "put", "greeting", "hello", endpoint)
         assert run(programs / "oarlock", "get", "greeting", endpoint).strip() == "hello"
     assert "--from" in run(programs / "kubectl-raft", "restore", "--help")
-    run(programs / "python", "-c", "import oarlock_operator.manager.main")
+    if extra == "operator":
+        run(programs / "python", "-c", "import oarlock_operator.manager.main")
     run(programs / "pytest", "--level=quick", *(ROOT / "tests" / path for path in SENSITIVE_TESTS))
