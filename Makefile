@@ -124,7 +124,7 @@ bench-large: .venv/ready ## Benchmark a store of GB=N gigabytes and a slow disk,
 image: .venv/ready ## Build the member and operator images as OCI archives, without a registry (requires root)
 	@for target in node operator; do $(BIN)/python tools/images/build.py $$target; done
 
-dist: .venv/member ## Build the wheel, the charts and install.yaml in dist/, for images in REGISTRY=HOST/OWNER
+dist: .venv/member ## Build the wheels, the charts and install.yaml in dist/, for images in REGISTRY=HOST/OWNER
 	@$(BIN)/python -m tools.release "$$REGISTRY"
 
 release: .venv/member ## Build dist/, and push the images and charts of TAG=vVERSION to REGISTRY=HOST/OWNER (requires Docker)

@@ -44,7 +44,8 @@ def test_released_files_name_the_published_images_and_have_checksums(tmp_path: P
         assert any('"oarlock/node"' in text for text in texts), "an upgrade must still recognize the former default"
 
     checked = release.run("sha256sum", "--check", "SHA256SUMS", cwd=output).splitlines()
-    assert {line.partition(":")[0] for line in checked} == {file.name for file in (operator, cluster, wheel, manifest)}
+    files = operator, cluster, wheel, output / f"oarlock_client-{__version__}-py3-none-any.whl", manifest
+    assert {line.partition(":")[0] for line in checked} == {file.name for file in files}
 
 
 @pytest.mark.parametrize("text", ["", "https://registry.example", "registry.example/", "registry.example/a b"])

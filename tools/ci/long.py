@@ -42,6 +42,7 @@ E2E = {  # These are pytest's arguments for each scenario. Each scenario gets it
     "oldest Kubernetes": ("tests/e2e/test_smoke.py", "--oldest-kubernetes"),  # This scenario needs micromamba.
     "other tests": ("tests/e2e", "--ignore=tests/e2e/test_smoke.py"),
     "operations": ("tests/e2e/scenarios/operations_manual.py",),
+    "README": ("tests/e2e/scenarios/readme.py",),
     "founding": ("tests/e2e/scenarios/bootstrap.py",),
     "scaling": ("tests/e2e/scenarios/scaling.py", "-k", "plain or leftover"),
     "scaling, operator killed": ("tests/e2e/scenarios/scaling.py", "-k", "killed"),
