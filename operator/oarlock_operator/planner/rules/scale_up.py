@@ -40,10 +40,12 @@ def add_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     voters = len(configuration.voters)
     raises_quorum = quorum(voters + len(held_up)) > quorum(voters)
     if not ready and not raises_quorum:
+        # A PVC is not replaced while the working voters are no quorum, so the sick voters then prolong this wait.
+        is_held = len(diagnosis.participating) < quorum(voters) and any(explain_replacement(world, n) for n in missing)
         return Wait(
             "WaitingForPods",
             f"Waiting for {_describe_pending_pods(world, diagnosis, missing)} before adding members.",
-            ordinals=frozenset(missing),
+            ordinals=frozenset((*missing, *(diagnosis.voter_ordinals if is_held else ()))),
         )
     newcomers = [observation for observation in ready if _is_idle(world, observation)]
     for observation in newcomers:

@@ -5,6 +5,7 @@
 The PVC is deleted before the Pod. If the Pod were removed first, its replacement would mount the old PVC, which would
 then stay Terminating forever. If the member still responds and has a healthy disk, the operator keeps the PVC and
 resets the member, which moves its data to quarantine. A PVC is replaced only while the working voters are a quorum.
+Once a member has been removed on request, a proven leader is enough, because a sick voter needs that successor.
 
 A Pod cannot terminate while its disk hangs or its Node is off. The operator force-deletes it only if a user has
 requested the replacement. See safety rule 61 (requested replacements).
@@ -58,7 +59,12 @@ def find_obstacle(world: ObservedState, diagnosis: Diagnosis, volume: Volume, le
         return why
     staying = diagnosis.voters.ids - {leaving_id}
     absent = ", ".join(sorted(staying - diagnosis.participating))
-    if absent and len(staying & diagnosis.participating) < quorum(len(staying)):
+    is_given_up = is_replacement_requested(world, volume) and volume.member not in diagnosis.voters.members
+    if (
+        absent
+        and not (is_given_up and diagnosis.confirmed)
+        and len(staying & diagnosis.participating) < quorum(len(staying))
+    ):
         return f"{absent} must be healthy and participating before PVC {volume.name} is replaced."
     return explain_postponement(world)
 
