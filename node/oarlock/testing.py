@@ -49,14 +49,14 @@ from oarlock.typed.versions.active_version import ActiveVersion
 
 if TYPE_CHECKING:
     from oarlock.embedded import Member, ThreadedMember
-    from oarlock.embedded.local_store import LocalStore as LocalStore
+    from oarlock.local_store import LocalStore as LocalStore
 else:
 
     def __getattr__(name: str) -> object:
         """Imports `LocalStore` on first use, because tests that need only `LocalMember` should not load the server."""
         if name != "LocalStore":
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        from oarlock.embedded.local_store import LocalStore
+        from oarlock.local_store import LocalStore
 
         return LocalStore
 
