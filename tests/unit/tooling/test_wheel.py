@@ -69,7 +69,7 @@ except ImportError as error:
     print(error)
 """
 NEEDS_FULL_PACKAGE = "oarlock.Machine is not part of oarlock-client; install the package oarlock instead"
-TEST_PACKAGES = ("pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist", "hypothesis", "pyyaml")
+TEST_PACKAGES = ("pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist", "hypothesis", "pyyaml", "attrs")
 
 
 def build_wheel(directory: Path, project: Path = ROOT) -> Path:
