@@ -1,4 +1,4 @@
-"""Provides an ext4 file system on a disk of limited speed. It requires root, FUSE and loop devices.
+"""Provides a file system on a disk of limited speed. It requires root, FUSE and loop devices.
 
 The limit is below the file system, in the file that backs a loop device. It therefore applies to every program, and
 also to page faults, the journal and the kernel's write-back, which the limits of a cgroup v1 exempt.
@@ -35,7 +35,15 @@ QUEUE = {
 PAGE, MIB = 4096, 1 << 20
 CALIBRATION_MIB, CALIBRATION_REQUESTS, CALIBRATION_THREADS = 128, 2000, 4
 # This script waits until its input is closed. It finds the directory only if the benchmark could not remove it.
-CLEAN_UP = 'read _; cd "$0" || exit; umount --lazy disk; umount --lazy image; rm image; rmdir disk "$0"'
+CLEAN_UP = """read _; cd "$0" || exit; mountpoint -q disk && fsfreeze --unfreeze disk
+umount --lazy disk; umount --lazy image; rm image; rmdir disk "$0"
+"""
+EXT4, XFS, EXT4_WITHOUT_JOURNAL = "ext4", "XFS", "ext4 without a journal"
+MAKE = {
+    EXT4: ("mkfs.ext4", "-q", "-F", "-m", "0", "-E", "lazy_journal_init=1"),
+    XFS: ("mkfs.xfs", "-q", "-f"),
+    EXT4_WITHOUT_JOURNAL: ("mkfs.ext4", "-q", "-F", "-m", "0", "-O", "^has_journal"),
+}
 
 
 @dataclass(frozen=True)
@@ -43,7 +51,7 @@ class Model:
     iops: float = math.inf
     bytes_per_second: float = math.inf
     flush_seconds: float = 0
-    journal: bool = True  # With a journal, a sync takes one flush or two, depending on how its file was allocated.
+    file_system: str = EXT4  # With a journal, a sync takes one flush or two, depending on how its file was allocated.
 
 
 CLOUD_VOLUME = Model(iops=3000, bytes_per_second=125_000_000)  # It has no volatile cache, so a flush costs nothing.
@@ -78,6 +86,16 @@ class Disk:
         finally:
             self.server.stdin.write(f"{self.model.flush_seconds} 0\n".encode())
 
+    @contextlib.contextmanager
+    def frozen(self) -> Iterator[None]:
+        """Blocks every change of the file system, as a volume snapshot does."""
+        assert self.root.is_mount(), "fsfreeze would otherwise freeze the host's file system"
+        run("fsfreeze", "--freeze", self.root)
+        try:
+            yield
+        finally:
+            run("fsfreeze", "--unfreeze", self.root)  # This fails unless the file system is still frozen.
+
     def counters(self) -> Counters:
         device = self.root.stat().st_dev
         fields = pathlib.Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text().split()
@@ -107,7 +125,7 @@ def attached(model: Model) -> Iterator[Disk]:
             previous = setting.read_text().rpartition("[")[2].partition("]")[0]  # The scheduler is in brackets.
             setting.write_text(str(value))
             stack.callback(setting.write_text, previous)  # The device keeps its settings for its next user.
-        run("mount", "-o", "noinit_itable", device, root)
+        run("mount", "-o", "defaults" if model.file_system == XFS else "noinit_itable", device, root)
         # The child of a killed member may still have a file open. Otherwise, even a lazy unmount waits for the disk.
         stack.callback(run, "umount", "--lazy", root, seconds=300)
         yield Disk(root, model, server)
@@ -128,8 +146,7 @@ def _limited_image(image: pathlib.Path, size_bytes: int, model: Model) -> Iterat
     """Formats `image` at full speed, mounts a limited view of the file over it, and yields the server's process."""
     with image.open("w+b") as backing, open("/dev/fuse", "r+b", buffering=0) as fuse:
         backing.truncate(size_bytes)
-        journal = "has_journal" if model.journal else "^has_journal"
-        run("mkfs.ext4", "-q", "-F", "-m", "0", "-O", journal, "-E", "lazy_journal_init=1", image, seconds=120)
+        run(*MAKE[model.file_system], image, seconds=120)
         descriptors = fuse.fileno(), backing.fileno()
         options = f"fd={fuse.fileno()},rootmode=100000,user_id=0,group_id=0"
         mount = ["mount", "--internal-only", "--no-mtab", "-t", "fuse", "-o", options, "limited", image]

@@ -30,7 +30,7 @@ from oarlock.tls import TlsFiles
 
 # Both delays leave some time for the work of the kernel and the emulation.
 ONE_WAY_MICROSECONDS, DISTANT_ONE_WAY_MICROSECONDS = 470, 9970
-DISK = limited_disk.Model(flush_seconds=0.0018, journal=False)
+DISK = limited_disk.Model(flush_seconds=0.0018, file_system=limited_disk.EXT4_WITHOUT_JOURNAL)
 CALIBRATION_BYTES = 5 << 10
 PROGRAMS = ("gcc", "ip", "losetup", "mkfs.ext4", "setpriv")
 DEVICES = ("/dev/net/tun", "/dev/fuse", "/dev/loop-control")

@@ -38,7 +38,7 @@ MARKER = "partial-failures"
 LOGS = DATA / "partial_failures"
 BASELINE = "baseline"
 SECONDS, MIN_SECONDS = 35, 8
-PROGRAMS = (*production.PROGRAMS, "go", "nft", "nsenter")
+PROGRAMS = (*production.PROGRAMS, "fsfreeze", "go", "mkfs.xfs", "nft", "nsenter")
 
 
 def run_once(factory: Factory, scenario: Scenario, seconds: int, logs: pathlib.Path) -> Run:
@@ -48,7 +48,7 @@ def run_once(factory: Factory, scenario: Scenario, seconds: int, logs: pathlib.P
 
     shutil.rmtree(logs, ignore_errors=True)
     logs.mkdir(parents=True)
-    with emulated_hardware() as hardware:
+    with emulated_hardware(scenario.file_system) as hardware:
         return asyncio.run(on_new_cluster())
 
 
@@ -59,7 +59,7 @@ def run_all(arguments: argparse.Namespace, results: Results) -> bool:
     factories, succeeded = {system: factory_of(system) for system in systems}, True
     for number, name in enumerate(matching(*arguments.scenarios)):
         for system in round_order(factories, number):
-            title = TITLES.get(system, f"Oarlock {'0.5.0' if system.startswith(releases.V0_5_0) else system}")
+            title = TITLES.get(system, f"Oarlock {'0.6.0' if system.startswith(releases.V0_6_0) else system}")
             runs, logs, started_at = results.setdefault(name, {}), LOGS / f"{name}-{system}", time.monotonic()
             try:
                 run = runs[title] = run_once(factories[system], SCENARIOS[name], arguments.seconds, logs)
@@ -96,7 +96,7 @@ def parse_arguments() -> argparse.Namespace:
     add("scenarios", nargs="*", default=["*"], metavar="SCENARIO", help=f"{names}, or a shell pattern (default: all)")
     add("--systems", nargs="+", choices=(CHECKOUT, ETCD, BASELINE), default=[CHECKOUT, ETCD])
     add("--seconds", type=int, default=SECONDS, help=f"the duration of the load during a fault (default: {SECONDS})")
-    add("--baseline", type=commit_of, default=releases.V0_5_0, metavar="COMMIT", help="default: release 0.5.0")
+    add("--baseline", type=commit_of, default=releases.V0_6_0, metavar="COMMIT", help="default: release 0.6.0")
     add("--quick", action="store_true", help="test the benchmark with short faults, whose results are saved separately")
     add("--saved", action="store_true", help="measure nothing, and use the saved results")
     add("--results", type=pathlib.Path, default=DATA / "partial_failures.json", help="the file of the saved results")

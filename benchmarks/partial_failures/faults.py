@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import pathlib
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
@@ -54,6 +55,23 @@ def disk_evidence(flush_seconds: float, before: Counters, after: Counters) -> Ev
         return Evidence(f"{flushes} flushes finished, and {waiting} requests are waiting", flushes <= 1 and waiting > 0)
     mean = (after.flush_seconds - before.flush_seconds) / max(flushes, 1)
     return Evidence(f"{flushes} flushes took {mean:.2f} s on average", abs(mean / flush_seconds - 1) <= TOLERANCE)
+
+
+@contextlib.contextmanager
+def frozen_disk(hardware: Hardware, victims: Victims) -> Iterator[Verify]:
+    with contextlib.ExitStack() as stack:
+        for name in victims:
+            stack.enter_context(hardware.disks[name].frozen())
+        yield lambda: {name: freeze_evidence(waiting_threads(pid)) for name, pid in victims.items()}
+
+
+def waiting_threads(pid: int) -> int:
+    files = pathlib.Path(f"/proc/{pid}/task").glob("*/stat")
+    return sum(file.read_text().rpartition(")")[2].split()[0] == "D" for file in files)
+
+
+def freeze_evidence(threads: int) -> Evidence:
+    return Evidence(f"{threads} threads are waiting for the file system", threads > 0)
 
 
 @contextlib.contextmanager

@@ -1,11 +1,12 @@
 """Runs the client against a cluster, and injects the fault of one scenario.
 
-The fault lasts until the client has finished its last call, so no call succeeds only because the run has ended.
+A lasting fault ends only after the client's last call, so no call succeeds only because the run has ended.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import pathlib
 import time
 
@@ -20,6 +21,7 @@ from benchmarks.partial_failures.systems import Hardware
 from tests.chaos.namespaces import BRIDGE_ADDRESS
 
 IDLE_WAIT_SECONDS = WARM_UP_SECONDS = 2
+STALL_RUN_SECONDS = 20  # This leaves a lease enough time to expire after a stall.
 CLIENT_FLAGS = (
     f"--source={BRIDGE_ADDRESS}",
     "--failover",
@@ -34,6 +36,7 @@ CLIENT_FLAGS = (
 async def measure(system: System, hardware: Hardware, scenario: Scenario, seconds: int, logs: pathlib.Path) -> Run:
     """Raises LoadFailed if the cluster was unhealthy before the fault, or if the fault did not take effect."""
     urls = [system.url(name) for name in system.names]
+    seconds = STALL_RUN_SECONDS if scenario.stall_seconds else seconds
     await wait_for_idle_host(IDLE_WAIT_SECONDS)
     async with asyncio.timeout(seconds + 60), quiet_client(urls, logs, *CLIENT_FLAGS) as finish:
         first_term, leader = await highest_term(urls), await system.leader()
@@ -41,10 +44,15 @@ async def measure(system: System, hardware: Hardware, scenario: Scenario, second
         if not first_term or await highest_term(urls) != first_term:
             raise LoadFailed("the cluster had no stable leader before the fault; repeat the run on an idle host")
         victims = {name: system.pid(name) for name in scenario.victims(system.names, leader)}
-        with scenario.fault(hardware, victims) as verify:
-            started_at = time.time()
-            await asyncio.sleep(seconds)
-            output, last_term, evidence = await asyncio.gather(finish(), highest_term(urls), asyncio.to_thread(verify))
+        with contextlib.ExitStack() as fault:
+            verify, started_at = fault.enter_context(scenario.fault(hardware, victims)), time.time()
+            await asyncio.sleep(scenario.stall_seconds or seconds)
+            verifying = asyncio.create_task(asyncio.to_thread(verify))
+            if scenario.stall_seconds:
+                await verifying
+                fault.close()
+                await asyncio.sleep(seconds - scenario.stall_seconds)
+            output, last_term, evidence = await asyncio.gather(finish(), highest_term(urls), verifying)
     for name, found in evidence.items():
         if not found.took_effect:
             raise LoadFailed(f"the fault did not have its intended effect on member {name}: {found.text}")

@@ -96,8 +96,10 @@ def section(results: Results) -> str:
         for system, run in sorted(results.get(name, {}).items()):
             title = f"{system} ({run.exited_members} exited)" if run.exited_members else system
             rows.append({"Fault": scenario.title, "Member": scenario.target, "System": title, **cells(run)})
-            durations.add(run.seconds)
+            if scenario.stall_seconds is None:
+                durations.add(run.seconds)
     if not rows:
         return "No scenario has a result."
     table = markdown(list(rows[0]), [list(row.values()) for row in rows])
-    return f"Each fault lasted {' or '.join(map(str, sorted(durations)))} s.\n\n{table}"
+    lasted = " or ".join(map(str, sorted(durations)))
+    return f"A fault without a stated duration lasted {lasted} s.\n\n{table}" if durations else table

@@ -7,7 +7,7 @@ import functools
 import pathlib
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from benchmarks import programs
 from benchmarks.harness import limited_disk, production
@@ -38,13 +38,14 @@ Factory = Callable[[Hardware, pathlib.Path, int], System]
 
 
 @contextlib.contextmanager
-def emulated_hardware() -> Iterator[Hardware]:
+def emulated_hardware(file_system: str) -> Iterator[Hardware]:
     """Moves this thread into the members' network, so call `asyncio.run` inside the block."""
     with Network(*MEMBERS) as network, contextlib.ExitStack() as stack:
         for host in network.hosts.values():  # Some hosts use BBR instead of Linux's default congestion control.
             route = run(*host.wrapper, "ip", "route", "show", "dev", "eth0").split()[0]
             run(*host.wrapper, "ip", "route", "replace", route, "dev", "eth0", "congctl", "cubic")
-        disks = {name: stack.enter_context(limited_disk.attached(production.DISK)) for name in MEMBERS}
+        model = replace(production.DISK, file_system=file_system)
+        disks = {name: stack.enter_context(limited_disk.attached(model)) for name in MEMBERS}
         yield Hardware(network, disks, {name: stack.enter_context(cpu_group(name)) for name in MEMBERS})
 
 

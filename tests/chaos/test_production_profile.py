@@ -80,14 +80,19 @@ def test_batched_packets_are_delayed_and_stay_in_order() -> None:
 
 
 def test_every_sync_waits_for_a_flush() -> None:
-    with limited_disk.attached(limited_disk.Model(flush_seconds=0.02, journal=False)) as disk:
+    with limited_disk.attached(
+        limited_disk.Model(flush_seconds=0.02, file_system=limited_disk.EXT4_WITHOUT_JOURNAL)
+    ) as disk:
         appends, overwrites = limited_disk.sync_seconds(disk.root, 3, 5000)
     assert min(appends + overwrites) >= 0.02
     assert not disk.root.parent.exists()
 
 
 def test_sync_on_a_hung_disk_finishes_only_after_the_fault() -> None:
-    with limited_disk.attached(limited_disk.Model(journal=False)) as disk, ThreadPoolExecutor() as pool:
+    with (
+        limited_disk.attached(limited_disk.Model(file_system=limited_disk.EXT4_WITHOUT_JOURNAL)) as disk,
+        ThreadPoolExecutor() as pool,
+    ):
         with disk.slowed(math.inf):
             syncs = pool.submit(limited_disk.sync_seconds, disk.root, 1, 5000)
             wait_until(lambda: disk.counters().requests_in_flight > 0)

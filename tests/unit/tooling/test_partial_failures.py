@@ -8,7 +8,13 @@ import msgspec
 import pytest
 from benchmarks.harness.limited_disk import Counters
 from benchmarks.noisy_clients.results import Observation, QuietOutput
-from benchmarks.partial_failures.faults import cpu_evidence, delay_evidence, disk_evidence, drop_evidence
+from benchmarks.partial_failures.faults import (
+    cpu_evidence,
+    delay_evidence,
+    disk_evidence,
+    drop_evidence,
+    freeze_evidence,
+)
 from benchmarks.partial_failures.results import Figures, Results, Run, figures_of, section
 from benchmarks.partial_failures.scenarios import SCENARIOS, matching
 from msgspec.structs import replace
@@ -63,6 +69,11 @@ def test_watch_is_behind_after_a_late_or_missing_event_but_not_after_a_slow_put(
 )
 def test_disk_fault_must_affect_the_requests(flush_seconds: float, after: Counters, took_effect: bool) -> None:
     assert disk_evidence(flush_seconds, Counters(100, 1, 0), after).took_effect == took_effect
+
+
+def test_frozen_file_system_must_block_the_member() -> None:
+    assert freeze_evidence(threads=1).took_effect
+    assert not freeze_evidence(threads=0).took_effect
 
 
 def test_network_fault_must_affect_the_packets() -> None:
