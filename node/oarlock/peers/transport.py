@@ -244,6 +244,12 @@ class Transport:
         peer = self._peers.get(node_id)
         return peer is not None and peer.path_open
 
+    def unheard(self) -> tuple[NodeId, ...]:
+        """Returns the configured peers whose control stream is closed in either direction."""
+        control = StreamKind.CONTROL
+        peers = (peer for peer in self._peers.values() if peer.configured)
+        return tuple(one.node_id for one in peers if control not in one.outboxes or not one.links[control].connected)
+
     def url_of(self, node_id: NodeId) -> str | None:
         """Returns the peer's configured URL, or the URL from its handshake if it is not in the configuration."""
         peer = self._peers.get(node_id)

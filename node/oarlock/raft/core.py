@@ -287,6 +287,10 @@ class Core:
         """Records the runtime's judgment, which heartbeat replies carry. See safety rule 58 (impaired members)."""
         self._state.is_impaired = is_impaired
 
+    def set_unheard(self, peers: tuple[NodeId, ...]) -> None:
+        """Records the peers with which this member cannot exchange votes. See safety rule 57 (slow members)."""
+        self._state.unheard = peers
+
     def set_watched(self, is_watched: bool, now: float) -> None:
         """Records whether a client of this member is waiting for changes. See safety rule 62 (commit notices)."""
         state = self._state

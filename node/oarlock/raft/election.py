@@ -95,6 +95,7 @@ def on_timeout_now(state: RaftState, message: TimeoutNow) -> None:
     """Campaigns immediately, without a pre-vote, because the leader is transferring leadership (thesis 3.10)."""
     if state.role is Role.FOLLOWER and state.leader in (NOBODY, message.sender) and may_campaign(state):
         _campaign(state, transfer=True)
+        state.handed_over_by = message.sender
 
 
 def _campaign(state: RaftState, *, transfer: bool) -> None:

@@ -110,10 +110,11 @@ def request_notices(state: RaftState) -> None:
 
 
 def _report(state: RaftState, round_number: int) -> None:
+    """The reply does not wait for a durable term (safety rule 9, linearizable reads)."""
     applied = state.applied if state.can_serve and state.installing is None else 0
     state.has_reported_watchers = state.is_watched
     flags = _is_idle(state), state.is_impaired, state.is_watched
-    state.promise(HeartbeatReply(state.id, state.leader, state.term, round_number, applied, *flags))
+    state.send(HeartbeatReply(state.id, state.leader, state.term, round_number, applied, *flags, state.unheard))
 
 
 def on_commit_notice(state: RaftState, message: CommitNotice) -> None:

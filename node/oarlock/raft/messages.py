@@ -101,7 +101,8 @@ class HeartbeatReply(Message, frozen=True, tag=8):
     send nor read this field or `is_impaired`. See safety rules 57 (slow members) and 58 (impaired members).
 
     `is_watched` asks for a CommitNotice after each commit. A follower that starts to need them says so at once, in a
-    reply with the round 0. Releases up to 0.6.0 neither send nor read this field.
+    reply with the round 0. `unheard` lists the members to which the sender has no connection. Releases up to 0.6.0
+    neither send nor read these two fields.
     """
 
     round: int
@@ -109,6 +110,7 @@ class HeartbeatReply(Message, frozen=True, tag=8):
     is_idle: bool = False
     is_impaired: bool = False
     is_watched: bool = False
+    unheard: tuple[NodeId, ...] | None = None
 
 
 class SnapshotOffer(Message, frozen=True, tag=9):

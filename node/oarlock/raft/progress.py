@@ -43,9 +43,10 @@ class PeerProgress:
     leave_at: float | None = None  # The time at which the leader stops trying to notify the removed peer.
     stalled: bool = False  # The peer is behind and made no progress between the last two regular heartbeats.
     match_at_heartbeat: int = 0
-    is_idle: bool = False  # This and the next two flags are from the last `HeartbeatReply`.
+    is_idle: bool = False  # This and the next three fields are from the last `HeartbeatReply`.
     is_impaired: bool = False
     is_watched: bool = False
+    unheard: tuple[NodeId, ...] | None = None
     is_spare: bool = False  # The value of `Heartbeat.is_spare`, as of the last regular heartbeat.
     starved_since: float | None = None  # Since then, the peer has been idle although entries were sent to it.
     inflight: deque[tuple[int, int]] = field(default_factory=deque)  # (last index, bytes) of each unacknowledged append
@@ -53,6 +54,7 @@ class PeerProgress:
     reading: LogRead | None = None  # The read from disk that is in progress for this peer.
     # The (index, term) of the last offered snapshot, or of the last entry that was sent from disk.
     continues_after: tuple[int, int] | None = None
+    assumed_next: int = 1  # Probing restarts here until the peer has acknowledged an entry. See `assume_match`.
     probe_stride: int = 1  # How far the next probe steps back after a conflict with an entry on disk.
     applied: int | None = 0  # The last value of `HeartbeatReply.applied`. It is None for an earlier release.
     apply_target: int | None = None  # The index that a learner must apply before its promotion.
@@ -82,9 +84,13 @@ class PeerProgress:
     def become_probe(self) -> None:
         """Forgets the appends in flight and starts probing after the last index that is known to match."""
         self.state = ProgressState.PROBE
-        self.next = self.match + 1
+        self.next = self.match + 1 if self.match else self.assumed_next
         self.paused = False
         self._clear()
+
+    def assume_match(self) -> None:
+        """Pipelines appends without a probe, which a stalled disk could not acknowledge. Nothing counts as durable."""
+        self.state, self.assumed_next = ProgressState.REPLICATE, self.next
 
     def become_replicate(self) -> None:
         self.state = ProgressState.REPLICATE

@@ -155,7 +155,8 @@ def regular_heartbeat(state: RaftState) -> None:
 def _find_spare_peers(state: RaftState) -> None:
     """No peer is spare while the leader's own disk is slow, because all disks may then be slow."""
     is_fast = state.durability.sync_seconds < state.options.election_timeout_seconds and not state.disk_hangs
-    working = {node for node in (state.id, *state.peers) if is_working(state, node)} if is_fast else set()
+    heard = [peer.id for peer in state.peers.values() if peer.contact_at is not None]  # A grace period is no evidence.
+    working = {node for node in (state.id, *heard) if is_working(state, node)} if is_fast else set()
     for peer in state.peers.values():
         peer.is_spare = quorum.agreed(state.halves, (working - {peer.id}).__contains__)
 
@@ -248,6 +249,7 @@ def on_heartbeat_reply(state: RaftState, message: HeartbeatReply) -> None:
     if message.round > state.round:
         raise RemoteError("echoes a heartbeat that was never sent")
     peer.is_idle, peer.is_impaired, peer.is_watched = message.is_idle, message.is_impaired, message.is_watched
+    peer.unheard = message.unheard
     _note_starvation(state, peer)
     peer.contact_at = state.now
     peer.acked_round = max(peer.acked_round, message.round)

@@ -1,15 +1,16 @@
-"""Decides when a leader steps down without having seen a later term. See safety rule 57 (slow members).
+"""Decides when a leader gives up its leadership without having seen a later term. See safety rule 57 (slow members).
 
 Invariants:
-* A leader that is in contact with a quorum resigns only if the other voters are a quorum without it.
-* The decision affects only timing. It is always safe to resign, and always safe not to.
+* A leader that is in contact with a quorum leaves only if the other voters may be able to elect a successor.
+* The decision affects only timing. It is always safe to leave, and always safe not to.
 """
 
 from __future__ import annotations
 
-from oarlock.raft import quorum
+from oarlock.raft import quorum, transfer
 from oarlock.raft.leadership_events import LossCause
 from oarlock.raft.options import HUNG_TIMEOUTS, SILENT_TIMEOUTS, SLOWER_FACTOR
+from oarlock.raft.progress import PeerProgress
 from oarlock.raft.replication import has_quorum_contact, in_contact
 from oarlock.raft.roles import become_follower
 from oarlock.raft.state import RaftState
@@ -17,46 +18,85 @@ from oarlock.raft.types import NOBODY, NodeId
 
 STARVED_TIMEOUTS = 3
 ABSTAINING_TIMEOUTS = 3
+HANDOVER_PAUSE_TIMEOUTS = 3
 MAX_BACKOFF = 32
 BACKOFF_RESET_TIMEOUTS = 600
 
 
 def check(state: RaftState) -> None:
-    """Makes the leader a follower if it has lost its quorum, or if the others can do better."""
-    if _disk_is_worse(state):
-        become_follower(state, state.term, NOBODY, LossCause.DISK_HUNG)
-    elif not has_quorum_contact(state, SILENT_TIMEOUTS):
+    """Makes the leader a follower or starts a transfer, if it has lost its quorum or the others can do better."""
+    if not has_quorum_contact(state, SILENT_TIMEOUTS):
         become_follower(state, state.term, NOBODY, LossCause.MAJORITY_LOST)
     elif state.commit < state.log.last_index and _starves_quorum(state):
         state.link_backoff = min(2 * _backoff(state), MAX_BACKOFF)
         # This member has the longest log, so it would win the next election.
         state.abstains_until = state.now + ABSTAINING_TIMEOUTS * state.options.election_timeout_seconds
         become_follower(state, state.term, NOBODY, LossCause.REPLICATION_FAILED)
+    elif (since := state.durability.pending_since) is not None and state.now - since >= state.options.heartbeat_seconds:
+        _check_disk(state, state.now - since)
 
 
-def _disk_is_worse(state: RaftState) -> bool:
-    since = state.durability.pending_since
-    if since is None or (waited := state.now - since) < state.options.heartbeat_seconds:
-        return False
+def _check_disk(state: RaftState, waited_seconds: float) -> None:
+    timeout = state.options.election_timeout_seconds
     others_have = quorum.agreed_value(state.halves, {peer.id: peer.match for peer in state.peers.values()})
     others_took = state.durability.time_others(others_have, state.now)
-    if state.disk_hangs and others_took is not None and waited >= SLOWER_FACTOR * others_took:
-        return True
-    # The evidence may never come, because a follower can be out of this leader's reach, or be waiting for this disk.
-    return waited >= HUNG_TIMEOUTS * state.options.election_timeout_seconds and quorum.agreed(
-        state.halves, lambda node: node != state.id and not _is_stuck_too(state, node)
-    )
+    is_worse = state.disk_hangs and others_took is not None and waited_seconds >= SLOWER_FACTOR * others_took
+    # The comparison may never come, because a follower can be out of this leader's reach, or be waiting for this disk.
+    is_hung = waited_seconds >= HUNG_TIMEOUTS * timeout
+    if not (is_worse or is_hung) or state.transferring != NOBODY:
+        return
+    is_committing = _is_committing(state)
+    others = _other_voters(state)
+    able = [peer for peer in others if not _is_stuck_too(state, peer, is_committing=is_committing)]
+    electable = [peer for peer in able if _may_win(state, peer, able)]
+    if state.now >= state.handover_after and (successors := [peer for peer in electable if _can_lead(state, peer)]):
+        # A failed transfer can depose this leader too. The backoff ends when another member leads.
+        state.handover_backoff = min(2 * state.handover_backoff, MAX_BACKOFF)
+        state.handover_after = state.now + HANDOVER_PAUSE_TIMEOUTS * state.handover_backoff * timeout
+        transfer.begin(state, max(successors, key=lambda peer: peer.match).id, LossCause.DISK_HUNG.value)
+    elif is_hung and electable:
+        lacks_reports = any(peer.unheard is None and in_contact(state, peer.id) for peer in others)
+        if lacks_reports or not is_committing:
+            become_follower(state, state.term, NOBODY, LossCause.DISK_HUNG)
 
 
-def _is_stuck_too(state: RaftState, node: NodeId) -> bool:
-    """Returns whether a responding peer is impaired, or is still writing entries that this leader is writing too."""
-    peer = state.peers[node]
-    is_writing = not peer.is_idle and peer.match <= state.durability.durable_index < peer.next - 1
-    return in_contact(state, node) and (peer.is_impaired or is_writing)
+def _other_voters(state: RaftState) -> list[PeerProgress]:
+    return [state.peers[node] for node in quorum.voters(state.halves) if node != state.id]
+
+
+def _is_committing(state: RaftState) -> bool:
+    """Returns whether writes succeed without this leader's disk. They stop when its unwritten entries reach a limit."""
+    if state.durability.pending_bytes > state.options.max_uncommitted_bytes // 2:
+        return False
+    oldest = state.log.entries(state.commit + 1, min(state.commit + 1, state.log.last_index))
+    return not oldest or state.cluster_time_ms() - oldest[0].time_ms < 1000 * state.options.election_timeout_seconds
+
+
+def _is_stuck_too(state: RaftState, peer: PeerProgress, *, is_committing: bool) -> bool:
+    """Returns whether a responding peer is impaired, or is still writing an entry for which this leader is waiting."""
+    finished = max(state.durability.durable_index, 0 if is_committing else state.commit)
+    is_writing = not peer.is_idle and peer.match <= finished < peer.next - 1
+    return in_contact(state, peer.id) and (peer.is_impaired or is_writing)
+
+
+def _may_win(state: RaftState, candidate: PeerProgress, voters: list[PeerProgress]) -> bool:
+    """Returns False if the current reports show that `candidate` cannot reach a quorum among `voters`."""
+
+    def is_deaf(peer: PeerProgress, other: PeerProgress) -> bool:
+        return in_contact(state, peer.id) and other.id in (peer.unheard or ())
+
+    reached = {voter.id for voter in voters if not is_deaf(candidate, voter) and not is_deaf(voter, candidate)}
+    return quorum.agreed(state.halves, reached.__contains__)
+
+
+def _can_lead(state: RaftState, peer: PeerProgress) -> bool:
+    """Returns whether a peer reports whom it hears, has a usable state, and has all committed entries."""
+    is_current = in_contact(state, peer.id) and peer.unheard is not None and peer.match >= state.commit
+    return is_current and bool(peer.applied) and peer.id in transfer.eligible_targets(state)
 
 
 def _starves_quorum(state: RaftState) -> bool:
-    """Returns whether a quorum of followers responds to heartbeats, but has not been receiving the entries."""
+    """Returns whether a quorum of followers has been receiving heartbeats but no entries, and may elect a leader."""
     if all(peer.starved_since is None for peer in state.peers.values()):
         return False
     limit = STARVED_TIMEOUTS * _backoff(state) * state.options.election_timeout_seconds
@@ -67,7 +107,8 @@ def _starves_quorum(state: RaftState) -> bool:
             return False
         return peer.contact_at - peer.starved_since >= limit and in_contact(state, node)
 
-    return quorum.agreed(state.halves, is_starved)
+    others = _other_voters(state)
+    return quorum.agreed(state.halves, is_starved) and any(_may_win(state, peer, others) for peer in others)
 
 
 def _backoff(state: RaftState) -> int:

@@ -67,6 +67,7 @@ def become_candidate(state: RaftState, cause: LossCause | None) -> None:
 
 
 def become_leader(state: RaftState) -> None:
+    predecessor = state.handed_over_by
     _leave_role(state)
     state.role = Role.LEADER
     state.elections_won += 1
@@ -80,6 +81,8 @@ def become_leader(state: RaftState) -> None:
     state.commit_at_heartbeat = state.commit
     state.uncommitted_bytes = sum(map(size_of, state.log.entries(state.commit + 1, state.log.last_index)))
     state.match_peers()
+    if predecessor in state.peers:  # It has this member's whole log, and needs the new entries to serve its clients.
+        state.peers[predecessor].assume_match()
     _track_leaving_peers(state)
     append_entry(state, EntryKind.NOOP, state.id.encode())
 
@@ -104,12 +107,14 @@ def _record_loss(state: RaftState, cause: LossCause | None, next_term: int) -> N
         return
     silent_seconds = None if state.leader_contact_at is None else state.now - state.leader_contact_at
     reason = state.transfer_reason if cause is LossCause.TRANSFER else ""
+    if reason == LossCause.DISK_HUNG:  # The metric must not count this as a planned transfer.
+        cause, reason = LossCause.DISK_HUNG, ""
     loss = LeaderLoss(state.leader, state.term, next_term, cause, state.now, silent_seconds, reason)
     state.leadership_events.append(loss)
 
 
 def _leave_role(state: RaftState) -> None:
-    state.votes, state.earlier_votes = {}, None
+    state.votes, state.earlier_votes, state.handed_over_by = {}, None, NOBODY
     state.peers = {}
     state.uncommitted_bytes = 0
     state.notice_at = None
@@ -124,6 +129,8 @@ def _set_leader(state: RaftState, leader: NodeId) -> None:
     state.choose_election_slot()
     if leader != NOBODY:
         state.has_voted = False
+    if leader not in (NOBODY, state.id):
+        state.handover_after, state.handover_backoff = state.now, 1
     if leader not in (NOBODY, state.last_leader):
         state.last_leader = leader
         state.leader_changes += 1

@@ -85,7 +85,10 @@ class RaftState:
     abstains: bool = False  # See `Core.abstain`.
     abstains_until: float = -inf  # This is set when the member resigns because its entries reach no quorum.
     link_backoff: int = 1  # This doubles with each such resignation.
+    handover_after: float = -inf  # Before this time, a stalled disk starts no further transfer.
+    handover_backoff: int = 1
     is_impaired: bool = False  # See `Core.set_impaired`.
+    unheard: tuple[NodeId, ...] | None = None  # See `Core.set_unheard`.
     is_spare: bool = False  # This and the next flag are from the leader's last heartbeat.
     is_starved: bool = False
     receiving_at: float | None = None  # See `Core.receiving`.
@@ -113,6 +116,7 @@ class RaftState:
     )
     election_deadline: float = 0.0
     election_slot: tuple[float, float] = ANY_SLOT  # The shortest wait and its random spread, in election timeouts.
+    handed_over_by: NodeId = NOBODY  # The leader whose transfer has started this candidacy.
     has_voted: bool = False  # This member has voted for another member, and has not learned of a leader since.
 
     # Leader state

@@ -24,7 +24,7 @@ def start(state: RaftState, target: NodeId, reason: str) -> None:
         raise NotLeader(state.leader)
     if target == state.id:
         raise TransferRefused("this member is already the leader")
-    if target not in _eligible_targets(state):
+    if target not in eligible_targets(state):
         raise TransferRefused(f"cannot transfer leadership to {target}, because it is not a voter")
     if target != state.transferring:
         begin(state, target, reason)
@@ -69,5 +69,5 @@ def leads_from_outside(state: RaftState) -> bool:
     return latest.index <= state.commit and not state.is_voter(state.id)
 
 
-def _eligible_targets(state: RaftState) -> list[NodeId]:
+def eligible_targets(state: RaftState) -> list[NodeId]:
     return [voter.id for voter in state.configurations.latest.configuration.voters if voter.id != state.id]

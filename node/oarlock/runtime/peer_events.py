@@ -142,6 +142,7 @@ class PeerEvents:
             if self.transport.is_receiving_bulk(driver.core.leader):
                 driver.core.receiving(self._ticked_at)
             if not driver.halted:
+                driver.core.set_unheard(self.transport.unheard())
                 driver.impairment.check(self._ticked_at)
                 driver.slowness.tick(driver.core, self._ticked_at)
 

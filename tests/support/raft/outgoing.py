@@ -50,6 +50,8 @@ def check_durable(message: RaftMessage, stored: HardState, last_index: int) -> N
             _require(stored.vote == message.to, "the granted vote is not durable", message)
         case PreVote() | PreVoteReply(granted=True) | ReadIndex() | ReadIndexReply(index=-1) | SnapshotRefusal():
             return  # These messages commit the sender to nothing.
+        case HeartbeatReply():
+            return  # It states only that the sender has not voted in a later term yet.
     _require(stored.term == message.term, "the term is not durable", message)
 
 

@@ -135,7 +135,7 @@ def test_configuration_without_voters_decides_nothing() -> None:
 
 
 def test_no_response_before_persist() -> None:
-    """D2: nothing that promises durable state leaves before it is durable: votes, appends, heartbeats of a new term."""
+    """D2: nothing that promises durable state leaves before it is durable: votes and appends."""
     solo = Solo()
     solo.give(Vote, "b", 2, 1, 1, False)
     assert solo.pull() == []
@@ -146,10 +146,7 @@ def test_no_response_before_persist() -> None:
     assert only(solo.persist(), AppendReply)[0].index == 2
 
     solo.give(Heartbeat, "c", 3, 1, 1)
-    assert solo.pull() == []
-    assert only(solo.persist(), HeartbeatReply) != []
-    solo.give(Heartbeat, "c", 3, 1, 2)
-    assert only(solo.pull(), HeartbeatReply) != [], "nothing to wait for"
+    assert only(solo.pull(), HeartbeatReply) != [], "it promises nothing"
 
 
 def test_reply_waits_for_an_earlier_write_that_is_not_yet_durable() -> None:
@@ -160,11 +157,10 @@ def test_reply_waits_for_an_earlier_write_that_is_not_yet_durable() -> None:
     solo.pull()
     solo.give(Append, *append)
     solo.give(Vote, "b", 2, 9, 9, False)
-    solo.give(Heartbeat, "b", 2, 1, 1)
     assert solo.pull() == []
     assert len(solo.waiting) == 1, "no frame of its own"
     out = solo.persist()
-    assert [type(message) for message in out] == [AppendReply, AppendReply, VoteReply, HeartbeatReply]
+    assert [type(message) for message in out] == [AppendReply, AppendReply, VoteReply]
 
 
 def test_heartbeat_reply_does_not_wait_for_a_slow_write() -> None:
@@ -230,32 +226,6 @@ def test_applied_index_ahead_of_the_stored_commit_index_counts_as_committed() ->
     assert not core.has_ready()
 
 
-def test_disk_hang_steps_down() -> None:
-    """D12, rule 6: a leader whose write takes longer than an election timeout gives way, and does not campaign."""
-    solo = Solo()
-    solo.lead("b", "c")
-    solo.core.propose(b"x", solo.now)
-    solo.pull()
-    for peer in "bc":
-        solo.give(AppendReply, peer, 2, True, solo.core.last_index, 0, 0)
-    for _ in range(9):
-        solo.now += 0.1
-        receive_heartbeat_replies(solo)
-    assert solo.core.role is Role.LEADER
-    solo.now += 0.11
-    solo.core.tick(solo.now)
-    assert (solo.core.role, solo.core.leader) == (Role.FOLLOWER, "")
-    for _ in range(3):
-        solo.now = solo.core.deadline
-        solo.core.tick(solo.now)
-    assert solo.core.role is Role.FOLLOWER
-    solo.pull()
-    while solo.waiting:
-        solo.persist()
-    solo.time_out()
-    assert solo.core.role is Role.PRE_CANDIDATE
-
-
 def test_slow_disk_that_makes_progress_does_not_cause_a_step_down() -> None:
     """D12: what waited behind other writes for longer than an election timeout was only slow; silence counts."""
     solo = Solo()
@@ -271,27 +241,13 @@ def test_slow_disk_that_makes_progress_does_not_cause_a_step_down() -> None:
         solo.now += 0.8
         solo.persist()
         receive_heartbeat_replies(solo)
-        assert solo.core.role is Role.LEADER
+        assert not solo.core.transferring
     solo.now += 0.9
     receive_heartbeat_replies(solo)
-    assert solo.core.role is Role.LEADER
+    assert not solo.core.transferring
     solo.now += 0.11
     receive_heartbeat_replies(solo)
-    assert solo.core.role is Role.FOLLOWER
-
-
-def test_leader_with_a_hung_disk_resigns_without_evidence_after_five_timeouts() -> None:
-    solo = Solo()
-    solo.lead("b", "c")
-    solo.core.propose(b"x", solo.now)
-    solo.pull()
-    solo.now += 0.5
-    solo.core.disk_progressed(solo.now)
-    for seconds, role in ((4.9, Role.LEADER), (0.2, Role.FOLLOWER)):
-        solo.now += seconds
-        solo.give(HeartbeatReply, "b", 2, 0, 1, True)  # b is idle, and c is out of reach.
-        solo.core.tick(solo.now)
-        assert solo.core.role is role
+    assert solo.core.transferring
 
 
 @pytest.mark.parametrize("is_idle", [False, True])
@@ -341,7 +297,7 @@ def test_unpersisted_entries_on_a_slow_leader_disk_are_bounded() -> None:
 
 def receive_heartbeat_replies(solo: Solo) -> None:
     for peer in "bc":
-        solo.give(HeartbeatReply, peer, 2, 0)
+        solo.give(HeartbeatReply, peer, 2, 0, 1, True, False, False, ())
     solo.core.tick(solo.now)
 
 

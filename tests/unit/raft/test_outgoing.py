@@ -23,7 +23,7 @@ from oarlock.raft.messages import (
 
 A, B, C, LEARNER = map(node_id, "abcd")
 VIOLATIONS = {
-    "the term is not durable": [HeartbeatReply(B, A, 3, 1)],
+    "the term is not durable": [VoteReply(B, A, 3, False)],
     "vote for itself is not durable": [Vote(B, A, 2, 2, 2, False)],
     "granted vote is not durable": [VoteReply(B, C, 2, True)],
     "acknowledged entry is not durable": [AppendReply(B, A, 2, True, 3, 0, 0)],
