@@ -34,7 +34,6 @@ from oarlock.runtime.status import LAG_ENTRIES
 POLL_SECONDS: Final = 0.01
 ADMIN_DRAIN: Final = "admin"
 OWN_DRAIN: Final = "member"  # the owner of the drain with which an impaired member steps aside
-OWN_DRAIN_DELAY_SECONDS: Final = 8.0  # Clients would come back until the load balancers have noticed the probe.
 
 DrainStage: TypeAlias = Literal["none", "announced", "draining", "drained"]
 """See `wire.admin_models.Drain`."""

@@ -29,7 +29,7 @@ from oarlock.runtime.admin.freeze import FreezeResult, freeze, unfreeze, wait_un
 from oarlock.runtime.admin.reset import reset
 from oarlock.runtime.admin.restore import RestoreSource, receive_backup, restore_cluster
 from oarlock.runtime.bootstrap_guard import BootstrapGuard
-from oarlock.runtime.client_gate import ADMIN_DRAIN, OWN_DRAIN, OWN_DRAIN_DELAY_SECONDS, ClientDrain, ClientGate
+from oarlock.runtime.client_gate import ADMIN_DRAIN, OWN_DRAIN, ClientDrain, ClientGate
 from oarlock.runtime.clients.cold_reads import ColdReads, PageLoader
 from oarlock.runtime.clients.pins import Pins
 from oarlock.runtime.disk_usage import DiskUsage
@@ -209,9 +209,9 @@ class Node:
 
     def _on_changed(self) -> None:
         running = self.lifecycle.running_driver
-        steps_aside = running is not None and running.impairment.steps_aside
-        if steps_aside != (OWN_DRAIN in self.drain.owners):
-            self.drain.request(OWN_DRAIN_DELAY_SECONDS, None if steps_aside else 0, OWN_DRAIN)
+        drains = running is not None and running.impairment.drains
+        if drains != (OWN_DRAIN in self.drain.owners):
+            self.drain.request(0, None if drains else 0, OWN_DRAIN)
         self.clients.refresh()
         if self.drain.has_started and self.driver is not None and self.driver.execution is not None:
             self.driver.execution.tickets.wake_all()  # The waiting commands must move to another member too.

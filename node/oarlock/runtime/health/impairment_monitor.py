@@ -4,10 +4,13 @@ For example, with the default unit of one second, a follower's disk hangs at 0 s
 
 * At 1 s, the write has waited for a unit, and much longer than the others needed. The judgment becomes a suspicion. The
   monitor starts to probe the disk, because an idle cluster would otherwise produce no further evidence.
-* At 4 s, the symptom has lasted for three units, so `cause` becomes DISK_SLOW. The member keeps its clients.
-* At 5 s, `cause` becomes DISK_HUNG. The others have committed the write, so `steps_aside` becomes True. The member
-  fails its readiness probe, and later drains its clients.
-* If the disk recovers at 20 s, both fields are reset at 26 s, after six units without a symptom.
+* At 4 s, the symptom has lasted for three units, so `cause` becomes DISK_SLOW. The member keeps its clients while it
+  applies the committed entries from memory within two units.
+* At 5 s, `cause` becomes DISK_HUNG. The others have committed the write, so `steps_aside` becomes True, and the member
+  fails its readiness probe.
+* At 13 s, the disk still hangs, so `drains` becomes True, and the member sends its clients away.
+* If the disk recovers at 20 s, it passes a test at 21 s, which resets both flags. `cause` is reset at 26 s, after six
+  units without a symptom.
 """
 
 from __future__ import annotations
@@ -18,13 +21,24 @@ from math import inf
 
 from oarlock.base.event_logging import log
 from oarlock.raft.state import Role
+from oarlock.raft.types import NOBODY
 from oarlock.runtime.context import Context
-from oarlock.runtime.health.impairment import ENTER_UNITS, REASONS, Impairment, Judgment, Observation, judge
+from oarlock.runtime.health.impairment import (
+    ENTER_UNITS,
+    LEAVE_UNITS,
+    REASONS,
+    Impairment,
+    Judgment,
+    Observation,
+    judge,
+)
 from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.replica.replica import Replica
 from oarlock.storage.wal import Wal
 
 ELECTION_UNITS = 4
+LATE_UNITS = 2  # Reads and watches wait too long if a committed entry is not applied within this time.
+DRAIN_DELAY_SECONDS = 8.0  # Clients would come back until the load balancers have noticed the readiness probe.
 
 
 class ImpairmentMonitor:
@@ -34,8 +48,10 @@ class ImpairmentMonitor:
 
         # The confirmed impairment. The status and the heartbeat replies report it.
         self.cause: Impairment | None = None
-        # True if the member cannot serve its clients, and knows that the others can. It then drains them.
+        # True if the member cannot serve its clients, and knows that the others can. It is then not ready.
         self.steps_aside = False
+        # True if that has lasted for the drain's delay, so that the member also sends its clients away.
+        self.drains = False
         # The state of `judge`. Unlike `cause`, it can be a mere suspicion.
         self._judgment: Judgment | None = None
 
@@ -59,6 +75,14 @@ class ImpairmentMonitor:
         self._supplied_at = -inf
         # The last time at which the others were known to work without this member. It bridges a brief election.
         self._spare_at = -inf
+        # The last time at which this member had no leader.
+        self._electing_at = -inf
+        # A committed index, and when it became known. The next one is sampled when this one has been applied.
+        self._awaited_index, self._awaited_at = 0, -inf
+        # The last time at which the member could not serve, unless it has recovered since.
+        self._late_at = -inf
+        # The earliest time for the drain.
+        self._drain_at = inf
 
     def check(self, now: float) -> None:
         """Call this method once per heartbeat interval."""
@@ -68,6 +92,8 @@ class ImpairmentMonitor:
         self._write_seconds = min(core.disk_wait_seconds(now), self._write_seconds + elapsed_seconds)
         if core.last_index != self._last_index or not core.is_starved:
             self._last_index, self._supplied_at = core.last_index, now
+        if core.applied_index >= self._awaited_index:
+            self._awaited_index, self._awaited_at = max(core.commit_index, core.known_commit or 0), now
         if self._judgment is None and not (self._lacks_space or core.is_starved or self._write_seconds):
             return
         if now - self._replica.pause.resumed_at < core.options.heartbeat_seconds:
@@ -80,15 +106,32 @@ class ImpairmentMonitor:
         # A full disk has its own reports, but the leader must not count this member while a write waits for space.
         self._lacks_space = self._log_tail.disk_full and seen.write_seconds >= ENTER_UNITS * self._unit_seconds
         core.set_impaired(cause is not None or self._lacks_space)
+        self._route_clients(cause, seen)
+
+    def _route_clients(self, cause: Impairment | None, seen: Observation) -> None:
+        now, unit = seen.now, seen.unit_seconds
+        # A member with a hung disk may still serve from memory, but its next write to the state file can block it.
+        is_hung = self._judgment is not None and self._judgment.hung_at == now
+        is_starved = cause is Impairment.NOT_RECEIVING and seen.is_starved
+        if is_late := is_hung or is_starved or now - self._awaited_at >= LATE_UNITS * unit:
+            self._late_at = now
+        elif seen.has_passed_probe and now - self._awaited_at < unit:
+            self._late_at = -inf
+        steps_aside = self._is_spare(seen) and cause is not None and now - self._late_at < LEAVE_UNITS * unit
+        self._drain_at = min(self._drain_at, now + DRAIN_DELAY_SECONDS) if steps_aside else inf
+        self._publish(cause, steps_aside=steps_aside, drains=now >= self._drain_at and (is_late or self.drains))
+
+    def _is_spare(self, seen: Observation) -> bool:
+        core, now, unit = self._replica.core, seen.now, seen.unit_seconds
+        if core.leader == NOBODY:
+            self._electing_at = now
         # The leader's flag is late if several disks hang together, so the others must also have committed this write.
-        is_spare = seen.is_spare and (seen.others_seconds is not None or seen.write_seconds < self._unit_seconds)
-        if is_spare:
+        if seen.is_spare and (seen.others_seconds is not None or seen.write_seconds < unit):
             self._spare_at = now
-        # A brief election must not bring the clients back.
-        was_spare = self.steps_aside and now - self._spare_at < ELECTION_UNITS * self._unit_seconds
-        is_spare = is_spare or (was_spare and core.role is not Role.LEADER)
-        # A slow follower still serves, because it applies committed entries from memory.
-        self._publish(cause, steps_aside=is_spare and cause not in (None, Impairment.DISK_SLOW))
+            return True
+        # Neither a brief election nor a single heartbeat must bring the clients back.
+        is_brief = now - self._spare_at < ELECTION_UNITS * unit and now - max(self._spare_at, self._electing_at) < unit
+        return self.steps_aside and is_brief and core.role is not Role.LEADER
 
     def _observe(self, now: float) -> Observation:
         core = self._replica.core
@@ -119,12 +162,13 @@ class ImpairmentMonitor:
         if result.exception() is None and self._judgment is not None:
             self._has_passed_probe = self._context.now() - self._probed_at < self._unit_seconds
 
-    def _publish(self, cause: Impairment | None, *, steps_aside: bool) -> None:
-        if (cause, steps_aside) == (self.cause, self.steps_aside):
+    def _publish(self, cause: Impairment | None, *, steps_aside: bool, drains: bool) -> None:
+        is_new = (cause, steps_aside) != (self.cause, self.steps_aside)
+        if not is_new and drains == self.drains:
             return
-        self.cause, self.steps_aside = cause, steps_aside
+        self.cause, self.steps_aside, self.drains = cause, steps_aside, drains
         if cause is None:
             log.info("member_impairment_ended")
-        else:
+        elif is_new:
             log.warning("member_impaired", cause=str(cause), why=REASONS[cause], moves_clients=steps_aside)
         self._on_change()
