@@ -51,7 +51,7 @@ class Consensus:
     def __init__(self, node: Node, timeout_seconds: float) -> None:
         self.node = node
         self.deadlines = Deadlines(timeout_seconds)
-        self._awaited_revisions: dict[asyncio.Future[None], int] = {}
+        self._awaited_revisions: dict[asyncio.Future[None], tuple[int, bool]] = {}
 
     # -- prepared operations ----------------------------------------------------------------------------------------
 
@@ -182,25 +182,28 @@ class Consensus:
             self.node.apply_now()
         else:
             await self._wait(context.usage, self.node.read())
+        if self.node.revision < freshness.preferred_revision:
+            await self.wait_for_revision(freshness.preferred_revision, needs_leader=True)
         if freshness.min_revision is not None:
             await self.wait_for_revision(freshness.min_revision)
         if context.caller is not ANONYMOUS or auth is not self.node.auth.state:
             context.caller = current_caller(self.node, context.caller)
 
-    async def wait_for_revision(self, revision: int) -> None:
-        """Waits until this member has applied `revision`.
+    async def wait_for_revision(self, revision: int, *, needs_leader: bool = False) -> None:
+        """Waits until this member has applied `revision`. With `needs_leader`, it also stops once nothing can arrive.
 
         If that takes too long, raises a ServiceError with the code `timeout`.
         """
         node = self.node
         if node.revision < revision:
             node.apply_now()
-        if node.revision >= revision:
+        if node.revision >= revision or (needs_leader and self._is_cut_off()):
             return
         applied: asyncio.Future[None] = node.loop.create_future()
         if not self._awaited_revisions:
-            node.subscribe(self._on_applied)
-        self._awaited_revisions[applied] = revision
+            node.subscribe(self._on_progress)
+            node.clients.on_change.append(self._on_progress)
+        self._awaited_revisions[applied] = revision, needs_leader
         try:
             await self.deadlines.wait(applied)
         except DeadlineExceeded:
@@ -209,12 +212,17 @@ class Consensus:
         finally:
             del self._awaited_revisions[applied]
             if not self._awaited_revisions:
-                node.unsubscribe(self._on_applied)
+                node.unsubscribe(self._on_progress)
+                node.clients.on_change.remove(self._on_progress)
 
-    def _on_applied(self) -> None:
-        applied_revision = self.node.revision
-        for applied, revision in self._awaited_revisions.items():
-            if revision <= applied_revision and not applied.done():
+    def _is_cut_off(self) -> bool:
+        driver = self.node.driver
+        return driver is not None and not driver.core.leader and driver.core.applied_index >= driver.core.commit_index
+
+    def _on_progress(self) -> None:
+        applied_revision, is_cut_off = self.node.revision, self._is_cut_off()
+        for applied, (revision, needs_leader) in self._awaited_revisions.items():
+            if (revision <= applied_revision or (needs_leader and is_cut_off)) and not applied.done():
                 applied.set_result(None)
 
 

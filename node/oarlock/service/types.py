@@ -18,6 +18,7 @@ class Freshness(Struct, frozen=True):
 
     stale: bool = False
     min_revision: int | None = None
+    preferred_revision: int = 0  # The read waits for this revision only while the member has a leader.
 
 
 LINEARIZABLE: Final = Freshness()

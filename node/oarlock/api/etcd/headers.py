@@ -22,7 +22,8 @@ class Headers:
 
     A follower responds to a forwarded write before it has applied the write, so the response can contain a revision
     that the follower has not reached yet. Serializable reads and new watches therefore wait until the member has
-    applied `highest_revision`. Otherwise, a client could see this member go back to an earlier revision.
+    applied `highest_revision`. Otherwise, a client could see this member go back to an earlier revision. A
+    serializable read stops waiting if the member has no leader.
     """
 
     def __init__(self, node: Node) -> None:

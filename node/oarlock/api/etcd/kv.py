@@ -157,7 +157,7 @@ class KvService:
 
     async def range(self, rpc: Rpc, request: pb.RangeRequest) -> bytes | None:
         query = query_of(request)
-        freshness = required_freshness(query.stale, self._headers.highest_revision)
+        freshness = required_freshness([query], self._headers.highest_revision)
         try:
             reader, selection, revision = await self._store.ranges.begin(
                 rpc.context, query, freshness, rpc.disconnected
@@ -175,7 +175,7 @@ class KvService:
     async def range_stream(self, rpc: Rpc, request: pb.RangeRequest) -> bytes:
         """Sends one page in each message. As in etcd, only the last page has the header, `count` and `more`."""
         query, rpc.usage.waits_on_purpose = query_of(request), False
-        required = required_freshness(query.stale, self._headers.highest_revision)
+        required = required_freshness([query], self._headers.highest_revision)
         reader, selection, revision = await self._store.ranges.begin(rpc.context, query, required, rpc.disconnected)
         with reader:
             page = b""

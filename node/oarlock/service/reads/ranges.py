@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from oarlock import kv
@@ -65,6 +66,12 @@ def check_revision(node: Node, revision: int) -> None:
             raise revision_error(error) from None
 
 
-def required_freshness(stale: bool, reported_revision: int) -> Freshness:
-    """Even a stale read waits for `reported_revision`, the highest revision that this member has sent to clients."""
-    return Freshness(stale=True, min_revision=reported_revision) if stale else LINEARIZABLE
+def required_freshness(queries: Sequence[RangeQuery], reported_revision: int) -> Freshness:
+    """Even stale reads wait for `reported_revision`, the highest revision that this member has sent to clients.
+
+    Without a leader, they wait only for a revision that a query names, which must not be rejected as a future one.
+    """
+    if not queries or not all(query.stale for query in queries):
+        return LINEARIZABLE
+    named_revision = min(reported_revision, max(query.revision or 0 for query in queries))
+    return Freshness(stale=True, min_revision=named_revision, preferred_revision=reported_revision)

@@ -127,15 +127,13 @@ class Transactions:
     ) -> FinishedTxn:
         """Runs a transaction.
 
-        `reported_revision` is the highest revision that this member has reported to clients. Even a transaction with
-        only stale reads waits until the member has applied that revision.
+        `reported_revision` is the highest revision that this member has reported to clients. See `required_freshness`.
         """
         check_version(self._node)
         if plan.deletions:
             await check_keeps_lock(self._consensus, context, [plan.request])
         if not plan.payload:
-            stale = bool(plan.queries) and all(query.stale for query in plan.queries)
-            await self._consensus.wait_until_fresh(context, required_freshness(stale, reported_revision))
+            await self._consensus.wait_until_fresh(context, required_freshness(plan.queries, reported_revision))
         elif not plan.reads:
             return FinishedTxn(await self._propose(context, plan), None)
         oldest = self._oldest_needed_revision(plan.queries)
