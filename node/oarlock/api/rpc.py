@@ -50,6 +50,10 @@ class RpcError(Exception):
         self.code, self.message, self.trailers = code, message, trailers
 
 
+class NotProposed(RpcError):
+    """The status of a write that never reached a log. Only this status may make a client repeat the write."""
+
+
 class Listener(Protocol):
     """Receives the events of one call.
 

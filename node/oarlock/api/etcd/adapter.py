@@ -7,6 +7,7 @@ can serve etcd's API, and converts exceptions to statuses.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections import deque
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -16,7 +17,7 @@ from oarlock.api.counters import HttpCounts
 from oarlock.api.etcd.errors import etcd_error, own_error
 from oarlock.api.etcd.headers import Headers
 from oarlock.api.etcd.large_txn import check_total_operations
-from oarlock.api.etcd.request import Procedure, Remainder, Response, Rpc
+from oarlock.api.etcd.request import MIN_MOVE_SECONDS, Procedure, Remainder, Response, Rpc
 from oarlock.api.etcd.services import all_procedures
 from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.limits import Limits
@@ -37,7 +38,9 @@ from oarlock.service.store import Store
 
 _BEARER = b"bearer "
 _NODE_AGENT: Final = b"grpc-node-js/"
+_LEADERLESS: Final = (Phase.ALONE, Phase.ELECTING, Phase.NO_LEADER)
 
+HOLD_SECONDS: Final = 0.5
 TICK_SECONDS: Final = 0.1
 FIRST_REQUEST_SECONDS: Final = 0.2  # A new stream is not closed for this long, because its request may be in transit.
 STREAMS_PER_ITERATION: Final = 64  # Ending a stream wakes its tasks, whose time the scheduler cannot measure.
@@ -143,6 +146,7 @@ class EtcdAdapter:
             await self._first_revision.create()
         if rpc.usage.request_bytes > DEFAULT_REQUEST_BYTES and procedure.writes:
             check_large_request(self.node)
+        rpc.has_handler = True
         return await procedure.handler(rpc, request)
 
     async def _reject_requests(
@@ -167,10 +171,26 @@ class EtcdAdapter:
         gate, kind = self.node.clients, _kind_of(rpc.procedure, request)
         if rpc.requires_leader:
             kind = Kind.LEADER_STREAM if kind is Kind.STREAM else Kind.LEADER_CALL
+        elif kind is Kind.CALL and gate.phase() in _LEADERLESS and (seconds_left := rpc.seconds_to_move) is not None:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(min(_hold_seconds(seconds_left), self.deadlines.seconds)):
+                    while gate.phase() in _LEADERLESS:
+                        await self.node.changed.wait()
+            if gate.phase() in _LEADERLESS:
+                raise no_leader()
         await gate.wait(kind, self.deadlines.seconds)
         gate.check(kind)
         if rpc.call.ended:  # A write must not take effect long after its client has given up.
             raise Disconnected
+
+
+def _hold_seconds(seconds_left: float) -> float:
+    """Returns how long a call of etcd's Go client waits for a leader, before the client tries its next endpoint.
+
+    The client makes at most 100 attempts, which should last until its deadline. The last one ends shortly before that.
+    """
+    is_last = seconds_left - HOLD_SECONDS < MIN_MOVE_SECONDS
+    return max(HOLD_SECONDS, seconds_left - HOLD_SECONDS if is_last else seconds_left / 50)
 
 
 def _needs_stream_error(call: Call, error: RpcError) -> bool:

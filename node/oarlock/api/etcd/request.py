@@ -17,7 +17,8 @@ from google.protobuf.message import DecodeError, Message
 
 from oarlock.api.etcd.errors import etcd_error, own_error, to_retried_status, to_status, to_stream_status
 from oarlock.api.http.recording import RequestRecorder
-from oarlock.api.rpc import Call, Code, RpcError
+from oarlock.api.rpc import Call, Code, NotProposed, RpcError
+from oarlock.api.transport.http2.encoding import TIMEOUT, timeout_seconds
 from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.clients.cold_reads import ColdRead
 from oarlock.runtime.clients.pins import Pin
@@ -33,6 +34,8 @@ from oarlock.service.types import Prepared
 MAX_QUEUED_REQUESTS: Final = 64  # If a stream has more unread requests than this, its client is paused.
 MAX_OTHER_REQUEST_BYTES: Final = 2 << 20  # --max-request-bytes raises only the limit of writes and transactions.
 MAX_QUEUED_BYTES: Final = 64 << 10
+MIN_MOVE_SECONDS: Final = 1.5  # With less time left, the caller might not learn the outcome of another attempt.
+MOVE_MESSAGE: Final = "oarlock: this member has no leader, and has not proposed the write; try another member"
 
 Response: TypeAlias = Message | bytes
 """A response, which may already be serialized."""
@@ -104,6 +107,7 @@ class Rpc:
         "closing",
         "context",
         "finish",
+        "has_handler",
         "has_task",
         "pin",
         "procedure",
@@ -119,6 +123,7 @@ class Rpc:
         usage.account, usage.flow, usage.waits_on_purpose = call.account, call.account.flow, streams
         usage.restart_timeout = owner.deadlines.restart  # The client's own deadline limits the wait in a burst.
         self.has_task = False  # A task keeps the call's memory until it returns, even if the call is canceled.
+        self.has_handler = False  # True once code runs that may propose several commands.
         self.pin: Pin | None = None  # It is released when the call ends.
         self.closing: RequestError | None = None  # See `close_soon`.
         self._started_at = perf_counter()
@@ -133,6 +138,18 @@ class Rpc:
         """True if the client sent etcd's `hasleader` metadata, which asks a member without a leader to fail the call
         instead of waiting."""
         return self.call.metadata.get(b"hasleader") == b"true"
+
+    @property
+    def seconds_to_move(self) -> float | None:
+        """The time left for a unary call of etcd's Go client, which can repeat the call on its next endpoint.
+
+        It is None for other clients, and for a call that requires a leader or has no deadline.
+        """
+        metadata = self.call.metadata
+        timeout = TIMEOUT.fullmatch(metadata.get(b"grpc-timeout", b""))
+        if self._streams or self.requires_leader or b"client-api-version" not in metadata or timeout is None:
+            return None
+        return timeout_seconds(timeout[0]) - (perf_counter() - self._started_at)
 
     def parse(self, message: bytes) -> Any:
         if len(message) > MAX_OTHER_REQUEST_BYTES and not self.procedure.writes:
@@ -276,6 +293,7 @@ class Rpc:
             else:
                 self._owner.deadlines.forget(self)  # A large response may take longer than the operation's deadline.
                 self.usage.raft_seconds = perf_counter() - self._started_at - self.usage.queue_seconds
+                self.has_handler = True
                 self._owner.finish_in_task(self, response)
         except ColdRead as cold:
             cold.retry_for(self, result)
@@ -293,6 +311,10 @@ class Rpc:
             status = to_stream_status(error, requires_leader=self.requires_leader)
         else:
             status = to_status(error, writes=self.procedure.writes, took_effect=self.context.took_effect)
+            # Without a handler, the call has at most one command, which gets `no leader` only if it was not proposed.
+            is_unproposed = status.message == "etcdserver: no leader" and not self.has_handler
+            if is_unproposed and self.procedure.writes and (self.seconds_to_move or 0) >= MIN_MOVE_SECONDS:
+                status = NotProposed(Code.DEADLINE_EXCEEDED, MOVE_MESSAGE, status.trailers)
         self.call.finish(status)
         self._end(status.code)
 

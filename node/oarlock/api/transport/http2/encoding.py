@@ -8,7 +8,7 @@ import zlib
 from typing import Final
 from urllib.parse import quote
 
-from oarlock.api.rpc import Code, RpcError
+from oarlock.api.rpc import Code, NotProposed, RpcError
 from oarlock.api.transport.http2.session import Fields
 
 PREFIX: Final = struct.Struct(">BI")  # Each message starts with its compression flag and its length.
@@ -109,8 +109,9 @@ def status_trailers(error: RpcError) -> Fields:
     """Returns the trailers for a status.
 
     `DeadlineExceeded` and `Canceled` become `Unavailable`, because etcd's Go client repeats a write after those codes.
+    The exception is `NotProposed`.
     """
-    code = Code.UNAVAILABLE if error.code in _REPEATED_BY_CLIENTS else error.code
+    code = Code.UNAVAILABLE if error.code in _REPEATED_BY_CLIENTS and type(error) is not NotProposed else error.code
     text = error.message.encode(errors="replace")[:MAX_STATUS_BYTES].decode(errors="ignore")
     escaped = re.sub("^ | $", "%20", quote(text, _UNESCAPED))  # HTTP/2 forbids a space at either end of a value.
     return ((b"grpc-status", b"%d" % code), (b"grpc-message", escaped.encode()), *error.trailers)
