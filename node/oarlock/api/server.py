@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -20,6 +20,7 @@ from oarlock.api.http.asgi import App
 from oarlock.api.limits import Limits
 from oarlock.api.ops_port import OpsApp
 from oarlock.api.peer_port import PeerApp
+from oarlock.api.stand_in import StandIn
 from oarlock.api.transport.acceptor import TlsPolicy
 from oarlock.api.transport.connections import sweep_connections
 from oarlock.api.transport.http1.connection import SharedInput
@@ -115,6 +116,7 @@ class Servers:
         """If `clients` is given, the first server is that of the client port."""
         self._servers, self._clients = servers, clients
         self._tasks: list[asyncio.Task[None]] = []
+        self._stand_in: StandIn | None = None
 
     @classmethod
     async def start(
@@ -124,8 +126,10 @@ class Servers:
         limits: Limits | None = None,
         tls_policies: TlsPolicies | None = None,
         config_class: type[Config] = Config,
+        *,
+        has_stand_in: bool = False,
     ) -> Servers:
-        """Starts the servers, and returns when all three ports accept requests."""
+        """Starts the servers, and returns when all three ports accept requests. A `StandIn` needs Linux."""
         limits = limits or Limits()
         counts = HttpCounts()
         inner = replace(limits, idle_seconds=limits.inner_idle_seconds)
@@ -152,16 +156,24 @@ class Servers:
             (server("peer", peer_app, peer, tls_policies.peer), listeners.peer),
             (server("ops", OpsApp(node, limits, counts), ops, tls_policies.ops), listeners.ops),
         ]
-        return await cls(servers, ClientConnections(node, servers[0][0].connections, limits.drain_seconds))._serve()
+
+        async def serve_copies(peer_app: App, ops_app: App) -> Callable[[], Awaitable[None]]:
+            ports = (peer_app, peer, tls_policies.peer, listeners.peer), (ops_app, ops, tls_policies.ops, listeners.ops)
+            copies = [(_plain_server(app, port_limits, tls), one.dup()) for app, port_limits, tls, one in ports]
+            return (await cls(copies)._serve()).stop
+
+        connections = servers[0][0].connections
+        started = await cls(servers, ClientConnections(node, connections, limits.drain_seconds))._serve()
+        if has_stand_in:
+            started._stand_in = StandIn(node, connections, serve_copies)
+        return started
 
     @classmethod
     async def start_embedded(cls, app: App, listener: socket.socket) -> Servers:
         """Starts the peer port of an embedded member, without changing the host program's logging configuration."""
         limits = Limits()
         limits = replace(limits, idle_seconds=limits.inner_idle_seconds, max_connections=limits.max_peer_connections)
-        rejected = HttpCounts().port("peer")
-        config = configuration(app, limits, rejected, EmbeddedConfig)
-        return await cls([(PortServer(config, None, limits, rejected), listener)])._serve()
+        return await cls([(_plain_server(app, limits, None), listener)])._serve()
 
     async def _serve(self) -> Servers:
         for server, listener in self._servers:
@@ -181,6 +193,8 @@ class Servers:
         await self._clients.drain_permanently()
 
     async def stop(self) -> None:
+        if self._stand_in is not None:
+            self._stand_in.close()
         if self._clients is not None:
             self._clients.close()
             self._clients = None
@@ -191,3 +205,9 @@ class Servers:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+
+
+def _plain_server(app: App, limits: Limits, tls: TlsPolicy | None) -> PortServer:
+    """Returns a server that has no metrics, and leaves the logging configuration unchanged."""
+    rejected = HttpCounts().port("peer")
+    return PortServer(configuration(app, limits, rejected, EmbeddedConfig), tls, limits, rejected)

@@ -15,6 +15,7 @@ import contextlib
 import errno
 import fcntl
 import functools
+import mmap
 import os
 import resource
 import signal
@@ -39,6 +40,7 @@ _RWF_DSYNC: int = getattr(os, "RWF_DSYNC", 0)
 _ZEROS_BYTES = 1 << 20
 _ADVICE_BYTES = 128 << 10  # Linux ignores the part of a request that exceeds the device's read-ahead.
 _MADV_NORMAL, _MADV_RANDOM = 0, 1
+_MAP_FIXED = 0x10
 _SYNC_FILE_RANGE_WRITE = 2
 _FALLOC_FL_KEEP_SIZE = 1
 _PR_SET_CHILD_SUBREAPER = 36
@@ -221,12 +223,34 @@ def set_read_ahead(path: Path, *, enabled: bool) -> None:
         return
     import ctypes
 
+    for start, length in _maps_of(path):
+        madvise(ctypes.c_void_p(start), ctypes.c_size_t(length), _MADV_NORMAL if enabled else _MADV_RANDOM)
+
+
+def detach_maps(path: Path) -> None:
+    """Replaces this process's writable maps of a file with private memory. Does nothing without /proc or ctypes.
+
+    Writes to them then never wait for the file system, and never reach the file. No thread may use them meanwhile.
+    """
+    if (map_memory := _libc_function("mmap64") or _libc_function("mmap")) is None:
+        return
+    import ctypes
+
+    access, flags = mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | _MAP_FIXED
+    for start, length in _maps_of(path):
+        content = ctypes.string_at(start, length)
+        map_memory(ctypes.c_void_p(start), ctypes.c_size_t(length), access, flags, -1, ctypes.c_int64(0))
+        ctypes.memmove(start, content, length)
+
+
+def _maps_of(path: Path) -> Iterator[tuple[int, int]]:
+    """Yields the address and the length of each memory map of a file."""
     with contextlib.suppress(OSError):
         name = b" " + os.fsencode(path.resolve())
         for line in Path("/proc/self/maps").read_bytes().splitlines():
             if line.endswith(name):
                 start, end = (int(address, 16) for address in line.split()[0].split(b"-"))
-                madvise(ctypes.c_void_p(start), ctypes.c_size_t(end - start), _MADV_NORMAL if enabled else _MADV_RANDOM)
+                yield start, end - start
 
 
 def transferred_bytes() -> tuple[int, int] | None:

@@ -165,6 +165,8 @@ class Environment:
                 lib_version=1,
             )
             try:
+                # Every read writes to this map while it holds the GIL, so a frozen file system would stop all threads.
+                system.detach_maps(Path(f"{path}-lock"))
                 return cls(env, machine, pinned=pinned)
             except BaseException:
                 env.close()

@@ -32,6 +32,7 @@ Transaction: TypeAlias = "lmdb.Transaction[bytes]"
 MAX_COMMANDS = 256
 MAX_BYTES = 2 << 20
 MAX_WORK_SECONDS = 0.025
+RAISED_FACTOR = 4  # See `raise_limits`.
 
 
 class SharedTransaction:
@@ -63,9 +64,15 @@ class SharedTransaction:
         self._commands += commands
         self._bytes += size
         self._seconds += seconds
-        self.must_commit = (
-            self._commands >= MAX_COMMANDS or self._bytes >= MAX_BYTES or self._seconds >= MAX_WORK_SECONDS
-        )
+        self.must_commit = self._is_full(1)
+
+    def raise_limits(self) -> None:
+        """Allows more commands and work until the next `keep`, because a commit might have to wait for the disk."""
+        self.must_commit = self._is_full(RAISED_FACTOR)
+
+    def _is_full(self, factor: int) -> bool:
+        is_long = self._commands >= factor * MAX_COMMANDS or self._seconds >= factor * MAX_WORK_SECONDS
+        return is_long or self._bytes >= MAX_BYTES
 
     def commit(self) -> None:
         """Raises StateOutOfSpace, in which case the entries remain readable, and the caller can retry later."""

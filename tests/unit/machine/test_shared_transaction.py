@@ -48,6 +48,7 @@ class Store:
             on_damage=self._fail,
             may_share=lambda: True,
             is_held=lambda: False,
+            is_disk_busy=lambda: False,
         )
 
     def _now(self) -> float:

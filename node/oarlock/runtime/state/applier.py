@@ -63,7 +63,8 @@ class Applier:
 
     `on_applied(entries, results, seconds)` is called after each finished job. `swap(meta)` must replace the state with
     a snapshot, by calling `switch`. `may_share` returns whether a job may be acknowledged before LMDB commits it. No
-    job starts while `is_held` returns True, and `resume` must be called afterward.
+    job starts while `is_held` returns True, and `resume` must be called afterward. While `is_disk_busy` returns
+    True, LMDB's commit is postponed, because it could block the event loop until the file system's journal is written.
     """
 
     def __init__(
@@ -78,12 +79,13 @@ class Applier:
         on_damage: Callable[[BaseException], None],
         may_share: Callable[[], bool],
         is_held: Callable[[], bool],
+        is_disk_busy: Callable[[], bool],
     ) -> None:
         self.environment = environment
         self._loop = loop
         self._scheduler, self._work_clock = scheduler, scheduler.clock
         self._on_applied, self._on_failure, self._on_damage = on_applied, on_failure, on_damage
-        self._swap, self._may_share, self._is_held = swap, may_share, is_held
+        self._swap, self._may_share, self._is_held, self._is_disk_busy = swap, may_share, is_held, is_disk_busy
         self._queue: deque[list[Entry] | StateSwap] = deque()
         self._job: ApplyJob | None = None
         self._entries: list[Entry] = []
@@ -238,6 +240,9 @@ class Applier:
         self._flush_timer = None
         if self._closed:
             return
+        if self._is_disk_busy() and not (self.environment.pending.must_commit or self.out_of_space):
+            self._flush_after(FLUSH_SECONDS)
+            return
         try:
             self.environment.flush()
         except StateOutOfSpace as e:
@@ -359,6 +364,8 @@ class Applier:
         if self._job.run(SLICE_SECONDS if has_joined else slice_seconds, self._work_clock):
             results = self._job.commit()
             self.last_changes = self._job.changes
+            if pending.must_commit and self._is_disk_busy():
+                pending.raise_limits()
             if pending.must_commit or (pending.entries and not has_joined):
                 self._flush_after(0 if pending.must_commit else FLUSH_SECONDS)
             self.out_of_space = ""

@@ -34,6 +34,8 @@ from oarlock.runtime.state.checkpointer import Checkpointer
 from oarlock.runtime.state.durable_state import DurableState
 from oarlock.runtime.state.integrity import Integrity
 
+BUSY_DISK_SECONDS = 0.02  # A write to the log that has waited for this long may be the start of a stall.
+
 
 class StateCallbacks(NamedTuple):
     """The calls from the state file to the parts that depend on it."""
@@ -81,6 +83,7 @@ class StateFile:
             on_damage=self.integrity.stall,
             may_share=lambda: not is_read_by_threads and not replica.reports.low_on_space,
             is_held=self._is_held,
+            is_disk_busy=lambda: replica.core.disk_wait_seconds(context.now()) > BUSY_DISK_SECONDS,
         )
         self._observe_reads()
 

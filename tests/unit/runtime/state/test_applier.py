@@ -151,6 +151,7 @@ class Bench:
             on_damage=self.failures.append,
             may_share=lambda: False,
             is_held=lambda: False,
+            is_disk_busy=lambda: False,
         )
 
     async def swap(self, m: SnapshotMeta) -> None:

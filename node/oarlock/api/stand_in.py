@@ -1,0 +1,171 @@
+"""Responds for a member whose event loop is blocked by its disk, and disconnects its clients if the others work.
+
+A thread runs a second event loop for as long as the block lasts. That loop serves the probes and `/admin/status` on
+copies of the listening sockets. New connections to the client port get no response, so gRPC clients avoid the member.
+An embedded member has no stand-in. See safety rule 58 (impaired members).
+
+* The member's loop can resume at any moment, so the thread uses only what that loop has copied for it.
+* The clients are disconnected at most once per block, because that fails their calls in progress.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import threading
+from collections.abc import Awaitable, Callable, Set
+from typing import Final, TypeAlias
+
+from pydantic import ValidationError
+
+from oarlock.api.admin.status import member_status
+from oarlock.api.counters import HttpCounts
+from oarlock.api.framework.middleware import RequireToken
+from oarlock.api.http.asgi import JSON, NO_STORE, App, Receive, Scope, Send, respond, respond_problem
+from oarlock.api.http.errors import ApiError
+from oarlock.api.overview.peer_poller import MAX_RESPONSE_BYTES
+from oarlock.api.transport.connections import Connection
+from oarlock.base.event_logging import log
+from oarlock.peers.client import DialAddress, PeerClient, PeerUnreachable
+from oarlock.runtime.health.blocked_loop import SAMPLE_SECONDS, BlockDetector
+from oarlock.runtime.health.impairment import ENTER_UNITS, Impairment
+from oarlock.runtime.node import Node
+from oarlock.wire.admin_models import Role, State, StatusResponse
+
+COPY_SECONDS: Final = 2.0
+REASON: Final = "its disk hangs or its file system is frozen, which blocks all of its work"
+_HEADERS: Final = [NO_STORE, (b"connection", b"close")]  # The next request may find the member working again.
+
+Serve: TypeAlias = Callable[[App, App], Awaitable[Callable[[], Awaitable[None]]]]
+"""Serves two applications on the peer port and on the metrics port, and returns the function that stops them."""
+
+
+class StandIn:
+    """Create it on the member's event loop. `clients` is the client port's set of open connections."""
+
+    def __init__(self, node: Node, clients: Set[Connection], serve: Serve) -> None:
+        self._node, self._clients, self._serve = node, clients, serve
+        self._unit_seconds = max(1.0, node.settings.election_timeout_seconds)
+        self._detector, self._closed = BlockDetector(), threading.Event()
+        self._copy_state()
+        node.clients.on_change.append(self._copy_soon)
+        try:
+            threading.Thread(target=self._watch, name="stand-in", daemon=True).start()
+        except RuntimeError as error:  # The host has no thread to spare.
+            log.error("stand_in_failed", why=str(error))
+
+    def close(self) -> None:
+        self._closed.set()
+        self._node.clients.on_change.remove(self._copy_soon)
+        self._timer.cancel()
+
+    def _copy_soon(self) -> None:
+        self._timer.cancel()
+        self._timer = self._node.loop.call_soon(self._copy_state)
+
+    def _copy_state(self) -> None:
+        node = self._node
+        self._timer: asyncio.Handle = node.loop.call_later(COPY_SECONDS, self._copy_state)
+        voters = node.driver.core.placed.configuration.voters if node.driver is not None else ()
+        self._addresses = [
+            address for one in voters if one.id != node.node_id for address in node.transport.addresses_for(one)
+        ]
+        self._status = member_status(node)
+
+    # -- in the thread ----------------------------------------------------------------------------------------------
+
+    def _watch(self) -> None:
+        while not self._closed.wait(SAMPLE_SECONDS):
+            if self._detector.sample() >= ENTER_UNITS * self._unit_seconds:
+                try:
+                    asyncio.run(self._stand_in())
+                except Exception as error:
+                    log.error("stand_in_failed", why=repr(error))
+                    self._closed.wait(COPY_SECONDS)
+
+    async def _stand_in(self) -> None:
+        log.warning("member_impaired", cause=str(Impairment.DISK_HUNG), why=REASON, moves_clients=False)
+        stop = await self._serve(RequireToken(self._peer_port, self._node.tokens, HttpCounts()), self._metrics_port)
+        moving = asyncio.create_task(self._move_clients())
+        try:
+            while not self._detector.has_run():  # noqa: ASYNC110
+                await asyncio.sleep(SAMPLE_SECONDS / 5)
+        finally:
+            moving.cancel()
+            if self._status.impairment is None:
+                log.info("member_impairment_ended")
+            await stop()
+
+    async def _metrics_port(self, scope: Scope, receive: Receive, send: Send) -> None:
+        is_liveness = scope["path"] in ("/healthz/startup", "/healthz/live", "/livez")  # A restart would not help.
+        status, text = (200, "ok") if is_liveness else (503, f"{State.LAGGING}: {REASON}")
+        await respond(send, status, [*_HEADERS, (b"content-type", b"text/plain")], f"{text}\n".encode())
+
+    async def _peer_port(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if (scope["method"], scope["path"]) == ("GET", "/admin/status"):
+            await respond(send, 200, [*_HEADERS, JSON], blocked_status(self._status).model_dump_json().encode())
+        else:
+            await respond_problem(
+                send, ApiError("not_ready", f"this member cannot respond, because {REASON}"), _HEADERS
+            )
+
+    async def _move_clients(self) -> None:
+        client = PeerClient(self._node.tokens, self._node.transport.client.tls_context)
+        try:
+            async with asyncio.TaskGroup() as group:
+                checks = [group.create_task(self._wait_for_commits(client, one)) for one in self._addresses]
+                if checks:
+                    await asyncio.wait(checks, return_when=asyncio.FIRST_COMPLETED)
+                    self._disconnect_clients()
+                for check in checks:
+                    check.cancel()
+        finally:
+            await client.close()
+
+    async def _wait_for_commits(self, client: PeerClient, address: DialAddress) -> None:
+        """Returns once the member at `address` is a leader that has committed what it had appended a moment earlier.
+
+        The last heartbeat is no evidence, because all disks may have stalled together.
+        """
+        awaited_index = None
+        while True:
+            with contextlib.suppress(PeerUnreachable, TimeoutError, ValidationError):
+                async with asyncio.timeout(2 * self._unit_seconds):
+                    body = await client.get(address, "/admin/status", MAX_RESPONSE_BYTES)
+                status = StatusResponse.model_validate_json(body)
+                if status.role is not Role.LEADER or status.cluster_id != self._status.cluster_id:
+                    awaited_index = None
+                elif awaited_index is None:
+                    awaited_index = status.last_index
+                elif status.commit_index >= awaited_index:
+                    return
+            await asyncio.sleep(SAMPLE_SECONDS)
+
+    def _disconnect_clients(self) -> None:
+        if self._detector.has_run():
+            return
+        connections = list(self._clients)
+
+        def abort() -> None:
+            """The sockets can still be read, but a write must not take effect long after its client has left."""
+            for connection in connections:
+                connection.output.abort()
+
+        self._node.loop.call_soon_threadsafe(abort)
+        for connection in connections:
+            with contextlib.suppress(OSError, ValueError, AttributeError):  # The connection is already closed.
+                borrowed = socket.socket(fileno=connection.output.transport.get_extra_info("socket").fileno())
+                try:
+                    borrowed.shutdown(socket.SHUT_RDWR)
+                finally:
+                    borrowed.detach()
+        log.warning("member_impaired", cause=str(Impairment.DISK_HUNG), why=REASON, moves_clients=True)
+
+
+def blocked_status(last: StatusResponse) -> StatusResponse:
+    """Returns the status of a blocked member. It claims no leadership and no contact, and offers no drain."""
+    changes = {"reason": REASON, "impairment": Impairment.DISK_HUNG.value, "role": Role.FOLLOWER, "peers": {}}
+    unknown = dict.fromkeys(("leader", "leader_contact_age_seconds", "drain", "drain_owners", "peer_errors"))
+    state = State.LAGGING if last.state in (State.PARTICIPATING, State.ISOLATED) else last.state
+    return last.model_copy(update={"state": state, **changes, **unknown})
