@@ -135,8 +135,8 @@ def follows(status: Mapping[str, Any] | None, term: int) -> bool:
     return status is not None and status["role"] == "follower" and status["term"] > term
 
 
-async def test_leader_whose_log_hangs_steps_down_in_its_term(tmp_path: pathlib.Path) -> None:
-    """The leader's heartbeats would prevent an election, so it must step down without seeing a higher term."""
+async def test_leader_whose_log_hangs_transfers_its_leadership(tmp_path: pathlib.Path) -> None:
+    """The leader's heartbeats would prevent an election, so it must start one itself."""
     async with trial(tmp_path, *THREE) as t:
         old = await t.leader()
         term = (await t.cluster.status(old))["term"]
@@ -148,14 +148,8 @@ async def test_leader_whose_log_hangs_steps_down_in_its_term(tmp_path: pathlib.P
                 await t.acknowledged()
             await t.wait_until_healthy()
         assert took < TWO_TIMEOUTS, f"replacing the leader {old} took {took:.1f} s, expected less than {TWO_TIMEOUTS} s"
-        assert next_leader_event(t.member(old), term) == ("leader_lost", term)
-
-
-def next_leader_event(member: ChaosMember, term: int) -> tuple[str, int]:
-    """Returns the leadership event, and its term, that the member logged next after its election in `term`."""
-    lines = [line for line in member.log_lines() if line.get("event") in ("leader_elected", "leader_lost")]
-    events = [(line["event"], line["term"]) for line in lines]
-    return events[events.index(("leader_elected", term)) + 1]
+        lines = [line for line in t.member(old).log_lines() if line.get("term") == term]
+        assert [line["reason"] for line in lines if line["event"] == "leadership_transfer_started"] == ["disk_hung"]
 
 
 @pytest.mark.long

@@ -342,3 +342,65 @@ def test_followers_that_hang_together_never_become_unready() -> None:
             cluster.sleep(0.5)
             assert all(member.node.ready for member in cluster.members)
         assert len(impairments(cluster)) == 2
+
+
+def test_former_leader_keeps_serving_during_its_stall() -> None:
+    with running_cluster(0) as cluster:
+        leader = cluster.leader
+        impair(cluster, leader, "disk_hung")
+        calls = []
+        for _ in range(80):
+            calls += [cluster.send(one, verb, "/v1/kv/k") for one in cluster.members for verb in ("PUT", "GET")]
+            cluster.sleep(0.05)
+        assert max(cluster.finish(call).finished_at - call.sent_at for call in calls) < 0.3
+        assert ({call.status for call in calls} <= {200, 201, 404}, losses(leader)) == (True, {"disk_hung": 1})
+
+
+@pytest.mark.parametrize("seconds", [7, 10, 12.5])
+def test_recovered_member_starts_no_drain(seconds) -> None:
+    with running_cluster(0) as cluster:
+        follower, stages = cluster.followers[0], set()
+        follower.node.clients.on_change.append(lambda: stages.add(follower.node.drain.stage))
+        impair(cluster, follower, "disk_hung")
+        assert (use(cluster, [follower], seconds), follower.node.ready) == ([], False)
+        impair(cluster, follower, None)
+        assert (use(cluster, [follower], 2), follower.node.ready) == ([], True)
+        assert (use(cluster, [follower], 8), stages) == ([], {"none"})
+
+
+@pytest.mark.parametrize(("puts_per_second", "drains"), [(2, False), (150, True)])
+def test_slow_follower_steps_aside_only_if_its_clients_wait(puts_per_second, drains) -> None:
+    with running_cluster(0) as cluster:
+        leader, slow = cluster.leader, cluster.followers[0]
+        slow.disk.sync_delay = 4
+        for _ in range(20 * puts_per_second):
+            cluster.send(leader, "PUT", "/v1/kv/k", b"v")
+            cluster.sleep(1 / puts_per_second)
+        assert (slow.node.ready, slow.node.drain.has_started) == (not drains, drains)
+
+
+def test_member_that_the_quorum_needs_is_ready() -> None:
+    with running_cluster(0) as cluster:
+        leader, (hung, other) = cluster.leader, cluster.followers
+        impair(cluster, hung, "disk_hung")
+        use(cluster, [leader], 15)
+        other.kill()
+        cluster.until(lambda: hung.node.ready, 2.5)
+        impair(cluster, hung, None)
+        cluster.transfer(hung)
+        for _ in range(20):  # The new leader has not heard the dead voter, but must not count it.
+            cluster.sleep(0.05)
+            assert not leader.node.driver.core.is_spare
+
+
+def test_stalled_member_postpones_its_commits_up_to_a_limit() -> None:
+    with running_cluster(0) as cluster:
+        stalled, sizes = cluster.followers[0], []
+        pending = stalled.node.environment.pending
+        impair(cluster, stalled, "disk_hung")
+        for _ in range(100):
+            assert use(cluster, [stalled], 0.5) == []
+            sizes.append(len(pending.entries))
+        assert 10 < max(sizes) < 100
+        impair(cluster, stalled, None)
+        cluster.until(lambda: not pending.entries, 1)
