@@ -404,3 +404,15 @@ def test_stalled_member_postpones_its_commits_up_to_a_limit() -> None:
         assert 10 < max(sizes) < 100
         impair(cluster, stalled, None)
         cluster.until(lambda: not pending.entries, 1)
+
+
+def test_former_leader_does_not_count_before_its_disk_works() -> None:
+    with running_cluster(0) as cluster:
+        stalled = cluster.leader
+        impair(cluster, stalled, "disk_hung")
+        use(cluster, [stalled], 2)
+        core = cluster.leader.node.driver.core
+        kept = [voter for voter in core.placed.configuration.voters if voter.id in (core.node_id, stalled.node.node_id)]
+        with pytest.raises(ConfigurationRefused, match="would lose quorum"):
+            core.change_configuration(kept, (), core.placed.id, cluster.leader.node.host.monotonic())
+        assert (len(kept), core.failure_tolerance) == (2, 0)

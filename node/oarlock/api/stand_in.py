@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import socket
 import threading
 from collections.abc import Awaitable, Callable, Set
@@ -87,12 +88,13 @@ class StandIn:
     async def _stand_in(self) -> None:
         log.warning("member_impaired", cause=str(Impairment.DISK_HUNG), why=REASON, moves_clients=False)
         stop = await self._serve(RequireToken(self._peer_port, self._node.tokens, HttpCounts()), self._metrics_port)
-        moving = asyncio.create_task(self._move_clients())
+        tasks = [asyncio.create_task(work) for work in (self._move_clients(), _collect_garbage())]
         try:
             while not self._detector.has_run():  # noqa: ASYNC110
                 await asyncio.sleep(SAMPLE_SECONDS / 5)
         finally:
-            moving.cancel()
+            for task in tasks:
+                task.cancel()
             if self._status.impairment is None:
                 log.info("member_impairment_ended")
             await stop()
@@ -161,6 +163,13 @@ class StandIn:
                 finally:
                     borrowed.detach()
         log.warning("member_impaired", cause=str(Impairment.DISK_HUNG), why=REASON, moves_clients=True)
+
+
+async def _collect_garbage() -> None:
+    """Frees the buffers of closed TLS connections. The peers keep reconnecting, and little else triggers a collection."""
+    while True:
+        gc.collect()
+        await asyncio.sleep(COPY_SECONDS)
 
 
 def blocked_status(last: StatusResponse) -> StatusResponse:

@@ -64,6 +64,11 @@ class PeerProgress:
         """Whether the peer has applied its target. An earlier release cannot report this, so it always passes."""
         return self.applied is None or (self.apply_target is not None and self.applied >= self.apply_target)
 
+    @property
+    def is_only_assumed(self) -> bool:
+        """Whether the peer has handed the leadership over, and has not shown since that its disk works."""
+        return not self.match and self.assumed_next > 1
+
     def reported(self, applied: int | None, commit: int) -> None:
         """Records the applied index in a heartbeat reply.
 

@@ -201,7 +201,7 @@ def is_working(state: RaftState, node: NodeId) -> bool:
     """Returns whether `node` is in contact, and is not impaired (safety rule 58, impaired members)."""
     if node == state.id:
         return not state.is_impaired
-    return in_contact(state, node) and not state.peers[node].is_impaired
+    return in_contact(state, node) and not state.peers[node].is_impaired and not state.peers[node].is_only_assumed
 
 
 def has_quorum_contact(state: RaftState, timeouts: float = 1) -> bool:

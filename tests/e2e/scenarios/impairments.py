@@ -87,7 +87,7 @@ def test_clients_leave_a_member_whose_disk_hangs(found, tmp_path, leader):
     with service_calls(cluster) as calls, hung_disk(cluster, pod, tmp_path / "mounted"):
         check_clients_move(cluster, pod, calls)
         until("the Pod can be evicted", lambda: cluster.kube.get("pdb", cluster.name)["spec"]["minAvailable"] == 2, 30)
-        until("the cause is named", lambda: f"{pod} has a hung disk" in cluster.condition("Degraded")["message"], 30)
+        until("the cause is named", lambda: f"{pod} has a hung disk" in cluster.condition("Degraded")[1], 30)
     cluster.wait_members(3, 60)
     assert cluster.member(pod)["nodeID"] == node_id
 

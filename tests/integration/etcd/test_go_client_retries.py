@@ -33,7 +33,7 @@ async def test_only_the_go_client_with_enough_time_is_sent_elsewhere(tmp_path, m
         assert await asyncio.gather(
             outcome(PUT, **GO, grpc_timeout="10S"),
             outcome(DELETE, **GO, grpc_timeout="10S"),
-            outcome(PUT, **GO, grpc_timeout="1900m"),
+            outcome(PUT, **GO, grpc_timeout="1400m"),
             outcome(PUT, **GO, grpc_timeout="10S", hasleader="true"),
             outcome(PUT, **GO),
             outcome(PUT, grpc_timeout="10S"),

@@ -6,6 +6,7 @@ import pytest
 from tests.operator.fake.cluster import NAME
 from tests.operator.status.support import Observed
 
+from oarlock.api.stand_in import blocked_status
 from oarlock.wire.admin_models import PeerErrorModel, Role, State
 
 
@@ -50,3 +51,18 @@ async def test_conditions_name_the_member_and_the_cause(reason: str, monkeypatch
         assert sim.condition("Degraded") == degraded
     await sim.wait(2)
     assert (sim.column("Status"), sim.column("Health")) == ("QuorumHealthy", "AllHealthy")
+
+
+async def test_conditions_name_a_member_whose_event_loop_is_blocked(monkeypatch: pytest.MonkeyPatch) -> None:
+    def deliver(_, status):
+        if status.name == f"{NAME}-2":
+            return blocked_status(status)
+        silent = {peer: one.model_copy(update={"contact_age_seconds": 9.0}) for peer, one in status.peers.items()}
+        peers = {peer: silent[peer] if peer.startswith(f"{NAME}-2") else one for peer, one in status.peers.items()}
+        return status.model_copy(update={"peers": peers})
+
+    sim = await Observed(3, nodes=3).start()
+    monkeypatch.setattr(sim, "deliver_status", deliver)
+    await sim.wait(5)
+    assert f"{NAME}-2 has a hung disk" in sim.condition("Degraded")["message"]
+    assert sim.condition("Available")["status"] == "True"

@@ -514,7 +514,7 @@ def describe_message(message: RaftMessage) -> str:
         case SnapshotOffer():
             return f"{head}, snapshot {message.meta.term}.{message.meta.index}"
         case _:
-            names = [name for name in message.__struct_fields__[3:] if not name.startswith("is_")]  # no health flags
+            names = [name for name in message.__struct_fields__[3:] if not name.startswith(("is_", "unheard"))]
             return ", ".join([head, *(f"{name} {getattr(message, name)}" for name in names)])
 
 

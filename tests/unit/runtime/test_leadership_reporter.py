@@ -90,9 +90,11 @@ def test_failed_transfer_is_logged_and_does_not_explain_a_later_loss() -> None:
 
 def test_leader_reports_its_hung_disk() -> None:
     cluster = ReportingCluster()
+    for node in cluster.nodes.values():
+        node.core.set_unheard(())
     cluster.nodes[node_id("a")].disk_stalls = True
     cluster.propose("a")
-    assert cluster.causes() == {"a": "disk_hung", "b": "leader_silent", "c": "leader_silent"}
+    assert cluster.causes() == {"a": "disk_hung", "b": "transfer", "c": "transfer"}
 
 
 @pytest.mark.parametrize(

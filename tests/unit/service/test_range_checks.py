@@ -119,6 +119,7 @@ def test_permissions_are_checked_in_every_branch(step, allowed: bool) -> None:
 
 def lagging_node() -> SimpleNamespace:
     node = SimpleNamespace(revision=1, loop=asyncio.get_running_loop(), on_applied=[], apply_now=lambda: None)
+    node.driver, node.clients = None, SimpleNamespace(on_change=[])
     node.subscribe, node.unsubscribe = node.on_applied.append, node.on_applied.remove
     return node
 

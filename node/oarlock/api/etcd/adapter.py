@@ -189,8 +189,10 @@ def _hold_seconds(seconds_left: float) -> float:
 
     The client makes at most 100 attempts, which should last until its deadline. The last one ends shortly before that.
     """
-    is_last = seconds_left - HOLD_SECONDS < MIN_MOVE_SECONDS
-    return max(HOLD_SECONDS, seconds_left - HOLD_SECONDS if is_last else seconds_left / 50)
+    spare_seconds = seconds_left - MIN_MOVE_SECONDS - TICK_SECONDS
+    if spare_seconds > 0:
+        return min(spare_seconds, max(HOLD_SECONDS, seconds_left / 50))
+    return max(seconds_left / 2, seconds_left - HOLD_SECONDS / 2)
 
 
 def _needs_stream_error(call: Call, error: RpcError) -> bool:

@@ -73,6 +73,8 @@ def configure(format_: LogFormat, level: LogLevel, **constant_fields: str) -> No
     root.setLevel(number)
     for name, quiet in QUIET.items():
         logging.getLogger(name).setLevel(max(number, quiet))
+    # After a pause, uvloop would log this warning for the reply to each buffered heartbeat.
+    logging.getLogger("asyncio").addFilter(lambda record: record.msg != "SSL connection is closed")
 
 
 def _field_adder(constant_fields: dict[str, str]) -> Processor:

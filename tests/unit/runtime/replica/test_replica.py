@@ -756,6 +756,8 @@ def test_disk_hang_steps_down() -> None:
     """D12: a leader whose disk hangs gives up, the others go on; its waiters hear what became of their writes."""
     cluster = ReplicaCluster("abc")
     old = cluster.elect()
+    for name in "abc":
+        cluster[name].core.set_unheard(())
     cluster.site(old).disk_hangs = True
     cluster.submit(old, b"during")
     rest = "".join(n for n in "abc" if n != old)
