@@ -178,7 +178,7 @@ class CoreCluster:
         self._recover(self.nodes[id])
 
     def _boot(self, id: NodeId, disk: Disk) -> Core:
-        return Core(
+        core = Core(
             id,
             rng=random.Random(self.rng.random()),
             now=self.now,
@@ -187,6 +187,8 @@ class CoreCluster:
             snapshot=disk.snapshot,
             entries=disk.after_snapshot(),
         )
+        core.set_unheard(())  # This report ignores cuts, so some transfers after a stall fail.
+        return core
 
     def crash(self, id: NodeId, *, written: int = 0) -> None:
         """Lose what is not durable; the first `written` frames reached the disk, but nobody heard of it."""

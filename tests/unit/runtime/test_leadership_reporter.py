@@ -90,8 +90,6 @@ def test_failed_transfer_is_logged_and_does_not_explain_a_later_loss() -> None:
 
 def test_leader_reports_its_hung_disk() -> None:
     cluster = ReportingCluster()
-    for node in cluster.nodes.values():
-        node.core.set_unheard(())
     cluster.nodes[node_id("a")].disk_stalls = True
     cluster.propose("a")
     assert cluster.causes() == {"a": "disk_hung", "b": "transfer", "c": "transfer"}
