@@ -166,7 +166,7 @@ class StandIn:
 
 
 async def _collect_garbage() -> None:
-    """Frees the buffers of closed TLS connections. The peers keep reconnecting, and little else triggers a collection."""
+    """Frees the buffers of closed TLS connections. The peers keep reconnecting, and nothing else collects them."""
     while True:
         gc.collect()
         await asyncio.sleep(COPY_SECONDS)
