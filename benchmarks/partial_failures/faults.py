@@ -62,7 +62,8 @@ def frozen_disk(hardware: Hardware, victims: Victims) -> Iterator[Verify]:
     with contextlib.ExitStack() as stack:
         for name in victims:
             stack.enter_context(hardware.disks[name].frozen())
-        yield lambda: {name: freeze_evidence(waiting_threads(pid)) for name, pid in victims.items()}
+        # If all members are frozen, some of them may receive nothing to write.
+        yield lambda: {", ".join(victims): freeze_evidence(sum(map(waiting_threads, victims.values())))}
 
 
 def waiting_threads(pid: int) -> int:
