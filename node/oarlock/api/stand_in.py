@@ -43,12 +43,14 @@ Serve: TypeAlias = Callable[[App, App], Awaitable[Callable[[], Awaitable[None]]]
 
 
 class StandIn:
-    """Create it on the member's event loop. `clients` is the client port's set of open connections."""
+    """Create it on the member's event loop, whose thread `cpu_clock` measures. `clients` are the open connections."""
 
-    def __init__(self, node: Node, clients: Set[Connection], serve: Serve) -> None:
+    _timer: asyncio.Handle
+
+    def __init__(self, node: Node, clients: Set[Connection], serve: Serve, cpu_clock: int) -> None:
         self._node, self._clients, self._serve = node, clients, serve
         self._unit_seconds = max(1.0, node.settings.election_timeout_seconds)
-        self._detector, self._closed = BlockDetector(), threading.Event()
+        self._detector, self._closed = BlockDetector(cpu_clock), threading.Event()
         self._copy_state()
         node.clients.on_change.append(self._copy_soon)
         try:
@@ -67,7 +69,7 @@ class StandIn:
 
     def _copy_state(self) -> None:
         node = self._node
-        self._timer: asyncio.Handle = node.loop.call_later(COPY_SECONDS, self._copy_state)
+        self._timer = node.loop.call_later(COPY_SECONDS, self._copy_state)
         voters = node.driver.core.placed.configuration.voters if node.driver is not None else ()
         self._addresses = [
             address for one in voters if one.id != node.node_id for address in node.transport.addresses_for(one)

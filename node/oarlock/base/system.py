@@ -21,6 +21,8 @@ import resource
 import signal
 import socket
 import struct
+import threading
+import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path, PurePosixPath
 
@@ -265,6 +267,12 @@ def transferred_bytes() -> tuple[int, int] | None:
 def major_faults() -> int:
     """Returns the number of page faults that waited for a disk, in this thread or, on macOS, in the whole process."""
     return resource.getrusage(getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF)).ru_majflt
+
+
+def thread_cpu_clock() -> int | None:
+    """Returns the ID of the clock that measures this thread's CPU time, or None if there is none, as on macOS."""
+    clock_of = getattr(time, "pthread_getcpuclockid", None)
+    return None if clock_of is None else int(clock_of(threading.get_ident()))
 
 
 def evict(handle: int, length: int) -> None:

@@ -36,6 +36,7 @@ LINUX_ONLY = {
     resource: "prlimit",
     select: "epoll",
     signal: "pidfd_send_signal SIGPWR SIGRTMAX SIGRTMIN sigtimedwait sigwaitinfo",
+    time: "pthread_getcpuclockid",
     socket: "SO_PEERCRED SOCK_CLOEXEC SOCK_NONBLOCK TCP_CORK TCP_KEEPIDLE TCP_QUICKACK TCP_USER_TIMEOUT",
 }
 LINUX_ONLY_IN_LIBC = ("copy_file_range", "fallocate", "posix_fallocate", "prctl", "sync_file_range", "syncfs")

@@ -122,7 +122,7 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
     if machine.executes_since:
         freezes.open()
     node.bootstrap_guard.port_opened()
-    servers = await Servers.start(node, listeners, limits, policies, has_stand_in=sys.platform == "linux")
+    servers = await Servers.start(node, listeners, limits, policies, has_stand_in=True)
     log.info(
         "member_started",
         version=__version__,

@@ -18,10 +18,10 @@ SAMPLE_SECONDS: Final = 0.25
 
 
 class BlockDetector:
-    """Watches the thread that creates it."""
+    """Watches the thread that creates it. `clock` measures that thread's CPU time."""
 
-    def __init__(self) -> None:
-        self._clock = time.pthread_getcpuclockid(threading.get_ident())
+    def __init__(self, clock: int) -> None:
+        self._clock = clock
         self._stat = Path(f"/proc/self/task/{threading.get_native_id()}/stat")
         self._cpu_time = self._samples = 0
 
