@@ -275,6 +275,14 @@ def thread_cpu_clock() -> int | None:
     return None if clock_of is None else int(clock_of(threading.get_ident()))
 
 
+def waits_for_disk(native_thread_id: int) -> bool:
+    """Returns True if a thread of this process is in the kernel's state D, or False if that cannot be determined."""
+    try:
+        return Path(f"/proc/self/task/{native_thread_id}/stat").read_bytes().rpartition(b")")[2].split()[0] == b"D"
+    except OSError:  # For example, the process has no file descriptor left.
+        return False
+
+
 def evict(handle: int, length: int) -> None:
     """Asks the kernel to drop the start of a file from the page cache, or the whole file if `length` is 0."""
     advise, dont_need = getattr(os, "posix_fadvise", None), getattr(os, "POSIX_FADV_DONTNEED", None)
