@@ -36,10 +36,10 @@ def node_without_operator(installed):
         installed.kubectl("uncordon", NODE)
 
 
-def found_five(installed, found, name):
+def found_five(installed, found, name, **spec):
     """Returns a cluster whose last member is the only one on `NODE`."""
     with node_without_operator(installed):
-        cluster = found(name, replicas=4)
+        cluster = found(name, replicas=4, **spec)
     installed.kubectl("cordon", "kt-0", "kt-1")
     try:
         cluster.scale(5)
@@ -59,33 +59,37 @@ def is_idle(cluster):
     return is_current and not status.get("operation") and cluster.condition("Progressing")[1].startswith("Idle")
 
 
+def count_ready(cluster, image):
+    return sum(pod["spec"]["containers"][0]["image"] == image and is_ready(pod) for pod in cluster.pods())
+
+
+def stop_node(installed):
+    installed.stop_node(2)
+    until("the Node is not ready", lambda: not is_ready(installed.get("node", NODE)), 90)
+
+
+def wait_for_last_member(cluster, image):
+    until("the last member is updated", lambda: count_ready(cluster, image) == 5, 300, 2)
+    cluster.wait_members(5, 120)
+
+
 async def test_update_and_token_rotation_finish_while_a_node_is_off(installed, found, logs, newer):
     cluster = found_five(installed, found, "five")
     before = list_node_ids(cluster)
 
-    def count_updated():
-        return sum(pod["spec"]["containers"][0]["image"] == newer["node"] and is_ready(pod) for pod in cluster.pods())
-
     def finish():
-        until("four members are updated", lambda: count_updated() == 4, 420, 2)
+        until("four members are updated", lambda: count_ready(cluster, newer["node"]) == 4, 420, 2)
         until("the token is rotated", lambda: cluster.get()["status"].get("rotateToken") == "1", 600, 2)
         until("the operator is idle", lambda: is_idle(cluster), 60)
         print(cluster.condition("Progressing")[1])
         assert "five-4" in cluster.condition("Progressing")[1]
 
-    def rejoin():
-        until("the last member is updated", lambda: count_updated() == 5, 300, 2)
-        cluster.wait_members(5, 120)
-
     async with trial(cluster, logs, cluster.name) as tried:
         async with tried.disturbance("an update and a token rotation beside a Node that is off", finish):
-            await asyncio.to_thread(installed.stop_node, 2)
-            await asyncio.to_thread(
-                until, "the Node is not ready", lambda: not is_ready(installed.get("node", NODE)), 90
-            )
+            await asyncio.to_thread(stop_node, installed)
             await asyncio.to_thread(cluster.change, image=newer["node"])
             await asyncio.to_thread(installed.kubectl, "annotate", "raft/five", f"{names.ROTATE_ANNOTATION}=1")
-        async with tried.disturbance("the Node returns", rejoin):
+        async with tried.disturbance("the Node returns", lambda: wait_for_last_member(cluster, newer["node"])):
             await asyncio.to_thread(installed.start_node, 2)
     assert list_node_ids(cluster) == before
 

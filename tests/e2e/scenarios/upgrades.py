@@ -17,6 +17,7 @@ from tests.e2e.cluster import IMAGES, ROOT, Kubernetes, until
 from tests.e2e.load_trial import ELECTION_TIMEOUT_SECONDS, trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found
+from tests.e2e.scenarios import sick_members
 from tests.e2e.scenarios.downgrades import load, load_under_former_names
 from tests.e2e.scenarios.helm import Helm
 from tests.e2e.scenarios.rolling_update import images, rolled
@@ -185,3 +186,30 @@ async def test_documented_upgrade_and_rollback_fail_no_call(
             async with tried.planned(name, partial(rolled, cluster, image)):
                 await asyncio.to_thread(step)
     assert {member["nodeID"] for member in cluster.get()["status"]["members"]} == before
+
+
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("way", ["kubectl"], indirect=True)
+@pytest.mark.parametrize("release", ["from-newest"], ids=["previous"], indirect=True)
+async def test_upgrade_of_five_members_finishes_while_a_node_is_off(
+    way: Way, release: str, installed: Kubernetes, found: Found, logs: LogKeeper
+) -> None:
+    """The Node fails under the old operator, so the new operator has no record of that fault."""
+    way.install()
+    old, new = (f"{image_prefix(release)}node:{tag}" for tag in (release, NOW))
+    cluster = sick_members.found_five(installed, found, "five", image=old, dnsCacheSeconds=None)
+    before = sick_members.list_node_ids(cluster)
+
+    def finish() -> None:
+        until("four members are upgraded", lambda: sick_members.count_ready(cluster, new) == 4, 600, 2)
+        until("the operator is idle", lambda: sick_members.is_idle(cluster), 60)
+        assert "five-4" in cluster.condition("Progressing")[1]
+
+    async with trial(cluster, logs, cluster.name) as tried:
+        async with tried.disturbance(f"upgrade from {release} beside a Node that is off", finish):
+            await asyncio.to_thread(sick_members.stop_node, installed)
+            await asyncio.to_thread(way.upgrade)
+            await asyncio.to_thread(cluster.change, image=new)
+        async with tried.disturbance("the Node returns", partial(sick_members.wait_for_last_member, cluster, new)):
+            await asyncio.to_thread(installed.start_node, 2)
+    assert sick_members.list_node_ids(cluster) == before
