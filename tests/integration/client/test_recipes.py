@@ -130,6 +130,13 @@ def feed(store: Client, count: int) -> list[str]:
 until = partial(wait_until, seconds=PATIENCE_SECONDS, interval=0.1)
 
 
+def working_leader(store: Client) -> str:
+    """Returns the program that writes as the leader. The election itself may still name one that was just killed."""
+    store.delete("billing/last-run")
+    until(lambda: store.get("billing/last-run"), "no program writes as the leader")
+    return store.get("billing/last-run").text
+
+
 def check_results(store: Client, made: Programs, jobs: list[str], file: pathlib.Path, rounds: int) -> None:
     until(lambda: not store.list("jobs/"), "jobs are left")
     assert {item.key: item.text for item in store.list("done/")} == {
@@ -144,11 +151,13 @@ def check_results(store: Client, made: Programs, jobs: list[str], file: pathlib.
     assert messages == sorted(messages, key=wanted.index), "the configuration must never go back"
     assert len(set(messages)) > len(wanted) / 4
 
-    leader = made.running["leader-a" if store.leader("locks/billing") == "a" else "leader-b"]
-    for process in (leader, made.running["service-a"]):
-        process.kill()
-    other = "b" if leader is made.running["leader-a"] else "a"
-    until(lambda: store.leader("locks/billing") == other, "nobody leads after the leader's death")
+    leader = working_leader(store)
+    for label in (f"leader-{leader}", "service-a"):
+        made.running[label].kill()
+        made.running[label].wait()
+    other = "b" if leader == "a" else "a"
+    until(lambda: working_leader(store) == other, "nobody leads after the leader's death")
+    assert store.leader("locks/billing") == other
     until(lambda: [item.key for item in store.list("services/web/")] == ["services/web/b"], "a dead service is listed")
     for label in (f"leader-{other}", "config-a"):
         made.running[label].terminate()
