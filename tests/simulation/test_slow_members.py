@@ -368,6 +368,17 @@ def test_recovered_member_starts_no_drain(seconds) -> None:
         assert (use(cluster, [follower], 8), stages) == ([], {"none"})
 
 
+def test_member_that_receives_entries_again_starts_no_drain() -> None:
+    """No test write can prove that a network has recovered, so the member is still not ready when the drain is due."""
+    with running_cluster(0) as cluster:
+        follower, stages = cluster.followers[0], set()
+        follower.node.clients.on_change.append(lambda: stages.add(follower.node.drain.stage))
+        impair(cluster, follower, "not_receiving")
+        assert (use(cluster, [cluster.leader], 10, bytes(2000)), follower.node.ready) == ([], False)
+        impair(cluster, follower, None)
+        assert (use(cluster, [follower], 10), follower.node.ready, stages) == ([], True, {"none"})
+
+
 @pytest.mark.parametrize(("puts_per_second", "drains"), [(2, False), (150, True)])
 def test_slow_follower_steps_aside_only_if_its_clients_wait(puts_per_second, drains) -> None:
     with running_cluster(0) as cluster:
