@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import time
 
 from benchmarks.etcd_api.clients import benchmark_tool, output_of, parse_benchmark
-from benchmarks.harness.clusters import System, cluster_factories, running
+from benchmarks.harness.clusters import ClusterFactory, Etcd, Oarlock, System, running
 from benchmarks.harness.probes import all_accept, own_memory
 from benchmarks.harness.rounds import MIN_ROUNDS, round_order, wait_for_idle_host
 from benchmarks.harness.scale import Scale
@@ -15,7 +16,8 @@ from benchmarks.report.table import Report, megabytes, paired, seconds
 
 
 async def measure(scale: Scale, etcd: Program) -> Report:
-    report, factories = Report(), cluster_factories((etcd,))
+    report = Report()
+    factories: dict[str, ClusterFactory] = {"Oarlock": Oarlock, etcd.name: functools.partial(Etcd, etcd)}
     for keys in scale.keys:
         memory: dict[str, list[float]] = {name: [] for name in factories}
         restart: dict[str, list[float]] = {name: [] for name in factories}

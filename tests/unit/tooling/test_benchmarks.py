@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import re
+import subprocess
+import sys
 from collections.abc import Callable
 
 import pytest
@@ -17,6 +20,7 @@ from benchmarks.machines import live_queries
 from benchmarks.machines.counter_process import Increments
 from benchmarks.noisy_clients.results import Noisy, Observation, QuietOutput, Run, breaks_guarantee, summarize
 from msgspec.structs import replace
+from tests.support import manual
 
 WRK = """  Thread Stats   Avg      Stdev     Max   +/- Stdev
   Latency Distribution
@@ -25,6 +29,15 @@ WRK = """  Thread Stats   Avg      Stdev     Max   +/- Stdev
      99%    1.20s
 Requests/sec:   4908.25
 """
+
+
+def test_every_documented_benchmark_can_be_imported() -> None:
+    """CI runs no benchmark, so nothing else would notice that one imports a name that has been removed."""
+    root = manual.DOCS.parent
+    modules = re.findall(r"^\| `(benchmarks[\w.]*)` \|", (root / "benchmarks/README.md").read_text(), re.MULTILINE)
+    assert "benchmarks" in modules
+    entries = [f"{name}.__main__" if (root / name.replace(".", "/")).is_dir() else name for name in modules]
+    subprocess.run([sys.executable, "-c", f"import {', '.join(entries)}"], cwd=root, check=True)
 
 
 def test_wrk_output_is_parsed() -> None:
