@@ -488,10 +488,14 @@ def cgroup_files(root: Path, controller: str, v1_name: str, v2_name: str) -> Ite
 def throttled_seconds(root: Path = Path("/")) -> float | None:
     """Returns for how long a CPU limit has stopped the process's cgroup in total, or None if that is unknown.
 
+    A Pod's cgroup has the same limit as its only container, and causes an arbitrary part of the stops. `cpu.stat` omits
+    that part, so the result can be too low before Linux 6.6, which added `cpu.stat.local`.
+
     The read can wait for a lock in the kernel, so do not call this function on the event loop.
     """
     with contextlib.suppress(OSError, ValueError):
-        for file in cgroup_files(root, "cpu", "cpu.stat", "cpu.stat"):
+        groups = [file.parent for file in cgroup_files(root, "cpu", "cpu.stat", "cpu.stat")]
+        for file in (group / name for group in groups for name in ("cpu.stat.local", "cpu.stat")):
             with contextlib.suppress(FileNotFoundError):
                 counters = dict(line.split() for line in file.read_text().splitlines())
                 for name, per_second in (("throttled_usec", 1e6), ("throttled_time", 1e9)):  # cgroup v2, and cgroup v1

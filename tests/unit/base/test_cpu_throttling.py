@@ -29,3 +29,12 @@ def test_nearest_cgroup_with_a_cpu_controller_is_read(tmp_path: Path, cgroups, f
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
     assert throttled_seconds(tmp_path) == expected
+
+
+@pytest.mark.parametrize(("local", "expected"), [("throttled_usec 9000000\n", 9), ("", 2.5)])
+def test_stops_that_the_limit_of_the_pod_causes_are_included(tmp_path: Path, local, expected) -> None:
+    for name, text in {"proc/self/cgroup": "0::/", "sys/fs/cgroup/cpu.stat": V2}.items():
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text(text)
+    (tmp_path / "sys/fs/cgroup/cpu.stat.local").write_text(local)
+    assert throttled_seconds(tmp_path) == expected
