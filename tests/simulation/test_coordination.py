@@ -16,6 +16,7 @@ POINTS = (
     *("txn: succeeded", "txn: met a conflict", "lease: kept alive", "lease: had ended", "lock: held"),
     *("watch: several changes of one revision", "watch: a slow reader", "watch: refused, compacted"),
     *("watch: refused, too_slow", "watch: reconnected", "log: snapshot_installed"),
+    "raft: a watched follower was notified of a commit",
 )
 
 

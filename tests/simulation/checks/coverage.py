@@ -48,7 +48,6 @@ POINTS = (
         "raft: a new member learned of its first leader",
     ),
     *("raft: a snapshot was offered", "raft: a follower's read was confirmed"),
-    "raft: a watched follower was notified of a commit",
     *("storage: a torn tail was cut", "storage: a failed write ended the process"),
     *("log: member_recovered, reused", "log: member_recovered, rebuilt", "log: member_disabled, Corrupt"),
     *("log: disk_full", "log: snapshot_installed", "log: snapshot_compressed"),
