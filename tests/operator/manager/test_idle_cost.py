@@ -41,7 +41,7 @@ def test_idle_cluster_costs_at_most_15_requests_a_minute(state: str) -> None:
             state, set()
         )
         sim.edit(hibernated=state == "hibernated")
-        await operator.run(60)
+        await operator.run(120)  # The status changes once more when a fault has lasted for a minute.
         minutes = 3
         requests = await operator.run(60 * minutes)
         assert requests["replace", "Lease"] >= 5 * minutes
