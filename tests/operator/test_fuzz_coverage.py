@@ -64,7 +64,7 @@ def _run_seeds(seeds: range) -> tuple[Counter[str], list[str]]:
     return counts, wrong
 
 
-@pytest.mark.parametrize("seed", [*range(FIRST_SEED, FIRST_SEED + 20), 20023])
+@pytest.mark.parametrize("seed", [*range(FIRST_SEED, FIRST_SEED + 20), 10033, 20023])
 def test_first_scenarios_keep_every_invariant(seed: int) -> None:
     assert fuzzer.steps(fuzzer.run_scenario(seed).counts)
 

@@ -241,6 +241,19 @@ def test_disk_is_replaced_only_while_the_working_voters_are_a_quorum() -> None:
     assert f"{node_id(4)} must be healthy and participating" in decision.message
 
 
+@pytest.mark.parametrize("replicas", [1, 2])
+def test_scale_in_keeps_the_healthy_voters_while_a_remaining_pvc_is_being_deleted(replicas: int) -> None:
+    """The finalizer postpones the replacement, so the planner continues with the scale-in."""
+    volumes = [claim(0, "example.com/hold", terminating=True), claim(1), claim(2)]
+    decision = decide(world(spec=replicas, config=configuration(range(3)), volumes=volumes))
+    assert isinstance(decision, Wait)
+
+
+def test_scale_in_does_not_wait_for_the_deleted_pvc_of_a_surplus_member() -> None:
+    volumes = [claim(0), claim(1), claim(2, "example.com/hold", terminating=True)]
+    assert isinstance(decide(world(spec=2, config=configuration(range(3)), volumes=volumes)), Configure)
+
+
 def test_idle_member_on_a_terminating_pvc_is_not_added() -> None:
     gone = [claim(0), claim(1, "example.com/hold", terminating=True), claim(2)]
     fresh = {1: member_status(1, None, None, node_id=node_id(1, 2))}

@@ -1,10 +1,9 @@
 """Removes surplus members.
 
 Surplus learners never wait. If the leader is surplus, leadership is transferred first. One membership change removes
-all surplus members. Once the
-leader has confirmed the new configuration (see `diagnose`), the operator lowers the StatefulSet's replica count. The
-Pods of the removed members are deleted only then. A member is removed only if its name has the form
-`<cluster>-<ordinal>`.
+all surplus members. Once the leader has confirmed the new configuration (see `diagnose`), the operator lowers the
+StatefulSet's replica count. The Pods of the removed members are deleted only then. A member is removed only if its
+name has the form `<cluster>-<ordinal>`.
 """
 
 from __future__ import annotations
@@ -36,7 +35,10 @@ def remove_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | Non
 
 
 def _wait_if_unsafe(world: ObservedState, diagnosis: Diagnosis, leaving_ids: set[str]) -> Wait | None:
-    """A working voter leaves only if all members that stay are working voters, or the cluster would lose tolerance."""
+    """A working voter leaves only if all members that stay are working voters, or the cluster would lose tolerance.
+
+    A member whose PVC is being deleted still works, but it loses its data as soon as its Pod is deleted.
+    """
     assert diagnosis.configuration is not None
     working = set(map(world.ordinal, diagnosis.participating))
     absent = [ordinal for ordinal in range(diagnosis.target) if ordinal not in working]
@@ -48,4 +50,8 @@ def _wait_if_unsafe(world: ObservedState, diagnosis: Diagnosis, leaving_ids: set
     if absent and safety.may_work(world, diagnosis, leaving_ids):
         why = f"{safety.join_pods(world, absent)} must be healthy and participating before other members are removed"
         obstacle = safety.Obstacle(why, absent)
+    deleted = [volume.ordinal for volume in world.volumes if volume.terminating and volume.ordinal < diagnosis.target]
+    if deleted and obstacle is None and safety.may_work(world, diagnosis, leaving_ids):
+        why = f"{safety.join_pods(world, deleted)} must be replaced first, because of a PVC that is being deleted"
+        obstacle = safety.Obstacle(why, deleted)
     return obstacle and obstacle.as_wait("CatchingUp" if is_joining else "WaitingForMembers", "The scale-in is waiting")
