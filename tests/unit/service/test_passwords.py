@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from collections.abc import Iterator
 from unittest.mock import Mock
 
 import bcrypt
@@ -25,19 +26,20 @@ USER = new_user("wéb", bcrypt.hashpw(b"secret", SALT))
 
 
 @pytest.fixture
-def hashed(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
+def hashed(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[bytes]]:
     """Records the passwords that bcrypt processes, which must not happen on the event loop."""
-    seen = []
+    seen, threads = [], set()
     for name in ("hashpw", "checkpw"):
 
         def recording(password: bytes, salt: bytes, real=getattr(bcrypt, name)) -> object:  # noqa: B008
-            assert threading.current_thread() is not threading.main_thread()
+            threads.add(threading.current_thread())
             seen.append(password)
             return real(password, salt)
 
         monkeypatch.setattr(bcrypt, name, recording)
     monkeypatch.setattr(passwords, "COST", 4)
-    return seen
+    yield seen
+    assert threading.main_thread() not in threads
 
 
 def test_the_derivation_of_a_session_token_never_changes() -> None:
