@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import os
+import re
 import subprocess
 import sys
 import tomllib
@@ -13,6 +14,7 @@ from pathlib import Path
 
 import pytest
 from packaging.requirements import Requirement
+from packaging.version import Version
 from tests.support.dev_cluster import dev_cluster
 
 from oarlock.testing import LocalStore
@@ -72,17 +74,30 @@ NEEDS_FULL_PACKAGE = "oarlock.Machine is not part of oarlock-client; install the
 TEST_PACKAGES = ("pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist", "hypothesis", "pyyaml", "attrs")
 
 
+@pytest.fixture(autouse=True)
+def without_checkout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The tier for Python 3.13 has the sources in PYTHONPATH, where they would hide an installed wheel."""
+    monkeypatch.delenv("PYTHONPATH", raising=False)
+
+
 def build_wheel(directory: Path, project: Path = ROOT) -> Path:
     build = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", str(directory)]
     subprocess.run(build, cwd=project, check=True, capture_output=True)
     return next(directory.glob("*.whl"))
 
 
-def lowest_versions(project: Path) -> list[str]:
-    """Returns a requirement for the lower bound of each dependency that applies to this interpreter."""
+def lowest_versions(project: Path, pip: Path) -> list[str]:
+    """Pins each dependency to its lowest permitted version that has a wheel for this interpreter."""
+
+    def lowest(need: Requirement) -> str:
+        # `pip index versions` ignores --only-binary, whereas the error for a missing version lists only wheels.
+        missing = (pip, "install", "--dry-run", "--only-binary=:all:", f"{need.name}==0.0.0.0.1")
+        error = subprocess.run(missing, capture_output=True, text=True).stderr
+        available = re.findall(r"\(from versions: (.+)\)", error)[0].split(", ")
+        return f"{need.name}=={min(need.specifier.filter(available), key=Version)}"
+
     needs = map(Requirement, tomllib.loads((project / "pyproject.toml").read_text())["project"]["dependencies"])
-    applying = (need for need in needs if need.marker is None or need.marker.evaluate())
-    return [f"{need.name}=={one.version}" for need in applying for one in need.specifier if one.operator == ">="]
+    return [lowest(need) for need in needs if need.marker is None or need.marker.evaluate()]
 
 
 def run_in(directory: Path, *command: str | Path) -> str:
@@ -108,7 +123,7 @@ def test_client_wheel_needs_only_its_own_dependencies(tmp_path: Path) -> None:
 def test_client_wheel_works_beside_an_old_pydantic(tmp_path: Path, versions: str) -> None:
     run, programs = partial(run_in, tmp_path), tmp_path / "venv/bin"
     run(sys.executable, "-m", "venv", programs.parent)
-    pins = lowest_versions(ROOT / "node") if versions == "lowest" else []
+    pins = lowest_versions(ROOT / "node", programs / "pip") if versions == "lowest" else []
     run(programs / "pip", "install", build_wheel(tmp_path, ROOT / "node"), "pydantic<2", *pins)
     with LocalStore() as local:
         assert run(programs / "python", "-c", f"import pydantic{USE_CLIENT}", local.url).strip() == NEEDS_FULL_PACKAGE
@@ -133,7 +148,7 @@ def test_wheel_runs_a_cluster_with_the_permitted_dependencies(tmp_path: Path, ve
     run, programs = partial(run_in, tmp_path), tmp_path / "venv/bin"
     run(sys.executable, "-m", "venv", programs.parent)
     # The operator's packages need a newer pydantic than Oarlock does.
-    extra, pins = ("archive", lowest_versions(ROOT)) if versions == "lowest" else ("operator", [])
+    extra, pins = ("archive", lowest_versions(ROOT, programs / "pip")) if versions == "lowest" else ("operator", [])
     run(programs / "pip", "install", f"{build_wheel(tmp_path)}[{extra}]", *TEST_PACKAGES, *pins)
     with dev_cluster(tmp_path, program=[str(programs / "oarlock")]) as cluster:
         endpoint = f"--endpoint=http://127.0.0.1:{cluster.port}"
