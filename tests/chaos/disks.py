@@ -70,15 +70,22 @@ class Disk:
         run("mount", "-o", "loop", self._image, self.mount_point)  # umount frees the loop device too
 
     def unmount(self) -> None:
+        """Unmounts the disk in all mount namespaces.
+
+        A container that starts on the same host copies every mount. Such a copy would keep the file system alive, and
+        `mount` would attach it again without power. Removing the mount point detaches the copies.
+        """
         end = time.monotonic() + 5
         while True:
             try:
                 run("umount", self.mount_point)
-                return
+                break
             except CommandFailed:  # The files of a killed process are closed shortly after it exits.
                 if time.monotonic() > end:
                     raise
                 time.sleep(0.05)
+        self.mount_point.rmdir()
+        self.mount_point.mkdir()
 
     # .. power ..
 

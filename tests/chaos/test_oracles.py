@@ -277,6 +277,19 @@ def test_power_loss_drops_unsynced_writes(tmp_path: pathlib.Path) -> None:
         assert not disk.refuses_writes()
 
 
+def test_power_returns_although_another_mount_namespace_has_copied_the_mount(tmp_path: pathlib.Path) -> None:
+    container = ["unshare", "--mount", "sh", "-c", "echo started; exec cat"]
+    with (
+        Disk(tmp_path, "a") as disk,
+        subprocess.Popen(container, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other,
+    ):
+        assert other.stdout.readline() == b"started\n"
+        disk.lose_power()
+        disk.unmount()
+        disk.mount()
+        assert not disk.refuses_writes()
+
+
 def test_frozen_disk_blocks_writes_and_full_disk_fails_them(tmp_path: pathlib.Path) -> None:
     with Disk(tmp_path, "a") as disk:
         written = threading.Thread(target=(disk.mount_point / "file").write_bytes, args=(b"x",))
