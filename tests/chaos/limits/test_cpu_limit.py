@@ -16,6 +16,7 @@ from oarlock.api.rpc import Code
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
 WRITERS, PUTS = 63, 100
+THROTTLED_PERIODS = 100
 VALUE = os.urandom(4096)
 DISRUPTIONS = {"leader_lost", "member_impaired", "client_drain_changed"}
 
@@ -42,7 +43,8 @@ async def test_load_a_snapshot_and_a_large_transaction_disrupt_no_member_at_100m
             for member, group in zip(members, groups, strict=True):
                 (group.group / "cgroup.procs").write_text(str(member.process.pid))
                 stack.enter_context(group.limited(0.1))
-            await load()
+            while any(group.throttled_periods < THROTTLED_PERIODS for group in groups):
+                await load()  # A fast processor needs more rounds before the limit has had its effect.
             await asyncio.gather(load(), *map(snapshot, members))
             async with raw_http2.connect(members[0].ports[0]) as client:
                 client.patience_seconds = 120
@@ -50,7 +52,7 @@ async def test_load_a_snapshot_and_a_large_transaction_disrupt_no_member_at_100m
                 assert await codes(client, await start_calls(client, TXN, [large] * 3)) == {Code.OK: 3}
             await asyncio.sleep(10)  # The followers apply the transactions later.
 
-            assert all(group.throttled_periods > 100 for group in groups)
-            assert statuses == {200: WRITERS * PUTS, 201: WRITERS * PUTS}
+            assert statuses.keys() == {200, 201}
+            assert statuses[201] == WRITERS * PUTS
             assert [line for member in members for line in member.log_lines() if line["event"] in DISRUPTIONS] == []
             assert (await running.status("a"))["term"] == term
