@@ -15,7 +15,19 @@ from oarlock.api.kv.parameters import MAX_ETAGS
 from oarlock.api.transport.http1 import header_cache
 from oarlock.codec.legacy.encoding import pack
 from oarlock.kv import KvMachine
-from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, PutKey, RevokeLease, Txn, encode
+from oarlock.kv.commands import (
+    DeleteKeys,
+    Enter,
+    Fenced,
+    GrantLease,
+    Leave,
+    Operation,
+    Put,
+    PutKey,
+    RevokeLease,
+    Txn,
+    encode,
+)
 from oarlock.machine import Command, Status, idempotency
 from oarlock.raft.types import EntryKind
 from oarlock.runtime.state.files import copy_state
@@ -27,7 +39,7 @@ from oarlock.typed.runtime_state import KEPT_RESULT_BYTES
 
 @pytest.mark.parametrize("seed", range(3))
 def test_the_number_of_leases_stays_at_its_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
-    """A grant, a key with a TTL and a lock each take one slot, and every way to end them frees it."""
+    """Before version 6, a grant, a key with a TTL and a lock each take one slot. Every way to end them frees it."""
     monkeypatch.setattr("oarlock.kv.apply.leases.MAX_LEASES", 5)
     rng, living, rejected = random.Random(seed), {}, 0
     with closing(Driver(tmp_path / "state.mdb", KvMachine())) as driver:
@@ -54,6 +66,66 @@ def test_the_number_of_leases_stays_at_its_limit(tmp_path: Path, monkeypatch: py
             if rng.random() < 0.1:
                 driver.reopen()
     assert rejected > 10
+
+
+def put_with_ttl(driver: Driver, lease: int, *keys: bytes) -> int:
+    puts = tuple(PutKey(key, b"", lease + offset, 5000) for offset, key in enumerate(keys))
+    return driver.command(encode(Txn((), puts))).status
+
+
+def test_ttl_keys_have_their_own_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("oarlock.kv.apply.leases.MAX_LEASES", 2)
+    monkeypatch.setattr("oarlock.kv.apply.txn.MAX_TTL_KEYS", 3)
+    with closing(Driver(tmp_path / "state.mdb", KvMachine())) as driver:
+        driver.version(5)
+        assert put_with_ttl(driver, 10, b"a", b"b") == Status.OK
+        assert put_with_ttl(driver, 20, b"a") == Status.TOO_MANY_LEASES, "old entries replay as they did"
+        driver.version(6)
+        assert driver.command(encode(GrantLease(1, 5000))).status == Status.TOO_MANY_LEASES
+        assert put_with_ttl(driver, 20, b"a", b"b") == Status.OK  # Both keys move to the new limit.
+        assert put_with_ttl(driver, 30, b"c", b"d") == Status.TOO_MANY_TTL_KEYS
+        assert put_with_ttl(driver, 30, b"a", b"c") == Status.OK
+        driver.reopen()
+        assert put_with_ttl(driver, 40, b"d") == Status.TOO_MANY_TTL_KEYS
+        assert put_with_ttl(driver, 40, b"a", b"b", b"c") == Status.OK
+        assert driver.command(encode(GrantLease(1, 5000))).status == Status.CREATED
+        assert driver.command(encode(Enter(b"lock", b"", 2, ttl_ms=5000))).status == Status.CREATED
+        assert driver.command(encode(GrantLease(3, 5000))).status == Status.TOO_MANY_LEASES
+
+        # A lease that has a second key, or gets one, survives the refresh of its first key.
+        shares = PutKey(b"shared", b"", 40)
+        assert driver.command(encode(Txn((), (shares, PutKey(b"a", b"", 50, 5000))))).status == Status.TOO_MANY_TTL_KEYS
+        assert driver.command(encode(Txn((), (shares,)))).status == Status.OK
+        assert put_with_ttl(driver, 50, b"a") == Status.TOO_MANY_TTL_KEYS
+        driver.command(encode(Txn((), (DeleteKeys(b"b"),))))
+        assert put_with_ttl(driver, 50, b"a") == Status.OK
+
+
+@pytest.mark.parametrize("version", [5, 6])
+def test_releases_succeed_with_a_full_idempotency_table(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: int
+) -> None:
+    monkeypatch.setattr(idempotency, "MAX_RECORDS", 1)
+    monkeypatch.setattr(idempotency, "RESERVED_RECORDS", 2)
+    with closing(Driver(tmp_path / "state.mdb", KvMachine())) as driver:
+        driver.version(version)
+
+        def keyed(key: str, operation: Operation) -> int:
+            return driver.command(Command(encode(operation), key, b"fingerprint")).status
+
+        for operation in (GrantLease(1, 5000), GrantLease(2, 5000), Enter(b"lock", b"", 3, ttl_ms=5000)):
+            driver.command(encode(operation))
+        assert keyed("fills", GrantLease(4, 5000)) == Status.CREATED
+        assert keyed("grant", GrantLease(5, 5000)) == Status.KEYS_FULL
+        assert keyed("fenced put", Fenced(b"lock", 1, encode(Put(b"k", b"")))) == Status.KEYS_FULL
+        unlock = Fenced(b"lock", 1, encode(Leave(b"lock", 1)))
+        if version == 5:
+            assert keyed("unlock", unlock) == keyed("revoke", RevokeLease(1)) == Status.KEYS_FULL
+            return
+        assert [keyed(f"missing{n}", RevokeLease(9)) for n in range(3)] == [Status.LEASE_NOT_FOUND] * 3
+        for _attempt in range(2):
+            assert keyed("unlock", unlock) == keyed("revoke", RevokeLease(1)) == Status.OK
+        assert [keyed("no record", RevokeLease(2)) for _ in range(2)] == [Status.OK, Status.LEASE_NOT_FOUND]
 
 
 class Texts(Machine):

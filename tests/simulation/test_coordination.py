@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from tests.simulation.infrastructure.scheduler import Violated
 from tests.simulation.scenario import opened, run_scenario
-from tests.simulation.scenarios.coordination import CoordinationScenario, Mover
+from tests.simulation.scenarios.coordination import CoordinationScenario, Mover, TtlKeyScenario
 
 EVENTS = 8_000
 POINTS = (
@@ -25,6 +25,14 @@ POINTS = (
 def test_txn_lease_lock_and_watch_invariants_hold_under_faults(first: int) -> None:
     for seed in range(first, first + 4):
         run_scenario(seed, EVENTS, kind=CoordinationScenario)
+
+
+@pytest.mark.ci_cases("0")
+@pytest.mark.parametrize("first", range(0, 24, 4))
+def test_stored_deadlines_expire_but_never_early_under_faults(monkeypatch: pytest.MonkeyPatch, first: int) -> None:
+    monkeypatch.setattr("oarlock.kv.leases.ttl_key_deadlines.MAX_IN_MEMORY", 2)
+    runs = [run_scenario(seed, EVENTS, kind=TtlKeyScenario) for seed in range(first, first + 4)]
+    assert sum(run.clients.ledger.stored_deadlines for run in runs) > 20
 
 
 @pytest.mark.long

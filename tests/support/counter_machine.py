@@ -78,6 +78,9 @@ class CounterSession(SessionWithoutVersions):
         self._digest += digest(payload, after) - (digest(payload, before) if before else 0)
         return Result(Status.OK, self._total, b"%d" % after)
 
+    def is_release(self, payload: bytes) -> bool:
+        return False
+
     def finish(self) -> None:
         digest = (self._digest % MODULUS).to_bytes(16, "big")
         self._txn.put(b"total", self._total.to_bytes(8, "big") + digest, db=self._totals)

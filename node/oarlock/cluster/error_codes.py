@@ -107,7 +107,7 @@ CLIENT_ERRORS: Final = (
     ErrorCode(422, "idempotency_key_reused", "The `Idempotency-Key` was used for a different request."),
     ErrorCode(429, "overloaded", "The member has too much work in progress. See `Retry-After`."),
     ErrorCode(429, "idempotency_full", "The limit on stored idempotency keys has been reached. See `Retry-After`."),
-    ErrorCode(429, "too_many_leases", "The cluster has reached its limit on the number of leases."),
+    ErrorCode(429, "too_many_leases", "The cluster has reached its limit on leases, or on keys with a TTL."),
     ErrorCode(429, "too_many_tokens", "The cluster has reached its limit on the number of tokens."),
     ErrorCode(431, "headers_too_large", "The request line and the headers exceed their limit."),
     ErrorCode(500, "internal", "The member failed unexpectedly. See its log for the cause."),

@@ -41,7 +41,12 @@ LARGE_REQUESTS_SINCE: Final = 5
 OLD_SAMPLES_SINCE: Final = 5
 """The store keeps the time samples of all its history, so that history can be kept by age (`kv/retention.py`)."""
 
-LATEST_VERSION: Final = 5
+TTL_KEYS_SINCE: Final = 6
+"""Keys with a TTL have their own limit, and their deadlines can be stored in the state (rule 29, lease timing)."""
+RELEASE_RESERVE_SINCE: Final = 6
+"""A lock or a lease can be released while the table of idempotency records is full (rule 30, idempotency records)."""
+
+LATEST_VERSION: Final = 6
 """The highest version that this release supports, for the key-value store and for custom state machines."""
 
 

@@ -10,7 +10,7 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 from typing import Final, NamedTuple
 
@@ -27,7 +27,7 @@ from oarlock.kv.encoding import (
     record_value,
     unpack_revision,
 )
-from oarlock.kv.leases.leases import LEASES, MAX_LEASES, LeaseRecord, list_leases
+from oarlock.kv.leases.leases import LEASES, LeaseRecord, all_leases
 from oarlock.kv.metadata import KEYS, REVISIONS, read_metadata
 from oarlock.kv.reads.history import compact_revision
 from oarlock.kv.versions import CHANGES, VERSIONS, PlainRecord, check_digest, meta_of
@@ -57,9 +57,9 @@ def revisions_of(trees: Trees) -> Revisions:
     return Revisions(max(metadata.revision, compacted, _FIRST_REVISION), compacted)
 
 
-def leases_of(trees: Trees) -> list[tuple[int, LeaseRecord]]:
-    """Returns all leases with their IDs. The list is empty for a backup from cluster version 1, which has no leases."""
-    return list_leases(trees, 0, MAX_LEASES) if LEASES in trees.named else []
+def leases_of(trees: Trees) -> Iterable[tuple[int, LeaseRecord]]:
+    """Returns all leases with their IDs. A backup from cluster version 1 has no leases."""
+    return all_leases(trees) if LEASES in trees.named else ()
 
 
 def buckets_of(trees: Trees, progress: Progress, *, has_permissions: bool) -> Buckets:
@@ -133,7 +133,8 @@ def _key_value(key: bytes, value: bytes, revision: int, meta: bytes) -> bytes:
 def _lease_entry(lease: int, record: LeaseRecord) -> Entry:
     """Encodes a `leasepb.Lease` message. The lease starts again with its full TTL, as in a restore of a backup."""
     ttl_seconds = -(-record.ttl_ms // 1000)
-    return layout.LEASE_KEY.pack(lease), _number_field(1, lease) + _number_field(2, ttl_seconds)
+    mark = layout.TTL_KEY_MARK if record.is_ttl_key else b""
+    return layout.LEASE_KEY.pack(lease), _number_field(1, lease) + _number_field(2, ttl_seconds) + mark
 
 
 def _number_field(field: int, number: int) -> bytes:

@@ -6,13 +6,19 @@ pass stores the changes. The second pass computes the store's digest, and attach
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import Final, Self
 
 from msgspec.structs import replace
 
-from oarlock.cluster.versions import LARGE_REQUESTS_SINCE, RANGES_SINCE, USERS_SINCE
+from oarlock.cluster.versions import (
+    LARGE_REQUESTS_SINCE,
+    PAGED_RECORDS_SINCE,
+    RANGES_SINCE,
+    TTL_KEYS_SINCE,
+    USERS_SINCE,
+)
 from oarlock.etcd_snapshot.decoding import Change
 from oarlock.etcd_snapshot.users import Accounts
 from oarlock.kv import KvMachine
@@ -55,7 +61,7 @@ _POSITION: Final = StatePosition(index=1, term=1, cluster_version=RANGES_SINCE)
 The import writes no log, but the state is marked as having applied the entry at index 1.
 
 The cluster version is the first that supports etcd's API. An older member does not know that version, and rejects the
-state. A state with users, roles or values above 1.5 MiB gets the first version that supports them.
+state. A state with users, roles, TTL keys or values above 1.5 MiB gets the first version that supports them.
 """
 
 
@@ -86,6 +92,7 @@ class ImportedStore:
     def finish(
         self,
         leases: Mapping[int, int],
+        ttl_keys: Collection[int],
         *,
         revision: int,
         floor: int,
@@ -95,14 +102,22 @@ class ImportedStore:
     ) -> int:
         """Completes the file, and returns the number of keys whose lease is missing from `leases`.
 
-        `leases` maps each lease ID to its TTL in milliseconds. `on_progress` receives the number of key versions that
-        have been processed so far, and their total number.
+        `leases` maps each lease ID to its TTL in milliseconds, and `ttl_keys` lists those that belong to TTL keys.
+        `on_progress` receives the number of key versions that have been processed so far, and their total number.
         """
         self._flush()
-        with self._environment.write_offline() as (_, trees):
+        version = _POSITION.cluster_version
+        if ttl_keys:
+            version = TTL_KEYS_SINCE
+        elif accounts.users or accounts.roles or self._has_large_value:
+            version = max(USERS_SINCE, LARGE_REQUESTS_SINCE)
+        with self._environment.write_offline() as (own, trees):
+            if version >= PAGED_RECORDS_SINCE:
+                activate_checksums(with_own_trees(trees))
+                state_records.activate_checksums(trees.txn, own.state)
             table = LeaseTable(trees)
             for lease, ttl_ms in leases.items():
-                table.grant(lease, ttl_ms)
+                table.grant(lease, ttl_ms, single_key=lease in ttl_keys, is_ttl_key=lease in ttl_keys)
             table.finish()
             total = trees.txn.stat(trees.named[KEYS])["entries"]
         last: bytes | None = b""
@@ -115,18 +130,13 @@ class ImportedStore:
         with self._environment.write_offline() as (own, trees):
             digest = (self._digest % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")
             write_metadata(trees, StoreMetadata(revision, floor, 0, 0, digest))
-            write_position(trees.txn, own.state, _POSITION)
+            write_position(trees.txn, own.state, replace(_POSITION, cluster_version=version))
             auth = AuthSession(trees.txn, own.state, AuthState())
             auth.switch(_POSITION.index, on=permissions)
-            if accounts.users or accounts.roles or self._has_large_value:
-                version = max(USERS_SINCE, LARGE_REQUESTS_SINCE)
-                write_position(trees.txn, own.state, replace(_POSITION, cluster_version=version))
-                activate_checksums(with_own_trees(trees))
-                state_records.activate_checksums(trees.txn, own.state)
-                for role in accounts.roles:
-                    auth.store_role(role.name, role)
-                for _ in store_users(auth, accounts.users):
-                    pass
+            for role in accounts.roles:
+                auth.store_role(role.name, role)
+            for _ in store_users(auth, accounts.users):
+                pass
         return self._orphaned
 
     def _flush(self) -> None:

@@ -24,7 +24,7 @@ from oarlock.etcd_snapshot.errors import BeyondLimits, DamagedSnapshot, Unusable
 from oarlock.etcd_snapshot.imported_store import ImportedStore
 from oarlock.etcd_snapshot.users import Accounts, read_accounts
 from oarlock.kv.encoding import MAX_KEY_BYTES
-from oarlock.kv.leases.leases import MAX_LEASES
+from oarlock.kv.leases.leases import MAX_LEASES, MAX_TTL_KEYS
 
 MAX_LISTED: Final = 100
 MIN_TTL_SECONDS: Final = 2
@@ -100,7 +100,7 @@ def import_snapshot(
     floor, violations = stored_compact_revision(reader), _Violations()
     if version.startswith(_VERSIONS_THAT_DISCARD_DELETIONS) and _lacks_changes(reader, floor):
         floor += 1
-    leases = _read_leases(reader, violations)
+    leases, ttl_keys = _read_leases(reader, violations)
     revision, versions = max(1, floor), 0
     largest = _LargestRevision()
     with ImportedStore(target) as store:
@@ -115,6 +115,7 @@ def import_snapshot(
             raise BeyondLimits(violations.listed, violations.count)
         orphaned = store.finish(
             leases,
+            ttl_keys,
             revision=revision,
             floor=floor,
             permissions=_has_permissions(reader),
@@ -167,19 +168,25 @@ def _has_permissions(reader: SnapshotReader) -> bool:
     return in_etcd or reader.get(layout.OARLOCK_BUCKET, layout.PERMISSIONS) == layout.PERMISSIONS_ON
 
 
-def _read_leases(reader: SnapshotReader, violations: _Violations) -> dict[int, int]:
-    """Returns the TTL of each lease in milliseconds. As in etcd, a TTL that is too short is set to the minimum."""
-    leases, count = {}, 0
+def _read_leases(reader: SnapshotReader, violations: _Violations) -> tuple[dict[int, int], set[int]]:
+    """Returns the TTL of each lease in milliseconds, and the leases that Oarlock has exported as those of TTL keys.
+
+    As in etcd, a TTL that is too short is set to the minimum.
+    """
+    leases, ttl_keys, count = {}, set[int](), 0
     for lease_key, record in reader.items(layout.LEASE_BUCKET):
         lease, ttl_seconds = decode_lease(lease_key, record)
-        count += 1
+        if record.endswith(layout.TTL_KEY_MARK) and len(ttl_keys) < MAX_TTL_KEYS:
+            ttl_keys.add(lease)
+        else:
+            count += 1
         if ttl_seconds > MAX_TTL_SECONDS:
             violations.add(f"the lease {lease:x} has a TTL of {ttl_seconds} s, but the limit is {MAX_TTL_SECONDS} s")
         elif count <= MAX_LEASES:
             leases[lease] = max(ttl_seconds, MIN_TTL_SECONDS) * 1000
     if count > MAX_LEASES:
         violations.add(f"there are {count} leases, but the limit is {MAX_LEASES}")
-    return leases
+    return leases, ttl_keys
 
 
 def read_changes(reader: SnapshotReader, on_progress: Progress) -> Iterator[Change]:

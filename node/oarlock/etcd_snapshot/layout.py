@@ -89,6 +89,9 @@ PERMISSIONS_ON: Final = b"on"
 
 LEASE_KEY: Final = struct.Struct(">Q")
 """The format of a key in the lease bucket: the lease ID as a big-endian 64-bit number."""
+TTL_KEY_MARK: Final = b"\xc0\x3e\x01"
+"""Field 1000 with the value 1, which etcd ignores. Oarlock appends it to the lease of a key with a TTL, because such
+leases have their own limit. No `leasepb.Lease` message of etcd can end with these bytes."""
 
 REVISION_KEY: Final = struct.Struct(">QcQ")
 """A key in the key bucket: the revision, `REVISION_SEPARATOR`, and the number of the change within the revision."""

@@ -80,7 +80,7 @@ def _visit_change(trees: Trees, position: bytes, record: bytes, previous: bytes)
 
 
 def _visit_lease(trees: Trees, lease: bytes, record: bytes, previous: bytes) -> int:
-    if ORDERED_LEASES.require(trees, record[:8]) != lease:
+    if ORDERED_LEASES.require(trees, leases.decode_lease(record).order_key) != lease:
         raise damaged(LEASE_RECORDS.name, lease, "has the sequence number of a different lease")
     return leases.record_digest(lease, record)
 

@@ -141,7 +141,7 @@ class Txn(Struct, frozen=True, array_like=True, tag=4):
     * for a put, the key's version, followed by the lease ID if the put created a lease;
     * for a delete, the number of deleted keys.
 
-    Any other status, such as LEASE_NOT_FOUND, means that nothing changed.
+    Any other status, such as LEASE_NOT_FOUND or TOO_MANY_TTL_KEYS, means that nothing changed.
     """
 
     compares: tuple[Compare, ...] = ()
@@ -342,6 +342,18 @@ class Revert(Struct, frozen=True, array_like=True, tag=14):
     changes: tuple[RevertKey, ...]
 
 
+class StoreDeadlines(Struct, frozen=True, array_like=True, tag=15, gc=False):
+    """Records the lease clock, and stores the deadlines of keys with a TTL, which the leader can then forget.
+
+    Each deadline is `clock_ms` plus the remaining TTL. CheckpointLeases removes a stored deadline. The command has no
+    effect unless the Raft term of its log entry equals `term`.
+    """
+
+    term: int
+    clock_ms: int
+    remaining: tuple[tuple[int, int, int], ...]  # lease, order, milliseconds
+
+
 RangeStep: TypeAlias = RangePut | DeleteRange | Readable | RangeTxn
 
 Operation: TypeAlias = (
@@ -359,6 +371,7 @@ Operation: TypeAlias = (
     | RangeTxn
     | Begin
     | Revert
+    | StoreDeadlines
 )
 
 _encoder = msgspec.msgpack.Encoder()

@@ -22,7 +22,7 @@ from oarlock.kv.encoding import (
     prefix_end,
     unescape,
 )
-from oarlock.kv.leases.leases import MAX_LEASES, LeaseTable, keys_of, list_leases
+from oarlock.kv.leases.leases import LeaseTable, all_leases, keys_of
 from oarlock.kv.metadata import KEYS, read_metadata, write_metadata
 from oarlock.kv.versions import CHANGES, VERSIONS
 from oarlock.machine import Trees
@@ -35,15 +35,18 @@ def _stored_digest(trees: Trees) -> int:
 def prepare_restore(trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
     """Prepares a restored store for a new cluster. Implements `machine.interface.StateMachine.prepare_restore`.
 
-    Every lease gets its full TTL again, and locks keep their holders and queues. `later` takes the backup's revision,
-    and returns the revision at which the new cluster starts. If the new revision is higher, all history before it is
-    compacted.
+    Locks keep their holders and queues. Every lease gets its full TTL again, unless it has a stored deadline. Such a
+    key resumes with its remaining TTL, because a million records could not be rewritten within the member's memory.
+
+    `later` takes the backup's revision, and returns the revision at which the new cluster starts. If the new revision
+    is higher, all history before it is compacted.
     """
     leases = LeaseTable(trees)
     if prefix:
         _keep_only_prefix(trees, leases, prefix)
-    for lease, record in list_leases(trees, 0, MAX_LEASES):
-        leases.checkpoint(lease, record.order, 0)
+    for lease, record in all_leases(trees):
+        if record.remaining_ms and not record.deadline_ms:
+            leases.checkpoint(lease, record.order, 0)
     leases.finish()
     metadata = read_metadata(trees)
     revision = later(metadata.revision)
@@ -74,7 +77,7 @@ def _keep_only_prefix(trees: Trees, leases: LeaseTable, prefix: bytes) -> None:
             newest = escaped
             CHANGES.delete(trees, inverted(tree_key[-REVISION_BYTES:]))
             valid = cursor.delete() and bool(cursor.key())
-    for lease, _ in list_leases(trees, 0, MAX_LEASES):
+    for lease, _ in all_leases(trees):
         if not keys_of(trees, lease, 1):
             leases.delete(lease)
     stored = (digest % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")

@@ -132,6 +132,7 @@ class _LeaseCopy:
             metadata = leases.read_lease_metadata(old)
         if metadata is not None:
             self.table.skip_orders(metadata.order)
+            self.table.advance_clock(metadata.clock_ms)
             is_complete = digest % DIGEST_MODULUS == unpack(metadata.digest)
         else:
             is_complete = not lost and not damaged.gaps[leases.LEASES]

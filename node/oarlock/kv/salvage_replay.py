@@ -178,7 +178,7 @@ def _footprints(step: kv.Operation | kv.RangeStep | kv.PutKey | kv.DeleteKeys | 
             yield from (_Footprint((change.key, ONE_KEY), True, uses_any_key=True) for change in step.changes)
         case kv.Readable():
             yield _Footprint()
-        case kv.SeeKey() | kv.Compact() | kv.GrantLease() | kv.CheckpointLeases() | kv.Begin():
+        case kv.SeeKey() | kv.Compact() | kv.GrantLease() | kv.CheckpointLeases() | kv.StoreDeadlines() | kv.Begin():
             pass
         case _:
             assert_never(step)

@@ -19,7 +19,13 @@ from typing import NamedTuple
 import lmdb
 import msgspec
 
-from oarlock.cluster.versions import AUTH_SINCE, PAGED_RECORDS_SINCE, USERS_SINCE, WRITE_TIME_SINCE
+from oarlock.cluster.versions import (
+    AUTH_SINCE,
+    PAGED_RECORDS_SINCE,
+    RELEASE_RESERVE_SINCE,
+    USERS_SINCE,
+    WRITE_TIME_SINCE,
+)
 from oarlock.machine import applied_metadata, state_records
 from oarlock.machine.auth.tokens import AuthSession, AuthState
 from oarlock.machine.auth.user_commands import decode_user_command
@@ -331,9 +337,16 @@ class ApplyJob:
 
         See safety rule 30 (idempotency records).
         """
-        return self._records.lookup(command, context.time_ms, context.wall_ms)
+        result = self._records.lookup(command, context.time_ms, context.wall_ms)
+        if result is not None and result.status == Status.KEYS_FULL and self._may_use_reserve(command, context):
+            return None
+        return result
+
+    def _may_use_reserve(self, command: Command, context: ApplyContext) -> bool:
+        is_active = context.cluster_version >= RELEASE_RESERVE_SINCE
+        return is_active and not command.of_access and self._session.is_release(command.payload)
 
     def _store_result(self, command: Command, result: Result, context: ApplyContext) -> None:
-        if result.status not in TRANSIENT:
+        if result.status not in TRANSIENT and self._records.has_space_for(result):
             self._records.store(command, result, context.time_ms, context.cluster_version)
             self._records.sweep(context.time_ms, SWEEP_AFTER_COMMAND)

@@ -82,6 +82,7 @@ class Status(IntEnum):
     CONFLICT = 24  # The execution was based on a different state. The leader that proposed it executes it again.
     NOT_YET = 25  # A command of a custom state machine raised NotYet. This status is never in the log.
     TIMED_OUT = 26  # A command of a custom state machine exceeded its time limit. This status is never in the log.
+    TOO_MANY_TTL_KEYS = 27
 
 
 class Result(Struct, frozen=True, array_like=True, gc=False):

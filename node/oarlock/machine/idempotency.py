@@ -2,7 +2,7 @@
 
 Invariants (safety rule 30, idempotency records):
 * A record is kept for LIFETIME_MS of cluster time after the entry that created it, and is never evicted early. If the
-  table is full, commands with new idempotency keys are rejected instead.
+  table is full, commands with new idempotency keys are rejected instead, except for releases (see RESERVED_RECORDS).
 * The content of the table does not depend on configuration, on a local clock, or on how many log entries share a
   transaction. MAX_RECORDS and LIFETIME_MS are fixed by the cluster version. Expired records are removed as each log
   entry is applied.
@@ -35,6 +35,12 @@ MAX_RECORDS = 1_048_576
 
 The limit allows about 3,500 new idempotency keys per second. At roughly 100 bytes per record, a full table takes 100 to
 200 MiB.
+"""
+RESERVED_RECORDS = 131_072
+"""From cluster version 6 on, the release of a lock or a lease is applied even if the table is full.
+
+If it succeeds, it gets one of these additional records, so that its retry reports the success too. Without a record, a
+retry changes nothing, and reports that the lock or the lease is gone.
 """
 MAX_KEY_BYTES = 255
 MAX_BODY_BYTES = 1024
@@ -144,6 +150,10 @@ class IdempotencyTable:
         if self.count >= MAX_RECORDS or (self._counts_bytes and self.kept_bytes >= MAX_KEPT_BYTES):
             return Result(Status.KEYS_FULL, 0)
         return None
+
+    def has_space_for(self, result: Result) -> bool:
+        """Returns False only for a release that was applied although the table is full."""
+        return self.count < MAX_RECORDS or (result.status == Status.OK and self.count < MAX_RECORDS + RESERVED_RECORDS)
 
     def store(self, command: Command, result: Result, time_ms: int, cluster_version: int) -> None:
         key = command.key.encode()

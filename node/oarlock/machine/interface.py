@@ -121,6 +121,9 @@ class Session(Protocol):
 
     def apply(self, payload: bytes, context: ApplyContext) -> Result | Generator[None, None, Result]: ...
 
+    def is_release(self, payload: bytes) -> bool:
+        """Returns True if the command only gives up a lock or a lease, so that applying it again changes nothing."""
+
     def upgrade(self, data: bytes, context: ApplyContext) -> Iterator[None]:
         """Applies an entry of kind MACHINE, which activates a version of a custom state machine.
 

@@ -52,6 +52,7 @@ class Consensus:
         self.node = node
         self.deadlines = Deadlines(timeout_seconds)
         self._awaited_revisions: dict[asyncio.Future[None], tuple[int, bool]] = {}
+        self._ttl_key_lease_id = 0
 
     # -- prepared operations ----------------------------------------------------------------------------------------
 
@@ -147,6 +148,16 @@ class Consensus:
     def new_lease_id(self) -> int:
         """Returns a random ID that has 16 hex digits and is positive as a signed 64-bit number."""
         return self.node.host.rng.randrange(1 << 60, 1 << 63)
+
+    def new_ttl_key_lease_id(self) -> int:
+        """Returns an ID like `new_lease_id`, but slightly above the previous one.
+
+        With random IDs, each of a million TTL keys would read and rewrite different pages of the state file.
+        """
+        previous = self._ttl_key_lease_id or self.new_lease_id()
+        lease = previous + self.node.host.rng.randrange(1, 1 << 24)
+        self._ttl_key_lease_id = lease if lease < 1 << 63 else self.new_lease_id()
+        return self._ttl_key_lease_id
 
     # -- leader-only requests, which are not written to the log -----------------------------------------------------
 

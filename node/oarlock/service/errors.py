@@ -164,6 +164,11 @@ STATUS_ERRORS: Final[dict[int, tuple[str, bool, str]]] = {
         True,
         "the limit of 100,000 leases has been reached; revoke some leases, or wait for them to expire",
     ),
+    Status.TOO_MANY_TTL_KEYS: (
+        "too_many_leases",
+        True,
+        "the limit of 1,000,000 keys with a TTL has been reached; delete some of them, or wait for them to expire",
+    ),
     Status.STALE_FENCE: (
         "stale_fence",
         False,
@@ -190,7 +195,7 @@ STATUS_ERRORS: Final[dict[int, tuple[str, bool, str]]] = {
 }
 """Maps a status to a tuple of the error code, whether a retry can succeed, and the message."""
 
-_QUOTAS: Final = frozenset({Status.KEYS_FULL, Status.TOO_MANY_LEASES, Status.TOO_MANY_TOKENS})
+_QUOTAS: Final = frozenset({Status.KEYS_FULL, Status.TOO_MANY_LEASES, Status.TOO_MANY_TTL_KEYS, Status.TOO_MANY_TOKENS})
 
 
 def error_for(result: Result) -> ServiceError:

@@ -64,6 +64,9 @@ class TypedSession:
             self._state.rows.write(key, value)
         return self._record_execution(executed)
 
+    def is_release(self, payload: bytes) -> bool:
+        return False
+
     def upgrade(self, data: bytes, context: ApplyContext) -> Iterator[None]:
         """Applies a log entry that activates a version of the state machine class.
 

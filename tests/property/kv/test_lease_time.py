@@ -12,10 +12,23 @@ from pathlib import Path
 import pytest
 from tests.support.state_machine_driver import WALL_MS, Driver
 
+from oarlock.cluster.versions import LATEST_VERSION
 from oarlock.kv import KvMachine
-from oarlock.kv.commands import Enter, GrantLease, Hold, Operation, RevokeLease, decode_operation, encode, numbers_of
-from oarlock.kv.leases import lessor
-from oarlock.kv.leases.leases import LeaseRecord, list_leases
+from oarlock.kv.commands import (
+    Enter,
+    GrantLease,
+    Hold,
+    Operation,
+    PutKey,
+    RevokeLease,
+    StoreDeadlines,
+    Txn,
+    decode_operation,
+    encode,
+    numbers_of,
+)
+from oarlock.kv.leases import lessor, ttl_key_deadlines
+from oarlock.kv.leases.leases import LeaseRecord, list_leases, read_lease_metadata
 from oarlock.kv.leases.lessor import Lessor, Renew, TimeLeft, encode_lease_request
 from oarlock.machine import Batch, Command, Result, encode_batch
 from oarlock.raft.types import EntryKind
@@ -25,6 +38,10 @@ ROUNDING = 0.002
 MINUTE = 60.0  # docs/reference/http-api.md: the remaining TTL of longer leases is checkpointed at this interval
 TTLS = (1, 3, 20, 59, 60, 61, 90, 200)
 LEASES = 6
+
+
+def ttl_key(lease: int, ttl_ms: int) -> Txn:
+    return Txn((), (PutKey(b"key%d" % lease, b"", lease, ttl_ms),))
 
 
 class Leaders:
@@ -77,11 +94,21 @@ class Leaders:
         with self.driver.environment.reader() as trees:
             return dict(list_leases(trees, 0, 1_000_000))
 
+    def seconds_after_failover(self, stored: LeaseRecord) -> float:
+        if not stored.deadline_ms:
+            return (stored.remaining_ms or stored.ttl_ms) / 1000
+        with self.driver.environment.reader() as trees:
+            return max(0, stored.deadline_ms - read_lease_metadata(trees).clock_ms) / 1000
+
+    @property
+    def deadlines_in_memory(self) -> int:
+        return max(len(self._lessor._expiries), len(self._lessor._deadlines) // 2 - lessor.MAX_LOADED)
+
 
 @pytest.fixture
 def leaders(tmp_path: Path) -> Iterator[Leaders]:
     with closing(Driver(tmp_path / "state.mdb", KvMachine())) as driver:
-        driver.version(2)
+        driver.version(LATEST_VERSION)
         yield Leaders(driver)
 
 
@@ -113,9 +140,18 @@ class Model:
             (entered,) = self.leaders.apply(Enter(b"lock%d" % lease, b"", lease, ttl_ms=ttl * 1000))
             self.leases[lease] = Left(ttl, ttl, ttl + STEP, numbers_of(entered.body)[0])
 
+    def write_ttl_key(self) -> None:
+        if len(self.leases) < LEASES:
+            self.seen["granted"] += 1
+            lease, ttl = self.seen["granted"], self.rng.choice(TTLS)
+            self.leaders.apply(ttl_key(lease, ttl * 1000))
+            self.leases[lease] = Left(ttl, ttl, ttl + STEP)
+
     def change_ttl(self) -> None:
         """A waiter that acquires its lock gets a new TTL, which may be shorter or longer."""
         for lease, left in self._pick():
+            if not left.token:
+                return
             left.ttl = self.rng.choice(TTLS)
             self.leaders.apply(Hold(b"lock%d" % lease, left.token, left.ttl * 1000))
             left.restart(left.ttl)
@@ -137,7 +173,8 @@ class Model:
         self.renewing.clear()
         for lease, stored in self.leaders.stored().items():
             self.seen["resumed from a checkpoint"] += bool(stored.remaining_ms)
-            self.leases[lease].restart((stored.remaining_ms or stored.ttl_ms) / 1000)
+            self.seen["resumed from a stored deadline"] += bool(stored.deadline_ms)
+            self.leases[lease].restart(self.leaders.seconds_after_failover(stored))
 
     def _pick(self) -> list[tuple[int, Left]]:
         return self.rng.sample(list(self.leases.items()), min(1, len(self.leases)))
@@ -171,21 +208,24 @@ class Model:
             else:
                 self.renewing.remove(lease)
                 left.least = left.most = left.ttl
-        after_failover = (stored.remaining_ms or stored.ttl_ms) / 1000
+        after_failover = self.leaders.seconds_after_failover(stored)
         assert after_failover >= left.least - ROUNDING, "a new leader would expire the lease early"
         assert after_failover <= left.most + MINUTE + (LEASES + 4) * STEP, "a checkpoint is overdue"
-        assert left.ttl > MINUTE or not stored.remaining_ms
+        assert left.ttl > MINUTE or not stored.remaining_ms or stored.deadline_ms
+        assert after_failover <= left.ttl + ROUNDING
 
 
-@pytest.mark.parametrize("seed", range(4))
-def test_remaining_time_follows_the_model(leaders: Leaders, seed: int) -> None:
+@pytest.mark.parametrize("seed", range(6))
+def test_remaining_time_follows_the_model(leaders: Leaders, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    monkeypatch.setattr(ttl_key_deadlines, "MAX_IN_MEMORY", 1)
     model = Model(leaders, random.Random(seed))
-    actions = (model.grant, model.renew, model.pause, model.change_ttl, model.revoke, model.elect)
+    actions = (model.grant, model.write_ttl_key, model.renew, model.pause, model.change_ttl, model.revoke, model.elect)
     for _ in range(6000):
         if model.rng.random() < 0.1:
-            model.rng.choices(actions, (30, 15, 6, 3, 1, 2))[0]()
+            model.rng.choices(actions, (15, 30, 15, 6, 3, 1, 2))[0]()
         model.tick()
-    assert all(model.seen[what] for what in ("expired", "resumed from a checkpoint", "a keepalive waited")), model.seen
+    events = ("expired", "resumed from a checkpoint", "resumed from a stored deadline", "a keepalive waited")
+    assert all(model.seen[event] for event in events), model.seen
 
 
 @pytest.mark.parametrize("state", ["loaded", "not loaded", "new leader"])
@@ -270,3 +310,72 @@ def test_many_checkpoints_are_cleared_in_several_commands(leaders: Leaders) -> N
     for waiting in (len(leases), 1, 0):
         assert [leaders.ask(Renew(lease)) for lease in leases].count(None) == waiting
         leaders.run(2 * STEP)
+
+
+@pytest.fixture
+def small_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in (("MAX_IN_MEMORY", 20), ("MAX_STORED", 50), ("MAX_EXCESS", 100)):
+        monkeypatch.setattr(ttl_key_deadlines, name, value)
+    monkeypatch.setattr(lessor, "MAX_LOADED", 50)
+    monkeypatch.setattr(lessor, "MAX_ENDED", 100)
+
+
+@pytest.mark.usefixtures("small_memory")
+def test_the_leader_holds_few_deadlines_of_many_ttl_keys(leaders: Leaders) -> None:
+    leaders.apply(*(ttl_key(lease, 100_000) for lease in range(1, 1001)))
+    for _ in range(40):
+        leaders.tick()
+        assert leaders.deadlines_in_memory <= 170
+    assert leaders.deadlines_in_memory == 20
+    proposals = [one for _ in range(round(MINUTE / STEP)) for one in leaders.tick() if type(one) is StoreDeadlines]
+    assert [one.remaining for one in proposals] == [()], "one record of the clock checkpoints all stored deadlines"
+    leaders.elect(1)
+    leaders.run(29)
+    assert (len(leaders.stored()), leaders.deadlines_in_memory) == (1000, 20)
+    leaders.run(20)
+    assert len(leaders.stored()) <= 20
+    leaders.run(MINUTE)
+    assert not leaders.stored()
+    assert not any(leaders.tick() for _ in range(round(2 * MINUTE / STEP))), "an idle cluster writes nothing"
+
+
+@pytest.mark.usefixtures("small_memory")
+@pytest.mark.parametrize("ttl_keys", ["not loaded", "expired"])
+def test_a_lock_expires_on_time_beside_many_ttl_keys(leaders: Leaders, ttl_keys: str) -> None:
+    leaders.apply(*(ttl_key(lease, 30_000) for lease in range(2, 3002)))
+    if ttl_keys == "expired":
+        leaders.run(20)
+        for _ in range(round(30 / STEP)):  # The leader's proposals do not commit, while its clock runs.
+            leaders.elapsed += STEP
+            leaders.ask(TimeLeft(3001))
+    leaders.apply(Enter(b"lock", b"", 1, ttl_ms=1000))
+    leaders.run(1 + 3 * STEP)
+    assert 1 not in leaders.stored()
+    assert len(leaders.stored()) > 1000
+
+
+@pytest.mark.usefixtures("small_memory")
+@pytest.mark.parametrize("kind", ["refreshed key", "revoked lease"])
+def test_the_deadlines_of_ended_leases_do_not_accumulate(leaders: Leaders, kind: str) -> None:
+    for start in range(1, 4000, 20):
+        leases = range(start, start + 20)
+        if kind == "refreshed key":
+            leaders.apply(*(Txn((), (PutKey(b"%d" % (lease % 20), b"", lease, 3_600_000),)) for lease in leases))
+        else:
+            leaders.apply(*(GrantLease(lease, 3_600_000) for lease in leases))
+        leaders.tick(0.01)
+        if kind == "revoked lease":
+            leaders.apply(*map(RevokeLease, leases))
+    assert leaders.deadlines_in_memory < 3000 if kind == "revoked lease" else leaders.deadlines_in_memory < 100
+
+
+@pytest.mark.usefixtures("small_memory")
+def test_a_stored_deadline_does_not_end_a_lease_whose_keepalive_was_abandoned(leaders: Leaders) -> None:
+    leaders.apply(*(ttl_key(lease, 10_000) for lease in range(1, 31)))
+    leaders.run(9)
+    assert leaders.stored()[1].deadline_ms
+    assert leaders.ask(Renew(1)) is None
+    leaders.run(9.5)
+    assert list(leaders.stored()) == [1]
+    leaders.run(1.5)
+    assert not leaders.stored()

@@ -10,7 +10,7 @@ These runs have four more oracles:
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import urlencode
@@ -24,7 +24,7 @@ from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop
 from tests.simulation.scenario import Scenario
 
-from oarlock.kv.commands import RevokeLease, decode_operation
+from oarlock.kv.commands import RevokeLease, StoreDeadlines, decode_operation
 from oarlock.machine import Status
 
 TIMEOUT_SECONDS = 4.0
@@ -37,6 +37,7 @@ class Leases(Ledger):
     """A ledger that also records when a leader expired each lease, in the time of `World.fastest_clock_ms`."""
 
     ended_ms: dict[int, float] = field(default_factory=dict)
+    stored_deadlines: int = 0
     _appended_ms: float = 0.0
 
     def apply(self, entry: Any, at_ms: float = 0.0) -> None:
@@ -48,6 +49,8 @@ class Leases(Ledger):
         command = decode_operation(payload)
         if isinstance(command, RevokeLease) and command.term and result[0] == Status.OK:
             self.ended_ms[command.lease] = self._appended_ms
+        if isinstance(command, StoreDeadlines):
+            self.stored_deadlines += len(command.remaining)
         return result
 
 
@@ -136,12 +139,7 @@ class Session(Actor):
         """Registers a key with a lease, renews the lease for a while, and then usually lets it expire."""
         rng, world = self.world.rng, self.world
         ttl = rng.choice((1.0, 2.0, 4.0))
-        granted = body_of((yield post("/v1/leases", {"ttl_seconds": ttl})), 201)
-        if granted is None:
-            return
-        lease = granted["lease"]
-        key = f"/v1/kv/services/{self.number}?lease={lease}"
-        if body_of((yield Request("PUT", key, (), (b"here",))), 200, 201) is None:
+        if (lease := (yield from self.register(ttl))) is None:
             return
         kept_ms = 0.0
         self.home = rng.choice((None, rng.choice(self.clients.processes)))  # Some clients use only one member.
@@ -158,6 +156,26 @@ class Session(Actor):
                 return
         if rng.random() < 0.2:
             yield Request("DELETE", f"/v1/leases/{lease}")
+
+    def register(self, ttl: float) -> Any:
+        """Returns the lease's ID, or None after a failure."""
+        granted = body_of((yield post("/v1/leases", {"ttl_seconds": ttl})), 201)
+        if granted is None:
+            return None
+        key = f"/v1/kv/services/{self.number}?lease={granted['lease']}"
+        return body_of((yield Request("PUT", key, (), (b"here",))), 200, 201) and granted["lease"]
+
+
+class TtlKeySession(Session):
+    def register(self, ttl: float) -> Any:
+        put = {"put": f"sessions/{next(self.clients.numbers) % 20}", "value": "", "ttl_seconds": ttl}
+        sent_ms = self.world.fastest_clock_ms()
+        written = body_of((yield post("/v1/txn", {"then": [put]})), 200)
+        if written is None:
+            return None
+        lease = written["results"][0]["lease"]
+        self.clients.kept[int(lease, 16)] = sent_ms + ttl * 1000
+        return lease
 
 
 class Holder(Actor):
@@ -319,7 +337,7 @@ class _End:
 
 
 class Coordinators:
-    def __init__(self, scenario: Scenario, count: int) -> None:
+    def __init__(self, scenario: Scenario, count: int, kinds: Sequence[type[Actor]]) -> None:
         self.world, self.processes = scenario.world, scenario.processes
         self.ledger: Leases = scenario.oracles.ledger  # type: ignore[assignment]
         self.loop = Loop(self.world, "cli")
@@ -329,7 +347,6 @@ class Coordinators:
         self.kept: dict[int, float] = {}  # lease -> earliest permitted expiry
         self._held: dict[str, tuple[int, int, float]] = {}  # lock -> (client, token, earliest permitted expiry)
         self._stopped = False
-        kinds = [Mover, Mover, Session, Session, Holder, Holder, Holder]
         for number in range(max(count, len(kinds))):
             self.loop.after(self.world.rng.uniform(0, 0.3), kinds[number % len(kinds)](self, number).begin)
         self.watchers = [Watcher(self, prefix, 1) for prefix in (b"", b"acc/", b"l/")]
@@ -420,6 +437,7 @@ class Coordinators:
 
 class CoordinationScenario(Scenario):
     clients: Coordinators  # type: ignore[assignment]
+    actors: Sequence[type[Actor]] = (Mover, Mover, Session, Session, Holder, Holder, Holder)
 
     def _oracles(self) -> Oracles:
         oracles = Oracles(self.world)
@@ -427,4 +445,8 @@ class CoordinationScenario(Scenario):
         return oracles
 
     def _clients(self, count: int, keys: int) -> Any:
-        return Coordinators(self, count)
+        return Coordinators(self, count, self.actors)
+
+
+class TtlKeyScenario(CoordinationScenario):
+    actors = (Mover, Holder, *[TtlKeySession] * 6)

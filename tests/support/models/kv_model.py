@@ -30,6 +30,7 @@ from oarlock.kv.commands import (
     Revert,
     RevokeLease,
     SeeKey,
+    StoreDeadlines,
     Target,
     Txn,
     decode_operation,
@@ -120,7 +121,9 @@ class Model:
                     self._delete(key)
                 self.leases.pop(lease, None)
                 return Status.OK, pack_number(len(gone))
-            case CheckpointLeases():
+            case StoreDeadlines() if self.cluster_version < 6:
+                return Status.INVALID, b""
+            case CheckpointLeases() | StoreDeadlines():
                 return Status.OK, b""
             case Enter():
                 return self._enter(command)

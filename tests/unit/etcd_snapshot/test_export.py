@@ -10,15 +10,18 @@ import pytest
 from tests.support.state_machine_driver import Driver, never
 
 from oarlock.cli.progress import progress_notes
-from oarlock.cluster.versions import RANGES_SINCE
-from oarlock.etcd_snapshot import export, layout
+from oarlock.cluster.versions import RANGES_SINCE, TTL_KEYS_SINCE
+from oarlock.etcd_snapshot import export, importer, layout
+from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
 from oarlock.etcd_snapshot.export import ExportPlan, export_chunks, plan_export
 from oarlock.etcd_snapshot.export_buckets import buckets_of
 from oarlock.kv import KvMachine, encode_compact, encode_put
-from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, PutKey, Txn, encode
+from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, PutKey, StoreDeadlines, Txn, encode
 from oarlock.kv.compaction import LARGE_REVISION_CHANGES
-from oarlock.kv.leases.leases import LEASE_TREES
+from oarlock.kv.leases.leases import LEASE_TREES, all_leases
 from oarlock.machine import MaintenanceLimits
+from oarlock.machine.environment import Environment
+from oarlock.machine.integrity.verify import inspect
 
 
 @pytest.fixture
@@ -74,6 +77,23 @@ def test_backup_from_before_leases_existed_is_exported(driver: Driver) -> None:
 def test_ttls_are_rounded_up_to_seconds(driver: Driver) -> None:
     driver.commands(encode(GrantLease(1, 5000)), encode(GrantLease(2, 5001)))
     assert list(bucket(driver, layout.LEASE_BUCKET).values()) == [b"\x08\x01\x10\x05", b"\x08\x02\x10\x06"]
+
+
+def test_exported_ttl_keys_are_imported_beyond_the_limit_on_leases(
+    driver: Driver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(importer, "MAX_LEASES", 1)
+    driver.version(TTL_KEYS_SINCE)
+    puts = tuple(PutKey(b"%d" % lease, b"", lease, 5000) for lease in range(2, 1200))
+    driver.commands(encode(GrantLease(1, 5000)), encode(Txn(then=puts)), encode(StoreDeadlines(1, 0, ((2, 2, 10),))))
+    backup, exported, imported = backup_of(driver), driver.path.with_name("etcd"), driver.path.with_name("imported")
+    exported.write_bytes(b"".join(export_chunks(backup, plan_export(backup))))
+    with exported.open("rb") as file:
+        importer.import_snapshot(SnapshotReader(file), imported, b"", lambda _: lambda *_: None)
+    inspect(imported, KvMachine())
+    with closing(Environment.open(imported, KvMachine())) as state, state.reader() as trees:
+        assert state.cluster_version == TTL_KEYS_SINCE
+        assert [record.is_ttl_key for _, record in all_leases(trees)] == [False] + [True] * len(puts)
 
 
 def test_lease_that_etcd_3_4_would_lose_causes_a_warning(driver: Driver) -> None:

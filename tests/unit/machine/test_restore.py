@@ -16,11 +16,23 @@ from tests.unit.machine.support import OLD
 
 from oarlock import Machine, Table, command
 from oarlock.cluster.revision_jump import EPOCH_SECONDS, MARGIN, PER_SECOND
+from oarlock.cluster.versions import TTL_KEYS_SINCE
 from oarlock.codec.legacy.encoding import pack
 from oarlock.kv import KvMachine, encode_put
-from oarlock.kv.commands import CheckpointLeases, Enter, Fenced, GrantLease, Leave, PutKey, Txn, encode, numbers_of
+from oarlock.kv.commands import (
+    CheckpointLeases,
+    Enter,
+    Fenced,
+    GrantLease,
+    Leave,
+    PutKey,
+    StoreDeadlines,
+    Txn,
+    encode,
+    numbers_of,
+)
 from oarlock.kv.encoding import pack_record, pack_revision
-from oarlock.kv.leases.leases import LEASE_RECORDS, keys_of, list_leases, queue_of
+from oarlock.kv.leases.leases import LEASE_RECORDS, keys_of, list_leases, queue_of, read_lease_metadata
 from oarlock.kv.metadata import read_metadata, write_metadata
 from oarlock.kv.reads.query import Compacted, get, list_page
 from oarlock.kv.versions import CHANGES
@@ -171,6 +183,22 @@ def test_restored_locks_and_leases_stay_valid_with_their_full_ttl(kv: Driver, op
     new.command(encode(Leave(b"lock", token)))
     again = numbers_of(new.command(encode(Enter(b"lock", b"", 7, waits=True))).body)[0]
     assert again > revision > lost
+
+
+def test_restored_ttl_keys_keep_their_stored_deadlines(kv: Driver, opened: list[Driver]) -> None:
+    kv.version(TTL_KEYS_SINCE)
+    keys = (b"app/stored", b"app/checkpointed", b"other/stored")
+    kv.command(encode(Txn((), tuple(PutKey(key, b"", lease, 100_000) for lease, key in enumerate(keys, 1)))))
+    kv.commands(encode(StoreDeadlines(1, 7_000, ((1, 1, 5_000), (3, 3, 1)))), encode(CheckpointLeases(1, ((2, 2, 9),))))
+    path = saved(kv)
+    restored(path, prefix=b"app/")
+    inspect(path, KvMachine())
+    with continued(path, opened).environment.reader() as trees:
+        assert [(lease.remaining_ms, lease.deadline_ms) for _, lease in list_leases(trees, 0, 9)] == [
+            (5_000, 12_000),
+            (0, 0),
+        ]
+        assert read_lease_metadata(trees)[-2:] == (2, 7_000)
 
 
 @pytest.mark.parametrize("keep_tokens", [False, True])

@@ -16,7 +16,6 @@ from oarlock.service.errors import ServiceError
 from oarlock.service.kv.leases import must_read_keys
 from oarlock.service.long_operations import LongOperation
 from oarlock.service.store import Store
-from oarlock.service.types import LINEARIZABLE, STALE
 
 MIN_TTL_SECONDS: Final = 2  # A shorter TTL is raised to this one, as in etcd.
 MAX_TTL_SECONDS: Final = 9_000_000_000
@@ -134,19 +133,15 @@ class LeaseService:
         etcd sorts leases by their expiry time. Both orders are the same if the leases have equal TTLs and were not
         renewed.
         """
-        page = await self._leases.page_by_grant(rpc.context, 0, LINEARIZABLE)
-        parts = [pb.LeaseLeasesResponse(header=self._headers.current()).SerializeToString()]
-        listed_ids: set[int] = set()  # A lease that is granted again during the listing also appears on a later page.
+        parts = []
         with LongOperation(self._consensus.node.scheduler, rpc.usage, rpc.disconnected) as operation:
-            while page:
-                for _position, lease in page if must_read_keys(rpc.context) else ():
+            async for page in self._leases.pages_by_grant(rpc.context):
+                for lease in page if must_read_keys(rpc.context) else ():
                     await self._check_keys(rpc, operation, lease)
-                leases = [pb.LeaseStatus(ID=signed(lease)) for _, lease in page if lease not in listed_ids]
-                listed_ids.update(lease for _, lease in page)
+                leases = [pb.LeaseStatus(ID=signed(lease)) for lease in page]
                 parts.append(pb.LeaseLeasesResponse(leases=leases).SerializeToString())
                 await _keep_part(operation, parts[-1])
-                page = await self._leases.page_by_grant(rpc.context, page[-1][0], STALE)
-        return b"".join(parts)
+        return b"".join([pb.LeaseLeasesResponse(header=self._headers.current()).SerializeToString(), *parts])
 
     async def _check_keys(self, rpc: Rpc, operation: LongOperation, lease: int) -> None:
         keys = [b""]

@@ -16,6 +16,7 @@ from oarlock.kv.commands import (
     Hold,
     Leave,
     RevokeLease,
+    StoreDeadlines,
     pack_number,
     pack_numbers,
     queue_key,
@@ -28,13 +29,18 @@ from oarlock.machine.change_records import as_lease_expiry
 from oarlock.machine.permissions import Permissions
 
 
-def check_lease(store: WritableStore, lease: int, permissions: Permissions | None, *, new: bool) -> Result | None:
-    """Returns an error result if the caller cannot use the lease or, with `new`, cannot create it."""
+def check_lease(
+    store: WritableStore, lease: int, permissions: Permissions | None, *, new: bool, is_ttl_key: bool = False
+) -> Result | None:
+    """Returns an error result if the caller cannot use the lease or, with `new`, cannot create it.
+
+    The caller checks the limit on TTL keys, because it depends on all the writes of a command.
+    """
     if (store.leases.get(lease) is not None) == new:
         return store.result(Status.LEASE_EXISTS if new else Status.LEASE_NOT_FOUND)
     if not new and not may_use_lease(store.trees, lease, permissions):
         return store.result(Status.FORBIDDEN)
-    if new and store.leases.count >= MAX_LEASES:
+    if new and not is_ttl_key and store.leases.count - store.leases.ttl_keys >= MAX_LEASES:
         return store.result(Status.TOO_MANY_LEASES)
     return None
 
@@ -83,6 +89,15 @@ def apply_checkpoint(store: WritableStore, checkpoint: CheckpointLeases, context
     return store.result(Status.OK)
 
 
+def apply_store_deadlines(store: WritableStore, command: StoreDeadlines, context: ApplyContext) -> Work:
+    if command.term == context.term:
+        store.leases.advance_clock(command.clock_ms)
+        for lease, order, remaining_ms in command.remaining:
+            store.leases.store_deadline(lease, order, command.clock_ms, remaining_ms)
+            yield
+    return store.result(Status.OK)
+
+
 def apply_enter(store: WritableStore, enter: Enter, context: ApplyContext) -> Result:
     key = queue_key(enter.name, enter.lease)
     if len(key) > MAX_KEY_BYTES or len(enter.value) > store.max_value_bytes:
@@ -114,7 +129,7 @@ def apply_hold(store: WritableStore, hold: Hold, context: ApplyContext) -> Work:
         return store.result(Status.FORBIDDEN)
     lease = store.leases.get(holder.lease)
     if hold.ttl_ms and lease is not None:
-        store.leases.grant(holder.lease, hold.ttl_ms, single_key=lease.single_key)
+        store.leases.grant(holder.lease, hold.ttl_ms, single_key=lease.single_key, is_ttl_key=lease.is_ttl_key)
     if hold.value is not None:
         RevisionWriter(store, context.time_ms).put(queue_key(hold.name, holder.lease), hold.value, holder.lease)
     return store.result(Status.OK, pack_number(holder.lease))

@@ -21,6 +21,7 @@ from oarlock.cluster.versions import (
     RANGES_SINCE,
     REVERT_SINCE,
     TRANSACTIONS_SINCE,
+    TTL_KEYS_SINCE,
 )
 from oarlock.kv import commands
 from oarlock.kv.apply import keys, leases, txn
@@ -49,6 +50,15 @@ class KvSession(WritableStore, SessionWithoutVersions):
             self.max_value_bytes = CEILING_REQUEST_BYTES
         return handler(self, operation, context)
 
+    def is_release(self, payload: bytes) -> bool:
+        try:
+            operation = decode_operation(payload)
+            while isinstance(operation, commands.Fenced):
+                operation = decode_operation(operation.payload)
+        except (msgspec.DecodeError, RecursionError):
+            return False
+        return isinstance(operation, (commands.RevokeLease, commands.Leave))
+
 
 def _apply_fenced(session: KvSession, fenced: commands.Fenced, context: ApplyContext) -> Result | Work:
     holder = session.leases.holder(fenced.name)
@@ -74,5 +84,6 @@ COMMANDS: Final[dict[type[Operation], tuple[int, Handler]]] = {
     commands.RangeTxn: (RANGES_SINCE, txn.apply_range_txn),
     commands.Begin: (RANGES_SINCE, keys.apply_begin),
     commands.Revert: (REVERT_SINCE, keys.apply_revert),
+    commands.StoreDeadlines: (TTL_KEYS_SINCE, leases.apply_store_deadlines),
 }
 """The first cluster version and the handler of each command."""

@@ -9,9 +9,10 @@ in these ways, which are part of their released behavior:
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from typing import Final
 
+from oarlock.cluster.versions import TTL_KEYS_SINCE
 from oarlock.kv.apply.branches import SIGNED_READERS, UNSIGNED_READERS, ChosenStep, choose_steps, load_values
 from oarlock.kv.apply.leases import check_lease
 from oarlock.kv.apply.store import CHUNK_KEYS, RevisionWriter, Work, WritableStore
@@ -31,6 +32,7 @@ from oarlock.kv.comparisons import holds_for_number
 from oarlock.kv.encoding import MAX_KEY_BYTES, end_of
 from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.kv.leases.lease_ids import signed
+from oarlock.kv.leases.leases import MAX_TTL_KEYS
 from oarlock.kv.reads import query
 from oarlock.machine import ApplyContext, Result, Status
 
@@ -41,19 +43,23 @@ _FAILED: Final = pack_numbers((0,))
 def apply_txn(store: WritableStore, txn: Txn, context: ApplyContext) -> Work:
     steps = yield from choose_steps(store, txn, UNSIGNED_READERS)
     puts = [step for step in steps if isinstance(step, PutKey)]
+    is_ttl_key = context.cluster_version >= TTL_KEYS_SINCE
     for put in puts:
         if not 0 < len(put.key) <= MAX_KEY_BYTES or len(put.value) > store.max_value_bytes:
             return store.result(Status.INVALID)
         if not put.lease:
             continue
-        if (rejection := check_lease(store, put.lease, context.permissions, new=bool(put.ttl_ms))) is not None:
+        rejection = check_lease(store, put.lease, context.permissions, new=bool(put.ttl_ms), is_ttl_key=is_ttl_key)
+        if rejection is not None:
             return rejection
+    if is_ttl_key and (yield from _exceeds_ttl_keys(store, steps)):
+        return store.result(Status.TOO_MANY_TTL_KEYS)
     writer = RevisionWriter(store, context.time_ms)
     numbers: list[int] = []
     for step in steps:
         if isinstance(step, PutKey):
             if step.ttl_ms:
-                store.leases.grant(step.lease, step.ttl_ms, single_key=True)
+                store.leases.grant(step.lease, step.ttl_ms, single_key=True, is_ttl_key=is_ttl_key)
             numbers.append(writer.put(step.key, step.value, step.lease))
             if step.ttl_ms:
                 numbers.append(step.lease)
@@ -70,6 +76,19 @@ def apply_txn(store: WritableStore, txn: Txn, context: ApplyContext) -> Work:
     while store.leases.delete_emptied(CHUNK_KEYS):
         yield
     return store.result(Status.OK, pack_numbers(numbers))
+
+
+def _exceeds_ttl_keys(store: WritableStore, steps: Sequence[ChosenStep]) -> Generator[None, None, bool]:
+    """A key that gets a new TTL replaces its previous lease, so it can be refreshed at the limit."""
+    keys = [step.key for step in steps if isinstance(step, PutKey) and step.ttl_ms]
+    if not keys or (excess := store.leases.ttl_keys + len(keys) - MAX_TTL_KEYS) <= 0:
+        return False
+    kept = {step.lease for step in steps if isinstance(step, PutKey)}
+    for key in keys:
+        lease = store.current_version(key)[3]
+        excess -= lease not in kept and store.leases.is_lone_ttl_key(lease)
+        yield
+    return excess > 0
 
 
 def apply_range_txn(store: WritableStore, txn: RangeTxn, context: ApplyContext) -> Result | Work:

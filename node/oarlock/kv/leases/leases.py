@@ -1,15 +1,21 @@
 """Stores leases, the keys that are attached to them, and lock queues (cluster version 2).
 
-    leases        lease                        ->  order  ttl  remaining  alone
+    leases        lease                        ->  order  ttl  remaining  alone  [deadline]
     lease_order   order                        ->  lease        leases in the order in which they were granted
+                  0xfe  order                  ->  lease        the same for TTL keys without a stored deadline
+                  0xff  deadline  order        ->  lease        TTL keys with a stored deadline, the earliest first
     lease_keys    lease  escape(key)           ->  digest of the key's version  [token]
     queues        escape(name)  token  lease   ->  empty        the first entry holds the lock
-    kv            "leases"                     ->  count  last order  digest
+    kv            "leases"                     ->  [TTL keys  clock]  count  last order  digest
 
 A lease's `order` is a sequence number. The lease gets a new order each time it is granted, and when a lock command
 restarts the lease with a new TTL.
 
+A TTL key is a key that is written with a TTL instead of a lease. It gets a lease of its own, which counts toward a
+separate limit from cluster version 6 on. Only such a lease has the field `deadline` (see ttl_key_deadlines.py).
+
 Invariants:
+* Each lease has exactly one record in `lease_order`.
 * This module reads no clock. A lease ends only through a command (safety rule 29, lease timing).
 * A key is in the queue of the lock `name` only if the key is called `name`/`lease` and is attached to that same lease.
   The key's fencing token is the revision at which the key was attached. The queue is sorted by token, so a key can
@@ -20,8 +26,9 @@ Invariants:
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
 from hashlib import blake2b
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
 from oarlock.kv.commands import queue_key
@@ -43,11 +50,17 @@ MAX_LEASE_ID: Final = (1 << 64) - 1
 MAX_CHECKED_KEYS: Final = 256
 MAX_LEASES: Final = 100_000
 """The maximum number of leases. It is fixed by the cluster version, because all members must use the same limit."""
+MAX_TTL_KEYS: Final = 1_000_000
+"""The maximum number of TTL keys, whose leases do not count toward MAX_LEASES. The cluster version fixes it too."""
 
 _METADATA = b"leases"
 _METADATA_STRUCT = struct.Struct(f">QQ{DIGEST_BYTES}s")
+_TTL_KEY_METADATA = struct.Struct(">QQ")
 _LEASE = struct.Struct(">QQQ?")
+_TTL_KEY_LEASE = struct.Struct(_LEASE.format + "Q")
+_TTL_KEY_ORDER, _DEADLINES = b"\xfe", b"\xff"
 _NUMBER_BYTES = 8
+_PAGE_LEASES = 1000
 
 LEASE_RECORDS: Final = RecordTree(LEASES, plain_sizes=(_LEASE.size,))
 ORDERED_LEASES: Final = RecordTree(LEASE_ORDER, plain_sizes=(_NUMBER_BYTES,))
@@ -61,12 +74,35 @@ class LeaseRecord(NamedTuple):
     remaining_ms: int = 0  # the checkpointed TTL that the next leader grants, or 0 for the full `ttl_ms`
     # True if the lease was created for a key. Such a lease is deleted when it loses its last key.
     single_key: bool = False
+    # The stored deadline of a TTL key on the lease clock, or 0 if it has none. It is None for every other lease.
+    deadline_ms: int | None = None
+
+    @property
+    def is_ttl_key(self) -> bool:
+        return self.deadline_ms is not None
+
+    @property
+    def order_key(self) -> bytes:
+        """The LMDB key of the lease's record in `lease_order`."""
+        if self.deadline_ms is None:
+            return pack(self.order)
+        return (_DEADLINES + pack(self.deadline_ms) if self.deadline_ms else _TTL_KEY_ORDER) + pack(self.order)
+
+    def encode(self) -> bytes:
+        return _LEASE.pack(*self[:-1]) if self.deadline_ms is None else _TTL_KEY_LEASE.pack(*self)
+
+
+def decode_lease(data: bytes) -> LeaseRecord:
+    """Raises struct.error if the record is malformed."""
+    return LeaseRecord(*(_LEASE if len(data) == _LEASE.size else _TTL_KEY_LEASE).unpack(data))
 
 
 class LeaseMetadata(NamedTuple):
-    leases: int
+    leases: int  # including those of TTL keys
     order: int  # the most recently assigned order
     digest: bytes  # the sum of the digests of all leases
+    ttl_keys: int = 0
+    clock_ms: int = 0  # the latest time on the lease clock that a leader has recorded
 
 
 class QueueEntry(NamedTuple):
@@ -79,7 +115,10 @@ class QueueEntry(NamedTuple):
 def read_lease_metadata(trees: Trees) -> LeaseMetadata | None:
     """Returns the lease metadata, or None if no lease has ever been granted."""
     data = KV_RECORDS.get(trees, _METADATA)
-    return None if data is None else LeaseMetadata._make(_METADATA_STRUCT.unpack(data))
+    if data is None:
+        return None
+    start, end = data[: -_METADATA_STRUCT.size], data[-_METADATA_STRUCT.size :]
+    return LeaseMetadata(*_METADATA_STRUCT.unpack(end), *(_TTL_KEY_METADATA.unpack(start) if start else ()))
 
 
 def lease_digest(trees: Trees) -> bytes:
@@ -90,22 +129,40 @@ def lease_digest(trees: Trees) -> bytes:
 
 def get_lease(trees: Trees, lease: int) -> LeaseRecord | None:
     data = LEASE_RECORDS.get(trees, pack(lease))
-    return None if data is None else LeaseRecord._make(_LEASE.unpack(data))
+    return None if data is None else decode_lease(data)
 
 
 def list_leases(trees: Trees, after: int, limit: int) -> list[tuple[int, LeaseRecord]]:
     """Returns up to `limit` leases with IDs greater than `after`, sorted by ID."""
     records = islice(LEASE_RECORDS.scan(trees, pack(after) + b"\0"), limit)
-    return [(unpack(lease), LeaseRecord._make(_LEASE.unpack(data))) for lease, data in records]
+    return [(unpack(lease), decode_lease(data)) for lease, data in records]
 
 
-def leases_granted_after(trees: Trees, order: int, limit: int) -> list[tuple[int, int]]:
+def all_leases(trees: Trees) -> Iterator[tuple[int, LeaseRecord]]:
+    """Yields every lease, sorted by ID. The caller may change or delete the lease that it has just received."""
+    after = 0
+    while page := list_leases(trees, after, _PAGE_LEASES):
+        yield from page
+        after = page[-1][0]
+
+
+def leases_granted_after(trees: Trees, order: int, limit: int, *, of_ttl_keys: bool = False) -> list[tuple[int, int]]:
     """Returns up to `limit` leases whose sequence number is greater than `order`, as (sequence number, lease ID).
 
-    A lease gets the next sequence number each time it is granted.
+    A lease gets the next sequence number each time it is granted. The result has either no TTL keys, or only those
+    without a stored deadline.
     """
-    records = islice(ORDERED_LEASES.scan(trees, pack(order + 1)), limit)
-    return [(unpack(number), unpack(lease)) for number, lease in records]
+    if of_ttl_keys:
+        records = ORDERED_LEASES.scan(trees, pack(order + 1), prefix=_TTL_KEY_ORDER)
+    else:
+        records = takewhile(lambda record: record[0] < _TTL_KEY_ORDER, ORDERED_LEASES.scan(trees, pack(order + 1)))
+    return [(unpack(number[-_NUMBER_BYTES:]), unpack(lease)) for number, lease in islice(records, limit)]
+
+
+def stored_deadlines(trees: Trees) -> Iterator[tuple[int, int, int]]:
+    """Yields the deadline, the sequence number and the ID of each lease with a stored deadline, the earliest first."""
+    for key, lease in ORDERED_LEASES.scan(trees, prefix=_DEADLINES):
+        yield unpack(key[len(_DEADLINES) : -_NUMBER_BYTES]), unpack(key[-_NUMBER_BYTES:]), unpack(lease)
 
 
 def may_use_lease(trees: Trees, lease: int, permissions: Permissions | None) -> bool:
@@ -162,13 +219,14 @@ def _queue_entry(position: bytes) -> QueueEntry:
 class LeaseTable:
     """Reads and changes the leases within one write transaction.
 
-    The number of leases, the last sequence number and the digest are kept in memory until `finish` writes them.
+    The fields of `LeaseMetadata` are kept in memory until `finish` writes them.
     """
 
     def __init__(self, trees: Trees) -> None:
         self._trees = trees
         metadata = read_lease_metadata(trees) or LeaseMetadata(0, 0, bytes(DIGEST_BYTES))
         self.count, self._order = metadata.leases, metadata.order
+        self.ttl_keys, self._clock_ms = metadata.ttl_keys, metadata.clock_ms
         self._digest = int.from_bytes(metadata.digest, "big")
         self._running_sum = running_sum(trees, LEASES, self._digest)
         self._attached_sum, self._queues_sum = running_sum(trees, LEASE_KEYS), running_sum(trees, QUEUES)
@@ -178,33 +236,48 @@ class LeaseTable:
     def get(self, lease: int) -> LeaseRecord | None:
         return get_lease(self._trees, lease)
 
-    def grant(self, lease: int, ttl_ms: int, *, single_key: bool = False) -> None:
+    def grant(self, lease: int, ttl_ms: int, *, single_key: bool = False, is_ttl_key: bool = False) -> None:
         """Creates a lease, or restarts an existing lease with a new TTL. In both cases it gets a new `order` number."""
         self.delete(lease)
         self._order += 1
-        self.count += 1
-        ORDERED_LEASES.put(self._trees, pack(self._order), pack(lease))
-        self._write(lease, LeaseRecord(self._order, ttl_ms, 0, single_key))
+        self._add(lease, LeaseRecord(self._order, ttl_ms, 0, single_key, 0 if is_ttl_key else None))
 
     def insert(self, packed_lease: bytes, data: bytes) -> None:
         """Adds a salvaged record, which keeps its `order`. Raises ValueError or struct.error if it is malformed."""
-        record = LeaseRecord._make(_LEASE.unpack(data))
-        if len(packed_lease) != _NUMBER_BYTES or ORDERED_LEASES.get(self._trees, pack(record.order)) is not None:
+        record = decode_lease(data)
+        if len(packed_lease) != _NUMBER_BYTES or ORDERED_LEASES.get(self._trees, record.order_key) is not None:
             raise ValueError("the lease has a malformed ID, or the sequence number of another lease")
-        self.count += 1
         self.skip_orders(record.order)
-        ORDERED_LEASES.put(self._trees, pack(record.order), packed_lease)
-        self._write(unpack(packed_lease), record)
+        if record.deadline_ms:
+            self.advance_clock(record.deadline_ms - record.remaining_ms)
+        self._add(unpack(packed_lease), record)
 
     def skip_orders(self, last: int) -> None:
         """Makes the next granted lease get an `order` above `last`."""
         self._order, self._changed = max(self._order, last), True
 
+    def advance_clock(self, clock_ms: int) -> None:
+        self._clock_ms, self._changed = max(self._clock_ms, clock_ms), True
+
     def checkpoint(self, lease: int, order: int, remaining_ms: int) -> None:
+        """Sets or clears the lease's checkpoint. In both cases, the lease loses a stored deadline."""
         record = self.get(lease)
         if record is not None and record.order == order:
-            self._subtract_digest(lease, record)
-            self._write(lease, record._replace(remaining_ms=min(remaining_ms, record.ttl_ms)))
+            remaining_ms, deadline_ms = min(remaining_ms, record.ttl_ms), 0 if record.is_ttl_key else None
+            self._replace(lease, record, record._replace(remaining_ms=remaining_ms, deadline_ms=deadline_ms))
+
+    def store_deadline(self, lease: int, order: int, clock_ms: int, remaining_ms: int) -> None:
+        """A stored deadline is also a checkpoint, so a keepalive must clear it."""
+        record = self.get(lease)
+        if record is not None and record.order == order and record.is_ttl_key and remaining_ms > 0:
+            self._replace(
+                lease, record, record._replace(remaining_ms=remaining_ms, deadline_ms=clock_ms + remaining_ms)
+            )
+
+    def is_lone_ttl_key(self, lease: int) -> bool:
+        """Returns True if the lease belongs to a TTL key, and no other key is attached to it."""
+        record = self.get(lease)
+        return record is not None and record.is_ttl_key and len(keys_of(self._trees, lease, 2)) == 1
 
     def delete(self, lease: int) -> None:
         """Deletes the lease, but not its keys. The caller is responsible for deleting the keys."""
@@ -212,8 +285,9 @@ class LeaseTable:
         if record is not None:
             self._subtract_digest(lease, record)
             LEASE_RECORDS.delete(self._trees, pack(lease))
-            ORDERED_LEASES.delete(self._trees, pack(record.order))
+            ORDERED_LEASES.delete(self._trees, record.order_key)
             self.count -= 1
+            self.ttl_keys -= record.is_ttl_key
 
     def attach(self, lease: int, escaped: bytes, key: bytes, digest: bytes, revision: int) -> None:
         """Attaches the key's current version to the lease. A key that was already attached keeps its queue position."""
@@ -238,7 +312,7 @@ class LeaseTable:
         self.leave_queue(lease, escaped, record)
         self._maybe_empty.add(lease)
 
-    def delete_emptied(self, limit: int = MAX_LEASES) -> bool:
+    def delete_emptied(self, limit: int = MAX_LEASES + MAX_TTL_KEYS) -> bool:
         """Deletes each single-key lease that has no key left.
 
         A single-key lease is one that was created for just one key, such as a lock's key. This method checks at most
@@ -285,15 +359,31 @@ class LeaseTable:
     def finish(self) -> None:
         if self._changed:
             digest = self._digest.to_bytes(DIGEST_BYTES, "big")
-            KV_RECORDS.put(self._trees, _METADATA, _METADATA_STRUCT.pack(self.count, self._order, digest))
+            data = _METADATA_STRUCT.pack(self.count, self._order, digest)
+            if self.ttl_keys or self._clock_ms:
+                data = _TTL_KEY_METADATA.pack(self.ttl_keys, self._clock_ms) + data
+            KV_RECORDS.put(self._trees, _METADATA, data)
+
+    def _add(self, lease: int, record: LeaseRecord) -> None:
+        self.count += 1
+        self.ttl_keys += record.is_ttl_key
+        ORDERED_LEASES.put(self._trees, record.order_key, pack(lease))
+        self._write(lease, record)
+
+    def _replace(self, lease: int, old: LeaseRecord, new: LeaseRecord) -> None:
+        if old.deadline_ms != new.deadline_ms:
+            ORDERED_LEASES.delete(self._trees, old.order_key)
+            ORDERED_LEASES.put(self._trees, new.order_key, pack(lease))
+        self._subtract_digest(lease, old)
+        self._write(lease, new)
 
     def _write(self, lease: int, record: LeaseRecord) -> None:
-        data = _LEASE.pack(*record)
+        data = record.encode()
         LEASE_RECORDS.put(self._trees, pack(lease), data)
         self._add_digest(lease, record_digest(pack(lease), data))
 
     def _subtract_digest(self, lease: int, record: LeaseRecord) -> None:
-        self._add_digest(lease, -record_digest(pack(lease), _LEASE.pack(*record)))
+        self._add_digest(lease, -record_digest(pack(lease), record.encode()))
 
     def _add_digest(self, lease: int, difference: int) -> None:
         self._digest = (self._digest + difference) % DIGEST_MODULUS

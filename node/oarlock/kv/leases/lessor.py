@@ -15,6 +15,8 @@ For leases longer than a minute, the remaining TTL is checkpointed in the log ev
 from the checkpoint. Otherwise each new leader would restart the full TTL, and a lease could live forever if its TTL is
 longer than the time between leader changes. The leader clears a lease's checkpoint before it acknowledges a keepalive
 for that lease.
+
+A million keys can have a TTL, so most of their deadlines are kept in the state instead (see ttl_key_deadlines.py).
 """
 
 from __future__ import annotations
@@ -22,14 +24,31 @@ from __future__ import annotations
 import heapq
 from itertools import islice
 from math import inf
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, TypeAlias
 
 import msgspec
 from msgspec import Struct
 
-from oarlock.kv.commands import CheckpointLeases, RevokeLease, decode_operation, encode, pack_numbers, queue_key
-from oarlock.kv.leases.leases import get_lease, leases_granted_after, may_use_lease, queue_of, read_lease_metadata
+from oarlock.kv.commands import (
+    CheckpointLeases,
+    RevokeLease,
+    StoreDeadlines,
+    decode_operation,
+    encode,
+    pack_numbers,
+    queue_key,
+)
+from oarlock.kv.leases.leases import (
+    LeaseMetadata,
+    LeaseRecord,
+    get_lease,
+    leases_granted_after,
+    may_use_lease,
+    queue_of,
+    read_lease_metadata,
+)
 from oarlock.kv.leases.pending_lease_changes import LeaseBacklog
+from oarlock.kv.leases.ttl_key_deadlines import Expiry, TtlKeyDeadlines
 from oarlock.machine import Result, Status, Trees
 from oarlock.machine.errors import StateDamaged
 from oarlock.machine.interface import OnDamage
@@ -38,7 +57,8 @@ from oarlock.machine.permissions import Permissions
 MAX_LOADED: Final = 5_000  # the maximum number of new leases that one call to `due_commands` loads
 MAX_EXAMINED: Final = 6_000  # the deadlines that one call examines, including those of renewed and revoked leases
 MAX_CLEARED: Final = 2_000  # the checkpoints that one call clears
-MAX_REVOKED: Final = 2_000  # the revocations in flight, for which every later write has to wait
+MAX_REVOKED: Final = 200  # the revocations in flight, for which every later write has to wait
+MAX_ENDED: Final = 20_000  # If more deadlines belong to ended leases, the next round of checkpoints starts early.
 RECHECK_SECONDS: Final = 1.0  # the delay before checking whether a proposed revocation has taken effect
 LOOKAHEAD_SECONDS: Final = 0.2  # the longest time between calls to `due_commands` while leases exist
 BATCH_SECONDS: Final = 0.01  # After a revocation, the leases that expire within this time share a log entry.
@@ -77,12 +97,6 @@ def encode_lease_request(request: LeaseRequest) -> bytes:
     return _encoder.encode(request)
 
 
-class Expiry(NamedTuple):
-    deadline: float
-    order: int
-    ttl_ms: int
-
-
 def _raise(error: StateDamaged) -> None:
     raise error
 
@@ -96,6 +110,16 @@ def _has_ended(trees: Trees, lease: int, on_damage: OnDamage) -> bool:
         return False
 
 
+def _next_leases(
+    trees: Trees, metadata: LeaseMetadata, order: int, *, of_ttl_keys: bool
+) -> tuple[list[tuple[int, int]], int]:
+    """Returns the next leases after the sequence number `order`, and the number after which to continue."""
+    if order == metadata.order:
+        return [], order
+    granted = leases_granted_after(trees, order, MAX_LOADED, of_ttl_keys=of_ttl_keys)
+    return granted, granted[-1][0] if len(granted) == MAX_LOADED else metadata.order
+
+
 class Lessor:
     def __init__(self) -> None:
         self.start_term(0, 0.0)
@@ -105,6 +129,8 @@ class Lessor:
         self._last_call_at = self._checkpointed_at = now
         self._paused_seconds = 0.0  # total seconds of process pauses, which do not count against any lease
         self._loaded_order = 0  # the `order` (see leases.py) of the last lease that has been loaded
+        self._loaded_ttl_key = 0  # the same for the leases of TTL keys
+        self._metadata: LeaseMetadata | None = None  # as of the last call to `load`
         self._unloaded: list[tuple[int, int]] = []  # the order and ID of each lease whose record was damaged
         self._expiries: dict[int, Expiry] = {}
         # A heap of (deadline, lease ID). A deadline in the heap may be too early, so `_expiries` is authoritative.
@@ -112,6 +138,7 @@ class Lessor:
         self._in_flight: dict[int, bytes] = {}  # the command in flight for each lease
         self._revoking: set[int] = set()  # the leases whose command in flight is a revocation
         self._backlog = LeaseBacklog()
+        self._ttl_keys = TtlKeyDeadlines(term, self._expiries, self._in_flight, self._backlog)
         self._checkpoints_to_clear: dict[
             int, int
         ] = {}  # the order of each renewed lease whose checkpoint must be cleared
@@ -131,10 +158,15 @@ class Lessor:
     ) -> list[bytes]:
         self.due_at = inf
         self.load(trees, now, on_damage)
-        if not self._expiries:
+        has_ttl_keys = self._metadata is not None and self._metadata.ttl_keys > 0
+        if not self._expiries and not has_ttl_keys:
             return []
         time = self._lease_time(now)
         commands = self._revoke_expired(trees, time, wait_seconds, on_damage)
+        if has_ttl_keys:
+            commands += self._revoke_stored(trees, time - wait_seconds, on_damage)
+        if len(self._revoking) >= MAX_REVOKED:
+            self.due_at = now + BATCH_SECONDS
         renewed = (item for item in self._checkpoints_to_clear.items() if item[0] not in self._in_flight)
         remaining = [(lease, order, 0) for lease, order in islice(renewed, MAX_CLEARED)]
         self._checkpoints_to_clear.clear()  # The other leases are added again when their keepalives are retried.
@@ -143,6 +175,13 @@ class Lessor:
             commands.append(
                 self._propose(CheckpointLeases(self._term, tuple(remaining)), [lease for lease, *_ in remaining])
             )
+        if has_ttl_keys and (store := self._ttl_keys.due_command(trees, time, on_damage)) is not None:
+            commands.append(self._propose(store, [lease for lease, *_ in store.remaining]))
+        if has_ttl_keys and self._ttl_keys.is_full:
+            self.due_at = now + BATCH_SECONDS
+        if len(self._deadlines) > 2 * len(self._expiries) + MAX_LOADED:
+            self._deadlines = [(expiry.deadline, lease) for lease, expiry in self._expiries.items()]
+            heapq.heapify(self._deadlines)
         return commands
 
     def handle_request(
@@ -164,7 +203,7 @@ class Lessor:
             if not may_use_lease(trees, lease, permissions):
                 return None if behind else Result(Status.FORBIDDEN, 0)
             # The deadline is extended even if the response has to wait.
-            self._set_expiry(lease, Expiry(time + record.ttl_ms / 1000, record.order, record.ttl_ms))
+            self._set_expiry(lease, record, time + record.ttl_ms / 1000)
         if lease in self._in_flight:
             return None
         if behind and self._backlog.may_end(trees, lease, record):
@@ -173,14 +212,12 @@ class Lessor:
             return None
         remaining_ms = self._backlog.remaining_ms(lease, record)
         if isinstance(request, TimeLeft):
-            expiry = self._expiries.get(lease)
-            initial_ms = remaining_ms or record.ttl_ms
-            left_ms = (
-                int((expiry.deadline - time) * 1000)
-                if expiry is not None and expiry.order == record.order
-                else initial_ms
-            )
-            return Result(Status.OK, 0, pack_numbers((record.ttl_ms, max(0, left_ms))))
+            expiry, left_ms = self._expiries.get(lease), remaining_ms or record.ttl_ms
+            if expiry is not None and expiry.order == record.order:
+                left_ms = int((expiry.deadline - time) * 1000)
+            elif record.deadline_ms:
+                left_ms = record.deadline_ms - self._ttl_keys.clock_ms(trees, time)
+            return Result(Status.OK, 0, pack_numbers((record.ttl_ms, max(0, min(left_ms, record.ttl_ms)))))
         if remaining_ms:
             self._checkpoints_to_clear[lease] = record.order
             return None
@@ -204,7 +241,9 @@ class Lessor:
 
     def on_settled(self, payload: bytes) -> None:
         command = decode_operation(payload)
-        assert isinstance(command, (RevokeLease, CheckpointLeases))
+        assert isinstance(command, (RevokeLease, CheckpointLeases, StoreDeadlines))
+        if isinstance(command, StoreDeadlines):
+            self._ttl_keys.on_settled()
         leases = [command.lease] if isinstance(command, RevokeLease) else [lease for lease, *_ in command.remaining]
         for lease in leases:
             # Compare by identity, because a later command for the lease can have the same bytes.
@@ -218,12 +257,12 @@ class Lessor:
         self._last_call_at = now
         return now - self._paused_seconds
 
-    def _propose(self, command: RevokeLease | CheckpointLeases, leases: list[int]) -> bytes:
+    def _propose(self, command: RevokeLease | CheckpointLeases | StoreDeadlines, leases: list[int]) -> bytes:
         payload = encode(command)
         self._in_flight.update(dict.fromkeys(leases, payload))
         return payload
 
-    def _set_expiry(self, lease: int, expiry: Expiry) -> None:
+    def _set_expiry(self, lease: int, record: LeaseRecord, deadline: float) -> None:
         """Sets a lease's deadline.
 
         Renewing a lease does not update the heap of deadlines. When the old deadline is reached, the lease is put back
@@ -232,9 +271,11 @@ class Lessor:
         A lease that was granted again needs a new heap entry, because its new TTL may be shorter.
         """
         previous = self._expiries.get(lease)
-        if previous is None or previous.order != expiry.order:
-            heapq.heappush(self._deadlines, (expiry.deadline, lease))
-        self._expiries[lease] = expiry
+        if previous is None or previous.order != record.order:
+            heapq.heappush(self._deadlines, (deadline, lease))
+        self._expiries[lease] = Expiry(deadline, record.order, record.ttl_ms)
+        if record.deadline_ms is not None:
+            self._ttl_keys.add(lease)
 
     def _load_new_leases(self, trees: Trees, time: float, on_damage: OnDamage) -> None:
         """Loads the leases that were granted since the last call, and sets their deadlines.
@@ -242,11 +283,16 @@ class Lessor:
         A deadline is `time` plus the remaining TTL from the lease's checkpoint. Without a checkpoint, the full TTL is
         used.
         """
-        metadata = read_lease_metadata(trees)
-        if metadata is None or (metadata.order == self._loaded_order and not self._unloaded):
+        metadata = self._metadata = read_lease_metadata(trees)
+        self._ttl_keys.start_clock(metadata.clock_ms if metadata else 0, time)
+        if metadata is None:
             return
-        granted, unloaded = leases_granted_after(trees, self._loaded_order, MAX_LOADED), []
-        for order, lease in (*self._unloaded, *granted):
+        granted, loaded_order = _next_leases(trees, metadata, self._loaded_order, of_ttl_keys=False)
+        ttl_keys, loaded_ttl_key = list[tuple[int, int]](), self._loaded_ttl_key
+        if metadata.ttl_keys and not self._ttl_keys.is_full:
+            ttl_keys, loaded_ttl_key = _next_leases(trees, metadata, loaded_ttl_key, of_ttl_keys=True)
+        unloaded = []
+        for order, lease in (*self._unloaded, *granted, *ttl_keys):
             try:
                 record = get_lease(trees, lease)
             except StateDamaged as error:
@@ -259,9 +305,8 @@ class Lessor:
             deadline, previous = time + (record.remaining_ms or record.ttl_ms) / 1000, self._expiries.get(lease)
             if previous is not None and previous.order == order:
                 deadline = max(deadline, previous.deadline)
-            self._set_expiry(lease, Expiry(deadline, order, record.ttl_ms))
-        self._unloaded = unloaded
-        self._loaded_order = granted[-1][0] if len(granted) == MAX_LOADED else metadata.order
+            self._set_expiry(lease, record, deadline)
+        self._unloaded, self._loaded_order, self._loaded_ttl_key = unloaded, loaded_order, loaded_ttl_key
 
     def _revoke_expired(self, trees: Trees, time: float, wait_seconds: float, on_damage: OnDamage) -> list[bytes]:
         """Returns the revocations that are due, and sets `due_at` if another one is due within LOOKAHEAD_SECONDS.
@@ -291,9 +336,32 @@ class Lessor:
             heapq.heappop(self._deadlines)
             heapq.heappush(self._deadlines, (time + RECHECK_SECONDS, lease))
             if lease not in self._in_flight:
-                self._revoking.add(lease)
-                commands.append(self._propose(RevokeLease(lease, self._term, expiry.order), [lease]))
+                commands.append(self._revoke(lease, expiry.order))
         return commands
+
+    def _revoke_stored(self, trees: Trees, time: float, on_damage: OnDamage) -> list[bytes]:
+        """Returns the revocations of the TTL keys whose stored deadline had passed at `time`.
+
+        They get only the capacity that the other leases have left, so that a million of them delay no lock.
+        """
+        commands: list[bytes] = []
+        try:
+            for lease, order in islice(self._ttl_keys.expired(trees, time), MAX_EXAMINED):
+                if len(self._revoking) >= MAX_REVOKED:
+                    break
+                if lease in self._in_flight:
+                    continue
+                if (expiry := self._expiries.get(lease)) is None or expiry.order != order:
+                    commands.append(self._revoke(lease, order))
+                elif expiry.deadline > time:  # A keepalive has extended the lease, and was abandoned.
+                    self._checkpoints_to_clear[lease] = order
+        except StateDamaged as error:
+            on_damage(error)
+        return commands
+
+    def _revoke(self, lease: int, order: int) -> bytes:
+        self._revoking.add(lease)
+        return self._propose(RevokeLease(lease, self._term, order), [lease])
 
     def _collect_checkpoints(
         self, trees: Trees, time: float, now: float, on_damage: OnDamage
@@ -305,12 +373,11 @@ class Lessor:
         the sequence number of the lease's grant, and the remaining TTL in milliseconds.
         """
         if not self._unvisited:
-            if now - self._checkpointed_at < CHECKPOINT_SECONDS:
+            leases = self._metadata.leases - self._metadata.ttl_keys if self._metadata else 0
+            ended = len(self._expiries) - len(self._ttl_keys) - leases
+            if now - self._checkpointed_at < CHECKPOINT_SECONDS and ended <= MAX_ENDED:
                 return []
             self._checkpointed_at, self._unvisited = now, list(self._expiries)
-            if len(self._deadlines) > 2 * len(self._expiries) + MAX_LOADED:
-                self._deadlines = [(expiry.deadline, lease) for lease, expiry in self._expiries.items()]
-                heapq.heapify(self._deadlines)
         remaining = []
         for _ in range(len(self._expiries) // 100 + 1):
             if not self._unvisited:

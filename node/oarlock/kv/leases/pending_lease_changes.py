@@ -32,6 +32,7 @@ from oarlock.kv.commands import (
     RangePut,
     RangeTxn,
     RevokeLease,
+    StoreDeadlines,
     Txn,
     decode_operation,
     queue_key,
@@ -91,6 +92,9 @@ class LeaseBacklog:
         """
         return next(reversed(self._values.get((SubjectKind.CHECKPOINT, lease, record.order), {})), record.remaining_ms)
 
+    def changes_checkpoint(self, lease: int, order: int) -> bool:
+        return (SubjectKind.CHECKPOINT, lease, order) in self._values
+
     def may_end(self, trees: Trees, lease: int, record: LeaseRecord) -> bool:
         """Returns True if a pending command may end the lease or change its TTL."""
         if (SubjectKind.REVOKE, lease) in self._values:
@@ -133,7 +137,7 @@ def _effects(operation: Operation, term: int, *, conditional: bool) -> Iterator[
             yield from _range_effects(operation, term, conditional=conditional)
         case RevokeLease() if operation.term in (0, term):
             yield (SubjectKind.REVOKE, operation.lease), 0
-        case CheckpointLeases() if operation.term == term:
+        case CheckpointLeases() | StoreDeadlines() if operation.term == term:
             for lease, order, remaining_ms in operation.remaining:
                 yield (SubjectKind.CHECKPOINT, lease, order), remaining_ms
         case Enter():

@@ -83,7 +83,7 @@ class Keys:
 
         # A retry generates a different lease ID, but must still be recognized as the same request.
         identity = command(lease.lease)
-        payload = command(self._consensus.new_lease_id()) if lease.ttl_ms else identity
+        payload = command(self._consensus.new_ttl_key_lease_id()) if lease.ttl_ms else identity
         retry_key, digest = idempotency_of(context, identity)
         return PreparedWrite(payload, retry_key, digest, caller.number, partial(_txn_put_result, key, lease.lease))
 

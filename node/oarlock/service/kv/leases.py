@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator, Callable
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
 
 from oarlock.kv import result_number
 from oarlock.kv.commands import GrantLease, RevokeLease, encode, numbers_of
-from oarlock.kv.leases.leases import keys_of, leases_granted_after, list_leases, may_use_lease
+from oarlock.kv.leases.leases import keys_of, leases_granted_after, list_leases, may_use_lease, read_lease_metadata
 from oarlock.kv.leases.lessor import Renew, TimeLeft, encode_lease_request
-from oarlock.machine import Result, Status
+from oarlock.machine import Result, Status, Trees
 from oarlock.machine.auth.roles import is_restricted_user
 from oarlock.machine.permissions import Permissions
 from oarlock.service.consensus import Consensus, check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import check_ok, error_for
-from oarlock.service.types import LINEARIZABLE, Freshness, LeaseDetails, LeaseGrant, PreparedKeepalive
+from oarlock.service.types import LINEARIZABLE, STALE, Freshness, LeaseDetails, LeaseGrant, PreparedKeepalive
+
+T = TypeVar("T")
 
 PAGE_SIZE: Final = 1000  # the limit on the leases in one page, and on the keys that are listed for one lease
 
@@ -82,19 +85,31 @@ class Leases:
             records = list_leases(trees, after, PAGE_SIZE + 1)
         return [LeaseGrant(lease, record.ttl_ms) for lease, record in records[:PAGE_SIZE]], len(records) > PAGE_SIZE
 
-    async def page_by_grant(self, context: RequestContext, after: int, freshness: Freshness) -> list[tuple[int, int]]:
-        """Returns a page of (position, lease ID) pairs, in the order in which the leases were granted.
+    async def pages_by_grant(self, context: RequestContext) -> AsyncIterator[list[int]]:
+        """Yields the IDs of all leases, in the order in which they were granted. The caller must share the event loop.
 
-        A position is a number that gives a lease's place in that order. The page starts after the position `after`. All
-        positions are positive, so 0 requests the first page.
-
-        If `must_read_keys` is True, the calling code must pass each lease to `keys_after` before it reveals the lease.
+        The leases of TTL keys follow the others, sorted by ID. If `must_read_keys` is True, the calling code must pass
+        each lease to `keys_after` before it reveals the lease.
         """
         if not must_read_keys(context):
             context.caller.check_admin()
-        await self._consensus.wait_until_fresh(context, freshness)
+        await self._consensus.wait_until_fresh(context, LINEARIZABLE)
+        listed: set[int] = set()  # A lease that is granted again during the listing also appears on a later page.
+        order = lease = 0
+        while granted := await self._read(context, partial(leases_granted_after, order=order, limit=PAGE_SIZE)):
+            yield [lease for _, lease in granted if lease not in listed]
+            listed.update(lease for _, lease in granted)
+            order = granted[-1][0]
+        metadata = await self._read(context, read_lease_metadata)
+        if metadata is not None and metadata.ttl_keys:
+            while records := await self._read(context, partial(list_leases, after=lease, limit=PAGE_SIZE)):
+                yield [lease for lease, record in records if record.is_ttl_key]
+                lease = records[-1][0]
+
+    async def _read(self, context: RequestContext, read: Callable[[Trees], T]) -> T:
+        await self._consensus.wait_until_fresh(context, STALE)
         with self._node.environment.reader() as trees:
-            return leases_granted_after(trees, after, PAGE_SIZE)
+            return read(trees)
 
 
 def must_read_keys(context: RequestContext) -> bool:
