@@ -23,9 +23,19 @@ from oarlock.client.encoding import (
 )
 from oarlock.client.endpoints import Endpoints, parse_urls
 from oarlock.client.responses import Item, check_response, error_of, item_in, item_of, result_of, text_in, was_found
-from oarlock.client.retries import QUICK_SECONDS, Retrier, Steps, WriteIdentity, sent_at, uuid7, wait_while_responsive
+from oarlock.client.retries import (
+    QUICK_SECONDS,
+    Retrier,
+    Steps,
+    WriteIdentity,
+    is_undecided,
+    sent_at,
+    uuid7,
+    wait_while_responsive,
+)
 from oarlock.client.txn_buffer import TxnBuffer
 from oarlock.client.typed_calls import Method, encode_call
+from oarlock.errors import Error
 
 __all__ = ["JSON", "TIMEOUT_SECONDS", "Calls", "FenceSource", "KeyListing", "LockEntry", "uuid7"]
 
@@ -136,10 +146,12 @@ class Calls:
 
         A dict is encoded as JSON. If `body` is bytes, it must already be JSON, and is sent unchanged.
         """
-        content = body if isinstance(body, bytes) else to_json(body)
-        response = yield from self.send("POST", "/v1/txn", content, JSON | (headers or {}), write=WriteIdentity())
-        result: dict[str, Any] = check_response(response).json()
+        result: dict[str, Any] = check_response((yield from self._send_transaction(body, headers or {}))).json()
         return result
+
+    def _send_transaction(self, body: dict[str, Any] | bytes, headers: dict[str, str]) -> Steps[httpx.Response]:
+        content = body if isinstance(body, bytes) else to_json(body)
+        return self.send("POST", "/v1/txn", content, JSON | headers, write=WriteIdentity())
 
     def commit(self, draft: TxnBuffer, fence_headers: dict[str, str]) -> Steps[bool]:
         """Commits a client-side transaction. Returns False if a key that it has read has changed."""
@@ -148,13 +160,12 @@ class Calls:
         for key in draft.keys_with_unknown_lease():
             draft.read[key], draft.revision = yield from self.get_with_revision(key, draft.revision)
         draft.check_kept_leases()
-        granted = {}
-        for key, write in draft.written.items():
-            if write.ttl is not None:
-                granted[key] = yield from self.grant(write.ttl)
-        if not (yield from self.transact(draft.body(granted), fence_headers))["succeeded"]:
-            for lease in granted.values():  # After an error, they expire instead, because the outcome may be unknown.
-                yield from self.revoke(lease)
+        response = yield from self._send_transaction(draft.body({}), fence_headers)
+        if response.status_code == 400 and "unknown field `ttl_seconds`" in response.text:
+            succeeded = yield from self._commit_with_leases(draft, fence_headers, response)
+        else:
+            succeeded = check_response(response).json()["succeeded"]
+        if not succeeded:
             return False
         if not self._has_reported_detached_key and (detached := draft.detached_keys()):
             self._has_reported_detached_key = True
@@ -165,6 +176,24 @@ class Calls:
                 detached[0],
             )
         return True
+
+    def _commit_with_leases(self, draft: TxnBuffer, headers: dict[str, str], rejection: httpx.Response) -> Steps[bool]:
+        """Commits with a granted lease for each TTL, because a member of release 0.7 has rejected `ttl_seconds`."""
+        if is_undecided(rejection):
+            reason = (
+                "the commit is unconfirmed, and its retry reached a member that has not been upgraded; read the current"
+                " state before you write again"
+            )
+            raise Error(reason, code="version_not_in_force", outcome="unknown", status=503)
+        granted = {}
+        for key, write in draft.written.items():
+            if write.ttl is not None:
+                granted[key] = yield from self.grant(write.ttl)
+        succeeded: bool = (yield from self.transact(draft.body(granted), headers))["succeeded"]
+        if not succeeded:  # After an error, the leases expire instead, because the outcome may be unknown.
+            for lease in granted.values():
+                yield from self.revoke(lease)
+        return succeeded
 
     # -- leases -----------------------------------------------------------------------------------------------------
 

@@ -15,7 +15,7 @@ from oarlock.client.responses import Item
 class Write(NamedTuple):
     value: bytes | None  # None marks a deletion.
     lease: str | None = ""  # None keeps the lease that the key has in the store.
-    ttl: float | None = None  # If this is set, the commit first grants a lease for the key.
+    ttl: float | None = None  # If this is set, the key gets a lease of its own.
     is_assignment: bool = False  # The program has not said what should happen to the key's lease.
 
 
@@ -69,7 +69,7 @@ class TxnBuffer:
         return [key for key, write in self.written.items() if write.is_assignment and self._stored_lease(key)]
 
     def body(self, granted: Mapping[str, str]) -> dict[str, Any]:
-        """Returns the body of the commit request. `granted` has the lease of each key that is written with a TTL.
+        """Returns the body of the commit request. The leases in `granted` replace the TTLs of their keys.
 
         The request applies the writes only if every key that the transaction has read is still unchanged. Reads alone
         need no comparison, because they all saw one revision.
@@ -80,11 +80,15 @@ class TxnBuffer:
         writes = [self._operation(key, write, granted.get(key)) for key, write in self.written.items()]
         return {"if": compares if writes else [], "then": writes}
 
-    def _operation(self, key: str, write: Write, granted: str | None) -> dict[str, str]:
+    def _operation(self, key: str, write: Write, granted: str | None) -> dict[str, object]:
         if write.value is None:
             return {"delete_b64": _name(key)}
-        lease = self._stored_lease(key) if write.lease is None else granted or write.lease
-        return {"put_b64": _name(key), "value_b64": to_base64(write.value), **({"lease": lease} if lease else {})}
+        put: dict[str, object] = {"put_b64": _name(key), "value_b64": to_base64(write.value)}
+        if lease := self._stored_lease(key) if write.lease is None else granted or write.lease:
+            put["lease"] = lease
+        elif write.ttl is not None:
+            put["ttl_seconds"] = write.ttl
+        return put
 
     def _stored_lease(self, key: str) -> str:
         item = self.read.get(key)

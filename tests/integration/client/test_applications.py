@@ -234,7 +234,7 @@ def test_transaction_does_not_revive_an_expired_key_as_a_permanent_one(local: Lo
     assert store.list() == []
 
 
-def test_transaction_grants_a_ttl_and_revokes_that_of_a_failed_attempt(local: LocalStore, store: Client) -> None:
+def test_a_ttl_in_a_transaction_leaves_only_the_lease_of_its_key(local: LocalStore, store: Client) -> None:
     @store.transaction
     def start_counter(t):
         if "other" not in t:
@@ -242,7 +242,12 @@ def test_transaction_grants_a_ttl_and_revokes_that_of_a_failed_attempt(local: Lo
         t.put("a", 0, ttl=600)
         t.put("a", 1, keep_lease=True)
 
-    start_counter()
+    for _ in range(3):
+        start_counter()
+    with store.lock("job") as lock:
+        pass
+    with pytest.raises(Lost):
+        store.transaction(lambda t: t.put("b", 0, ttl=600), fence=lock)()
     assert store.run(store._calls.leases()) == [{"lease": store.get("a").lease, "ttl_seconds": 600}]
 
 

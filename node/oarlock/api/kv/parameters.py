@@ -67,9 +67,9 @@ def parse_lease(value: bytes | str, source: str = "the request") -> int:
     return lease
 
 
-def parse_ttl_ms(seconds: float) -> int:
+def parse_ttl_ms(seconds: float, name: str = "ttl_seconds") -> int:
     if not 1 <= seconds <= MAX_TTL_SECONDS:  # This also rejects NaN.
-        raise bad_request(f"ttl_seconds must be a number from 1 to {MAX_TTL_SECONDS}")
+        raise bad_request(f"{name} must be a number from 1 to {MAX_TTL_SECONDS}")
     return int(seconds * 1000)
 
 

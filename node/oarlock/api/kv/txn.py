@@ -40,7 +40,7 @@ MAX_BATCH_OPERATIONS: Final = 1000
 
 
 class BatchBody(Struct, forbid_unknown_fields=True):
-    """A batch of up to 1,000 operations. Each operation is a `put` without a lease, or a `delete`."""
+    """A batch of up to 1,000 operations. Each operation is a `put` without a lease or a TTL, or a `delete`."""
 
     operations: list[Then]
 
@@ -52,13 +52,14 @@ class TxnItem(KeyResponse, kw_only=True):
 
 
 class OperationResult(Struct, kw_only=True):
-    """The result of one operation of a transaction. A put has `put` or `put_b64`, and `version`. A deletion has
-    `deleted`. A `get` has `item`, which is null if the key does not exist. A `get_prefix` has `items` and `more`. A
-    nested transaction has `succeeded` and `results`."""
+    """The result of one operation of a transaction. A put has `put` or `put_b64`, and `version`. With `ttl_seconds`,
+    it also has `lease`. A deletion has `deleted`. A `get` has `item`, which is null if the key does not exist. A
+    `get_prefix` has `items` and `more`. A nested transaction has `succeeded` and `results`."""
 
     put: OptionalText = UNSET
     put_b64: OptionalText = UNSET
     version: int | UnsetType = UNSET
+    lease: str | UnsetType = UNSET
     deleted: int | UnsetType = UNSET
     item: TxnItem | UnsetType | None = UNSET
     items: list[TxnItem] | UnsetType = UNSET
@@ -97,7 +98,8 @@ class TxnRoutes:
             plan = complete(self._plan(body, context))
         else:
             plan = await run_steps(scheduler, context.usage, self._plan(body, context))
-        if plan.payload and plan.steps > DEFAULT_TXN_OPERATIONS:  # An idempotency record must hold the whole result.
+        # An idempotency record must hold the whole result, which includes the IDs of new leases.
+        if plan.payload and plan.steps + plan.new_leases > DEFAULT_TXN_OPERATIONS:
             check_large_request(self._app.node)
         with await self._transactions.run(context, plan, disconnect_of(request.receive)) as finished:
             result, reads = finished.result, await self._encode_reads(finished, context.usage)
@@ -171,7 +173,9 @@ def _result_json(step: StepDone, reads: Sequence[OperationResult]) -> OperationR
             return OperationResult(succeeded=step.succeeded, results=results)
         case PutDone():
             key, key_b64 = text_fields(step.key)
-            return OperationResult(put=key, put_b64=key_b64, version=step.version)
+            return OperationResult(
+                put=key, put_b64=key_b64, version=step.version, lease=f"{step.lease:x}" if step.lease else UNSET
+            )
         case DeleteDone():
             return OperationResult(deleted=step.deleted)
     return reads[step.read]

@@ -9,12 +9,13 @@ from msgspec import UNSET, Struct, UnsetType
 
 from oarlock.api.http.errors import bad_request, too_large
 from oarlock.api.http.request_values import MAX_REVISION, checked_key, decode_base64
-from oarlock.api.kv.parameters import parse_lease
+from oarlock.api.kv.parameters import parse_lease, parse_ttl_ms
 from oarlock.api.limits import Limits
 from oarlock.kv.commands import DeleteRange, Operator, RangeCompare, RangePut, Target
 from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix
 from oarlock.service.long_operations import Steps, collect, complete
 from oarlock.service.reads.selections import RangeQuery
+from oarlock.service.txn.formats import ExpiringPut
 from oarlock.service.txn.plans import TxnRequest, TxnStep
 
 MAX_NESTING: Final = 128
@@ -47,14 +48,15 @@ class If(Struct, forbid_unknown_fields=True):
 class Then(Struct, forbid_unknown_fields=True):
     """An operation in a transaction or a batch. Set exactly one of `put`, `delete`, `delete_prefix`, `get`,
     `get_prefix` and `txn`. `txn` takes a nested transaction, and the others take a key or a prefix. A `put` requires
-    `value` and may have a `lease`. A `get_prefix` may have a `limit` of up to 1,000 keys. Fields ending in `_b64`
-    contain base64."""
+    `value` and may have either a `lease` or `ttl_seconds`. A `get_prefix` may have a `limit` of up to 1,000 keys.
+    Fields ending in `_b64` contain base64."""
 
     put: str | UnsetType = UNSET
     put_b64: str | UnsetType = UNSET
     value: str | UnsetType = UNSET
     value_b64: str | UnsetType = UNSET
     lease: str | UnsetType = UNSET
+    ttl_seconds: float | UnsetType = UNSET
     delete: str | UnsetType = UNSET
     delete_b64: str | UnsetType = UNSET
     delete_prefix: str | UnsetType = UNSET
@@ -150,7 +152,7 @@ class _Parser:
         if len(kinds) != 1:
             raise bad_request(f"{path}: specify exactly one of the operations {', '.join(_KINDS)}")
         (kind,) = kinds
-        for name, required_kind in (("value", "put"), ("value_b64", "put"), ("lease", "put"), ("limit", "get_prefix")):
+        for name, required_kind in _OPTIONS:
             if _is_set(operation, name) and kind != required_kind:
                 raise bad_request(f"{path}: {name} can only be used with {required_kind}")
         if kind == "txn":
@@ -174,6 +176,10 @@ class _Parser:
         if not _is_set(operation, "value") and not _is_set(operation, "value_b64"):
             raise bad_request(f"{path}: a put needs a value")
         value = self._parse_bytes(operation, "value", path)
+        if operation.ttl_seconds is not UNSET:
+            if operation.lease is not UNSET:
+                raise bad_request(f"{path}: lease and ttl_seconds cannot be used together")
+            return ExpiringPut(key, value, ttl_ms=parse_ttl_ms(operation.ttl_seconds, f"{path}.ttl_seconds"))
         return RangePut(key, value, 0 if operation.lease is UNSET else parse_lease(operation.lease, f"{path}.lease"))
 
     def _parse_bytes(self, clause: If | Then, name: str, path: str) -> bytes:
@@ -190,6 +196,7 @@ class _Parser:
 
 _OPERATORS = {"eq": Operator.EQ, "ne": Operator.NE, "gt": Operator.GT, "lt": Operator.LT}
 _KINDS = ("put", "delete", "delete_prefix", "get", "get_prefix", "txn")
+_OPTIONS = (("value", "put"), ("value_b64", "put"), ("lease", "put"), ("ttl_seconds", "put"), ("limit", "get_prefix"))
 _NUMBERS = {
     "mod_revision": Target.MOD_REVISION,
     "create_revision": Target.CREATE_REVISION,

@@ -89,12 +89,10 @@ def check_batch(caller: Caller, steps: Sequence[TxnStep]) -> list[RangePut | Del
         complete(check_permissions(TxnRequest((), steps), caller))
     writes: list[RangePut | DeleteRange] = []
     for position, step in enumerate(steps):
-        if not (
-            (isinstance(step, RangePut) and not step.lease) or (isinstance(step, DeleteRange) and step.end == ONE_KEY)
-        ):
+        if not ((type(step) is RangePut and not step.lease) or (isinstance(step, DeleteRange) and step.end == ONE_KEY)):
             raise invalid_argument(
-                f"operations[{position}]: a batch supports only puts without a lease and deletes of single keys; "
-                "use a transaction for other operations"
+                f"operations[{position}]: a batch supports only puts without a lease or a TTL, and deletes of single"
+                " keys; use a transaction for other operations"
             )
         writes.append(step)
     return writes

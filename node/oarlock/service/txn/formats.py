@@ -9,8 +9,42 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from oarlock.kv.commands import Compare, DeleteKeys, DeleteRange, PutKey, RangePut, RangeStep, RangeTxn, Txn, encode
+from oarlock.kv.commands import (
+    Compare,
+    DeleteKeys,
+    DeleteRange,
+    PutKey,
+    RangePut,
+    RangeStep,
+    RangeTxn,
+    SeeKey,
+    Txn,
+    decode_operation,
+    encode,
+)
 from oarlock.kv.key_ranges import ONE_KEY
+
+
+class ExpiringPut(RangePut, frozen=True, array_like=True, tag=0, gc=False):
+    """A put of `/v1` whose key gets a lease of its own. It is logged as a PutKey, after `with_new_leases`."""
+
+    ttl_ms: int = 0
+
+
+def with_new_leases(payload: bytes, new_lease_id: Callable[[], int]) -> bytes:
+    """Gives each put with a TTL in an encoded Txn a lease ID. Without the IDs, all attempts have the same bytes."""
+
+    def fill(txn: Txn) -> Txn:
+        return Txn(txn.compares, tuple(map(fill_step, txn.then)), tuple(map(fill_step, txn.otherwise)))
+
+    def fill_step(step: PutKey | DeleteKeys | SeeKey | Txn) -> PutKey | DeleteKeys | SeeKey | Txn:
+        if isinstance(step, PutKey) and step.ttl_ms:
+            return PutKey(step.key, step.value, new_lease_id(), step.ttl_ms)
+        return fill(step) if isinstance(step, Txn) else step
+
+    command = decode_operation(payload)
+    assert isinstance(command, Txn)
+    return encode(fill(command))
 
 
 class LogFormat(NamedTuple):
@@ -30,6 +64,8 @@ def _prefix_steps(branch: Sequence[RangeStep]) -> tuple[PutKey | DeleteKeys | Tx
     steps: list[PutKey | DeleteKeys | Txn] = []
     for step in branch:
         match step:
+            case ExpiringPut():
+                steps.append(PutKey(step.key, step.value, ttl_ms=step.ttl_ms))
             case RangePut(keep_value=False, keep_lease=False):
                 steps.append(PutKey(step.key, step.value, step.lease))
             case DeleteRange():

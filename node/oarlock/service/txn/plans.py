@@ -19,7 +19,7 @@ from oarlock.service.errors import invalid_argument
 from oarlock.service.long_operations import STEP_ITEMS, Steps
 from oarlock.service.reads.selections import RangeQuery
 from oarlock.service.txn.duplicate_writes import check_single_writes
-from oarlock.service.txn.formats import LogFormat
+from oarlock.service.txn.formats import ExpiringPut, LogFormat
 
 
 class WithPrevious(NamedTuple):
@@ -41,7 +41,7 @@ TxnStep: TypeAlias = RangePut | DeleteRange | WithPrevious | RangeQuery | TxnReq
 class TxnPlan:
     """A validated transaction and its encoded command.
 
-    `steps`, `puts`, `deletions` and `queries` include the operations of all branches, even those that will not run.
+    The counts and `queries` include the operations of all branches, even those that will not run.
     """
 
     request: TxnRequest
@@ -49,6 +49,7 @@ class TxnPlan:
     payload: bytes = b""  # the encoded command, which is empty if the transaction needs no log entry
     steps: int = 0
     puts: int = 0
+    new_leases: int = 0  # the puts with a TTL
     deletions: int = 0
     write_steps: int = 0  # the estimated cost of applying the command, in puts
     key: bytes = b""  # the first key that an operation names
@@ -108,6 +109,8 @@ def _command_steps(branch: Sequence[TxnStep], plan: TxnPlan) -> Steps[tuple[Rang
         if isinstance(step, RangePut):  # A failed `isinstance` is slow, so the most frequent step comes first.
             if len(step.key) > MAX_KEY_BYTES:
                 check_key_length(step.key)
+            if type(step) is ExpiringPut:
+                plan.new_leases += 1
             puts += 1
             steps.append(step)
         elif isinstance(step, DeleteRange):

@@ -13,6 +13,7 @@ from typing import NamedTuple, TypeAlias
 from oarlock.kv.commands import DeleteRange, RangePut
 from oarlock.service.long_operations import STEP_ITEMS, Steps
 from oarlock.service.reads.selections import RangeQuery
+from oarlock.service.txn.formats import ExpiringPut
 from oarlock.service.txn.plans import TxnRequest, WithPrevious, range_of
 
 
@@ -28,6 +29,7 @@ class PutDone(NamedTuple):
     read: int | None
     key: bytes
     version: int
+    lease: int = 0  # the lease that a put with a TTL has created
 
 
 class DeleteDone(NamedTuple):
@@ -122,7 +124,9 @@ class _Decoder:
         read = self._read(RangeQuery(*range_of(write)), write) if replaced and write is not step else None
         if isinstance(write, RangePut):
             self._changes += 1
-            return PutDone(self._revision, read, write.key, number)
+            return PutDone(
+                self._revision, read, write.key, number, next(self._numbers) if type(write) is ExpiringPut else 0
+            )
         self._changes += number
         return DeleteDone(self._revision, read, number)
 

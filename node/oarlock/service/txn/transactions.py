@@ -32,7 +32,7 @@ from oarlock.service.reads.ranges import Ranges, required_freshness
 from oarlock.service.reads.selections import RangeQuery, Selection
 from oarlock.service.reads.views import PinnedReader, View
 from oarlock.service.txn.fences import check_keeps_lock
-from oarlock.service.txn.formats import LogFormat
+from oarlock.service.txn.formats import LogFormat, with_new_leases
 from oarlock.service.txn.plans import TxnPlan, TxnRequest, check_key_length, check_permissions
 from oarlock.service.txn.results import TxnResult, decode_result
 from oarlock.service.types import PreparedWrite
@@ -173,7 +173,10 @@ class Transactions:
             return read_metadata(trees).floor
 
     async def _propose(self, context: RequestContext, plan: TxnPlan) -> TxnResult:
-        applied = _check_status(await self._consensus.propose(context, plan.payload, grows=plan.puts > 0))
+        payload, identity = plan.payload, None
+        if plan.new_leases:
+            payload, identity = with_new_leases(payload, self._consensus.new_ttl_key_lease_id), payload
+        applied = _check_status(await self._consensus.propose(context, payload, grows=plan.puts > 0, identity=identity))
         result = await self._decode(context.usage, plan, numbers_of(applied.body), applied.revision)
         context.took_effect = result.changed
         return result

@@ -58,6 +58,36 @@ async def test_single_key_lease_is_revoked_when_the_key_is_overwritten(http: htt
     assert (await http.get(f"/v1/leases/{lease}")).status_code == 404
 
 
+async def test_a_ttl_in_a_transaction_ends_with_its_key(http: httpx.AsyncClient) -> None:
+    puts = [{"put": f"ttl/{number}", "value": "x", "ttl_seconds": 60 + number} for number in range(2)]
+    body = {"then": [puts[0], {"txn": {"then": [puts[1], {"delete": "ttl/absent"}]}}, {"get": "ttl/1"}]}
+    first, retry = [await ok(await http.post("/v1/txn", json=body, headers={"idempotency-key": "ttl"})) for _ in "12"]
+    assert retry == first
+    put, nested, read = first["results"]
+    assert nested["results"] == [{"put": "ttl/1", "version": 1, "lease": read["item"]["lease"]}, {"deleted": 0}]
+    for lease, key, ttl_seconds in ((put["lease"], "ttl/0", 60), (read["item"]["lease"], "ttl/1", 61)):
+        described = await ok(await http.get(f"/v1/leases/{lease}"))
+        assert (described["keys"], described["ttl_seconds"]) == ([key], ttl_seconds)
+        await http.post("/v1/txn", json={"then": [{"put": key, "value": "y", "ttl_seconds": 60}]})
+        assert (await http.get(f"/v1/leases/{lease}")).status_code == 404
+
+
+@pytest.mark.parametrize(
+    ("path", "operation", "cause"),
+    [
+        ("txn", {"put": "k", "value": "", "ttl_seconds": 0}, "then[0].ttl_seconds must be a number from 1"),
+        ("txn", {"put": "k", "value": "", "ttl_seconds": 5, "lease": "1"}, "cannot be used together"),
+        ("txn", {"delete": "k", "ttl_seconds": 5}, "ttl_seconds can only be used with put"),
+        ("batch", {"put": "k", "value": "", "ttl_seconds": 5}, "without a lease or a TTL"),
+    ],
+)
+async def test_a_ttl_that_cannot_apply_is_rejected(
+    http: httpx.AsyncClient, path: str, operation: Any, cause: str
+) -> None:
+    response = await http.post(f"/v1/{path}", json={"then" if path == "txn" else "operations": [operation]})
+    assert cause in (await ok(response, 400))["detail"]
+
+
 @pytest.mark.slow
 async def test_key_with_a_ttl_expires(http: httpx.AsyncClient) -> None:
     await http.put("/v1/kv/short?ttl_seconds=1", content=b"x")
