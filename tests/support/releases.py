@@ -15,7 +15,8 @@ import pytest
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0 = "c3a9aec", "1fb3915a", "4b0eadbd", "c2b4f881", "0fefe73e"
-RELEASED = ("bc21fff", "4ac693a", "9ec53cf", V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0)
+V0_7_0 = "e2653ef1"
+RELEASED = ("bc21fff", "4ac693a", "9ec53cf", V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0)
 NEWEST = RELEASED[-1]
 
 

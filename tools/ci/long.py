@@ -85,6 +85,7 @@ E2E = {  # These are pytest's arguments for each scenario. Each scenario gets it
     "upgrades": ("tests/e2e/scenarios/upgrades.py", "-k", "from-newest"),
     "upgrade and rollback": ("tests/e2e/scenarios/upgrades.py", "-k", "upgrade_and_rollback"),
     "upgrade beside a dead Node": ("tests/e2e/scenarios/upgrades.py", "-k", "five_members"),
+    "upgrades from 0.6.0": ("tests/e2e/scenarios/upgrades.py", "-k", "from-0.6.0"),
     "upgrades from 0.5.0": ("tests/e2e/scenarios/upgrades.py", "-k", "from-0.5.0"),
     "upgrades from 0.4.0": ("tests/e2e/scenarios/upgrades.py", "-k", "from-0.4.0"),
     "upgrades from 0.3.0": ("tests/e2e/scenarios/upgrades.py", "-k", "from-0.3.0"),

@@ -16,6 +16,8 @@ from tests.e2e.scenarios.rolling_update import ROLL_SECONDS, images, rolled
 from tests.support.releases import RELEASED, V0_3_0, V0_5_0, extract, since
 from tools.images import build
 
+from oarlock.kv.machine import KvMachine
+
 
 def load(kube: Kubernetes, commit: str, directory: Path, *targets: str) -> str:
     """Loads that release's images under the names that it used, and returns their tag. Extracts it to `directory`."""
@@ -70,9 +72,9 @@ async def test_held_upgrade_can_be_reverted_and_then_made_final(
 
     async with trial(cluster, logs, cluster.name) as tried:
         for name, image, hold, expected in (
-            ("held upgrade", current, True, (4, 5)),
+            ("held upgrade", current, True, (4, KvMachine.version)),
             ("return to 0.3.0", released, True, (4, None)),
-            ("final upgrade", current, None, (5, None)),
+            ("final upgrade", current, None, (KvMachine.version, None)),
         ):
             async with tried.disturbance(name, partial(rolled, cluster, image)):
                 await asyncio.to_thread(cluster.change, image=image, holdClusterVersion=hold)

@@ -21,7 +21,7 @@ from tests.e2e.scenarios import sick_members
 from tests.e2e.scenarios.downgrades import load, load_under_former_names
 from tests.e2e.scenarios.helm import Helm
 from tests.e2e.scenarios.rolling_update import images, rolled
-from tests.support.releases import NEWEST, V0_2_0, V0_3_0, V0_4_0, V0_5_0, since
+from tests.support.releases import NEWEST, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, since
 
 from oarlock.kv.machine import KvMachine
 from oarlock_operator import names
@@ -33,6 +33,7 @@ STARTS = {
     "from-0.3.0": V0_3_0,
     "from-0.4.0": V0_4_0,
     "from-0.5.0": V0_5_0,
+    "from-0.6.0": V0_6_0,
     "from-newest": NEWEST,
 }
 
@@ -153,16 +154,20 @@ def test_a_new_operator_restarts_no_member_with_a_fixed_image(way: Way, release:
     assert (processes(), cluster.kube.get("sts", "fixed")["spec"]["template"]) == (before, template)
 
 
-@pytest.mark.timeout(1200)
+@pytest.mark.timeout(1500)
 @pytest.mark.parametrize("way", ["kubectl"], indirect=True)
 @pytest.mark.parametrize("release", ["from-newest"], ids=["previous"], indirect=True)
 async def test_documented_upgrade_and_rollback_fail_no_call(
     way: Way, release: str, found: Found, logs: LogKeeper
 ) -> None:
-    """Follows docs/run/upgrade.md without the hold, which is unnecessary while the cluster version stays the same."""
+    """Follows docs/run/upgrade.md with the hold, without which the release could not read the data again."""
     way.install()
     old, new = (f"{image_prefix(release)}node:{tag}" for tag in (release, NOW))
     cluster = found("reverted", image=old, minReadySeconds=15, dnsCacheSeconds=None)
+    unheld = {pod["metadata"]["uid"] for pod in cluster.pods()}
+    cluster.change(holdClusterVersion=True)
+    until("every member has restarted", lambda: unheld.isdisjoint(p["metadata"]["uid"] for p in cluster.pods()), 300)
+    rolled(cluster, old)
     before = {member["nodeID"] for member in cluster.get()["status"]["members"]}
 
     def holder() -> str:

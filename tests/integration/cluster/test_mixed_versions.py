@@ -14,7 +14,7 @@ import pytest
 from tests.support.etcd_client import EtcdClient
 from tests.support.load.generator import Load
 from tests.support.process_cluster import OARLOCK, ProcessCluster, cluster
-from tests.support.releases import NEWEST, RELEASED, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, python
+from tests.support.releases import NEWEST, RELEASED, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_7_0, python
 from tests.support.waiting import async_wait_until
 
 from oarlock.kv import KvMachine
@@ -22,7 +22,7 @@ from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.wal import Wal
 
 LEASES_SINCE, ETCD_SINCE = 2, 4
-HIGHEST_CLUSTER_VERSION = {RELEASED[0]: 1, V0_2_0: 2, V0_3_0: 4, V0_4_0: 5, V0_5_0: 5, V0_6_0: 5}
+HIGHEST_CLUSTER_VERSION = {RELEASED[0]: 1, V0_2_0: 2, V0_3_0: 4, V0_4_0: 5, V0_5_0: 5, V0_6_0: 5, V0_7_0: 5}
 
 
 @pytest.fixture(scope="module", params=RELEASED)
@@ -203,8 +203,11 @@ async def test_no_release_before_0_4_touches_the_state_of_a_log_with_format_2(tm
 
 
 @pytest.mark.slow
-async def test_a_held_upgrade_can_be_undone_and_then_made_final(tmp_path: pathlib.Path) -> None:
-    previous, written = python(V0_3_0, tmp_path / "released"), {}
+@pytest.mark.parametrize("release", [V0_3_0, NEWEST])
+async def test_a_held_upgrade_can_be_undone_and_then_made_final(tmp_path: pathlib.Path, release: str) -> None:
+    previous, written = python(release, tmp_path / "released"), {}
+    old_version = HIGHEST_CLUSTER_VERSION[release]
+    held_version = KvMachine.version if old_version < KvMachine.version else 0
 
     async def versions_are(active: int, held: int) -> bool:
         statuses = (await running.statuses()).values()
@@ -218,13 +221,14 @@ async def test_a_held_upgrade_can_be_undone_and_then_made_final(tmp_path: pathli
             assert {k: (await running.http.get(f"{member.client_url}/v1/kv/{k}")).content for k in written} == written
 
     async with cluster(tmp_path, "a", "b", "c", python=previous) as running:
+        await async_wait_until(lambda: versions_are(old_version, 0))
         await write_and_read_all("old")
         for name, member in running.members.items():
             member.options = [*member.options, "--hold-cluster-version"]
             await change(running, name, [sys.executable])
-        await async_wait_until(lambda: versions_are(4, KvMachine.version))
+        await async_wait_until(lambda: versions_are(old_version, held_version))
         await write_and_read_all("held")
-        assert "held back by" in (await running.status(await running.leader()))["reason"]
+        assert ("held back by" in (await running.status(await running.leader()))["reason"]) == bool(held_version)
         (await running.http.post(f"{running.members['a'].peer_url}/admin/snapshot")).raise_for_status()
         for member in running.members.values():
             member.kill()
