@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
+from collections.abc import Iterator
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -32,12 +34,14 @@ def test_outgoing_voters_are_listed_once_as_voters() -> None:
 async def test_membership_events_follow_the_committed_configurations() -> None:
     steps = [Configuration((B,)), Configuration((B,), (A,)), Configuration((A,), (), (B,)), Configuration((A,))]
     node = node_in(steps[0])
-    node.changed.set()
-    node.status.side_effect = [
-        Mock(placed=PlacedConfiguration(1, 1, step), configuration_committed=is_committed)
-        for step in steps
-        for is_committed in (False, True)
-    ]
+
+    def statuses() -> Iterator[Mock]:
+        for step, is_committed in itertools.product(steps, (False, True)):
+            node.changed.set()
+            node.changed = asyncio.Event()  # A node replaces the event whenever it sets it.
+            yield Mock(placed=PlacedConfiguration(1, 1, step), configuration_committed=is_committed)
+
+    node.status.side_effect = statuses()
     seen = []
     async for event in follow(Mock(running_node=lambda: node, draining=False)):
         node.stopping = node.status.call_count == 2 * len(steps)
