@@ -12,7 +12,7 @@ from tests.console.clusters import Served, serve
 from tools.console.check import HERE as CONSOLE_TOOLS
 from tools.programs.npm import node_modules
 
-pytest_plugins = ["tests.support.levels"]
+pytest_plugins = ["tests.support.levels", "tests.support.hidden_failures"]
 
 
 @pytest.fixture(scope="session", autouse=True)
