@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import os
 import socket
 import threading
 from collections.abc import Awaitable, Callable, Set
@@ -51,6 +52,7 @@ class StandIn:
         self._node, self._clients, self._serve = node, clients, serve
         self._unit_seconds = max(1.0, node.settings.election_timeout_seconds)
         self._detector, self._closed = BlockDetector(cpu_clock), threading.Event()
+        self._copying_listeners = threading.Lock()
         self._copy_state()
         node.clients.on_change.append(self._copy_soon)
         try:
@@ -59,7 +61,9 @@ class StandIn:
             log.error("stand_in_failed", why=str(error))
 
     def close(self) -> None:
-        self._closed.set()
+        """After this call, the thread no longer copies the listening sockets, so they may be closed."""
+        with self._copying_listeners:
+            self._closed.set()
         self._node.clients.on_change.remove(self._copy_soon)
         self._timer.cancel()
 
@@ -89,7 +93,11 @@ class StandIn:
 
     async def _stand_in(self) -> None:
         log.warning("member_impaired", cause=str(Impairment.DISK_HUNG), why=REASON, moves_clients=False)
-        stop = await self._serve(RequireToken(self._peer_port, self._node.tokens, HttpCounts()), self._metrics_port)
+        peer_port = RequireToken(self._peer_port, self._node.tokens, HttpCounts())
+        with self._copying_listeners:
+            if self._closed.is_set():
+                return
+            stop = await self._serve(peer_port, self._metrics_port)
         tasks = [asyncio.create_task(work) for work in (self._move_clients(), _collect_garbage())]
         try:
             while not self._detector.has_run():  # noqa: ASYNC110
@@ -159,12 +167,27 @@ class StandIn:
         self._node.loop.call_soon_threadsafe(abort)
         for connection in connections:
             with contextlib.suppress(OSError, ValueError, AttributeError):  # The connection is already closed.
-                borrowed = socket.socket(fileno=connection.output.transport.get_extra_info("socket").fileno())
-                try:
-                    borrowed.shutdown(socket.SHUT_RDWR)
-                finally:
-                    borrowed.detach()
+                shut_down(connection.output.transport)
         log.warning("member_impaired", cause=str(Impairment.DISK_HUNG), why=REASON, moves_clients=True)
+
+
+def shut_down(transport: asyncio.BaseTransport) -> None:
+    """Shuts a connection down from outside its event loop, which may close the descriptor at any moment.
+
+    This thread therefore uses its own copy. A socket gives up its number before the number can be reused, so the copy
+    belongs to the connection if the socket still has its number afterward.
+    """
+    original = transport.get_extra_info("socket")
+    copy = os.dup(original.fileno())
+    try:
+        if original.fileno() >= 0:
+            borrowed = socket.socket(fileno=copy)
+            try:
+                borrowed.shutdown(socket.SHUT_RDWR)
+            finally:
+                borrowed.detach()
+    finally:
+        os.close(copy)
 
 
 async def _collect_garbage() -> None:
