@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Sequence
+from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,10 +16,9 @@ from oarlock.cli.redaction import HIDDEN
 from oarlock.tls import CA_VARIABLE, CERT_VARIABLE, TlsError
 
 if TYPE_CHECKING:  # Each command imports only the client that it needs, which shortens its startup time.
-    import httpx
-
     from oarlock.admin_client.client import AdminClient
     from oarlock.cli.command_client import CommandClient
+    from oarlock.cli.endpoint_survey import Connection
 
 _HOST_AND_PORT = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[\w.-]+):[0-9]+")
 
@@ -31,8 +31,7 @@ def connect(endpoints: Sequence[str], token: str | None) -> CommandClient:
     try:
         client = CommandClient(*urls, token=token or "")
         if client.has_several_endpoints:
-            with client.connection() as http:
-                preferred = _prefer_cluster(http, urls, "/v1/status")
+            preferred = _prefer_cluster(client.connection, urls, "/v1/status")
             if preferred != urls:
                 client.close()
                 return CommandClient(*preferred, token=token or "")
@@ -51,15 +50,15 @@ def connect_admin(
 
     urls, http = split_endpoints(peers), http_client(read_token(token_file))
     if one_cluster:
-        urls = _prefer_cluster(http, urls, "/admin/status")
+        urls = _prefer_cluster(lambda: nullcontext(http), urls, "/admin/status")
     return AdminClient(urls, http, timeout_seconds, token_file, on_waiting=print_note)
 
 
-def _prefer_cluster(http: httpx.Client, urls: Sequence[str], status_path: str) -> list[str]:
+def _prefer_cluster(connection: Connection, urls: Sequence[str], status_path: str) -> list[str]:
     """Returns the URLs with the Idle members last, and warns if the others belong to different clusters."""
     from oarlock.cli.endpoint_survey import KEEP_ONE_CLUSTER, SEVERAL_CLUSTERS, describe_split, idle_last, survey
 
-    clusters = survey(http, urls, status_path)
+    clusters = survey(connection, urls, status_path)
     if split := describe_split(clusters):
         print_note(f"warning: {SEVERAL_CLUSTERS}: {split}. {KEEP_ONE_CLUSTER}")
     return idle_last(urls, clusters)

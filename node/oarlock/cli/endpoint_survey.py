@@ -8,35 +8,42 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import httpx
 
+from oarlock.base.shared_resource import SharedResource
 from oarlock.cli.redaction import without_credentials
 
 SURVEY_SECONDS = 0.5  # An unresponsive member delays a command by this time.
 SEVERAL_CLUSTERS = "the endpoints belong to different clusters"
 KEEP_ONE_CLUSTER = "Each cluster has its own keys and locks, so use only the endpoints of the cluster with your data."
 
+Connection = Callable[[], contextlib.AbstractContextManager[httpx.Client]]
 Clusters = Mapping[str, str | None]
 """Maps the URL of each member that responded to its cluster ID, or to None if the member has no cluster."""
 
 
-def survey(http: httpx.Client, urls: Sequence[str], status_path: str) -> Clusters:
-    """Asks all endpoints concurrently. Sends nothing if there is only one."""
+def survey(connection: Connection, urls: Sequence[str], status_path: str) -> Clusters:
+    """Asks all endpoints concurrently. Sends nothing if there is only one.
+
+    A request may outlast this call. The context of `connection` ends only after the last request.
+    """
     distinct = list(dict.fromkeys(urls))
     if len(distinct) < 2:
         return {}
     found: dict[str, str | None] = {}
+    shared = SharedResource(connection)
 
     def ask(url: str) -> None:
         with contextlib.suppress(Exception):  # The command's own request reports what is wrong with an endpoint.
-            cluster_id = http.get(url + status_path, timeout=SURVEY_SECONDS).json()["cluster_id"]
+            response = shared.call(lambda http: http.get(url + status_path, timeout=SURVEY_SECONDS))
+            cluster_id = response.json()["cluster_id"]
             found[url] = None if cluster_id is None else str(cluster_id)
 
     # No timeout applies to a DNS lookup, so the process must be able to exit without these threads.
     threads = [threading.Thread(target=ask, args=(url,), daemon=True) for url in distinct]
-    with contextlib.suppress(RuntimeError):  # The host may have run out of threads.
+    with shared, contextlib.suppress(RuntimeError):  # The host may have run out of threads.
         for thread in threads:
             thread.start()
         deadline = time.monotonic() + SURVEY_SECONDS

@@ -26,6 +26,7 @@ from oarlock.admin_client.client import AdminClient, http_client
 from oarlock.admin_client.first_member import check_no_known_cluster, member_to_bootstrap
 from oarlock.admin_client.membership_edits import add_learners, member_of, update_urls
 from oarlock.base.event_logging import log
+from oarlock.base.shared_resource import SharedResource
 from oarlock.client.diagnostics import CA_REMEDY
 from oarlock.cluster.scope import address_of, scopes_differ
 from oarlock.errors import CallError, WrongEndpoint
@@ -118,9 +119,8 @@ class Discovery:
         Returns False if the event `stop_event` is set first.
         """
         node.bootstrap_guard.port_opened()  # The port may be open already.
-        client = await asyncio.to_thread(_http_client, node, JOIN_SECONDS)  # The first client imports several modules.
-        pause, logged, port_due_at = PAUSE_SECONDS, "", node.loop.time() + MISSING_SECONDS
-        with client:
+        async with SharedResource(lambda: _http_client(node, JOIN_SECONDS)) as client:
+            pause, logged, port_due_at = PAUSE_SECONDS, "", node.loop.time() + MISSING_SECONDS
             while not self._stop_event.is_set():
                 try:
                     joined = await self._step(node, client)
@@ -153,10 +153,14 @@ class Discovery:
                 why = f"the new cluster rejects commands while it waits for {', '.join(missing)}"
                 log.warning("join_delayed", why=f"{why}; check the log and the `url` of each missing member")
 
-    async def _step(self, node: Node, client: httpx.Client) -> bool:
+    async def _step(self, node: Node, client: SharedResource[httpx.Client]) -> bool:
         url, stop_event = node.settings.peer_url, self._stop_event
+
+        def status_at(http: httpx.Client, peer: str) -> StatusResponse:
+            return admin_of([peer], http, stop_event).status(peer)
+
         try:
-            own_status = await asyncio.to_thread(admin_of([url], client, stop_event).status, url)
+            own_status = await client.run(status_at, url)
         except WrongEndpoint as error:
             raise WrongEndpoint(f"this member is not served at its own `url`: {error}") from None
         except CallError as error:
@@ -176,10 +180,7 @@ class Discovery:
         if own_status.state is not State.IDLE:
             return await _update_own_url(own_status, client, stop_event)
         others = [other for other in self._urls if other != url]
-        admin = admin_of(others, client, stop_event)
-        replies = await asyncio.gather(
-            *(asyncio.to_thread(admin.status, peer) for peer in others), return_exceptions=True
-        )
+        replies = await asyncio.gather(*(client.run(status_at, peer) for peer in others), return_exceptions=True)
         statuses = {
             peer: reply for peer, reply in zip(others, replies, strict=True) if isinstance(reply, StatusResponse)
         }
@@ -187,7 +188,8 @@ class Discovery:
             if (evidence := _evidence_in(status, own_status)) is not None:
                 node.note_cluster(evidence)
         if any(peer.cluster_id is not None for peer in statuses.values()):
-            await asyncio.to_thread(admin.change, add_learners([member_of(own_status, promote=True)]))
+            change = add_learners([member_of(own_status, promote=True)])
+            await client.run(lambda http: admin_of(others, http, stop_event).change(change))
             return True
         first = member_to_bootstrap(self._urls or [url], statuses | {url: own_status}) == url
         if self._bootstrap and first:
@@ -230,7 +232,7 @@ def _needs_administrator(error: Exception) -> bool:
     return problem.get("code") in _REJECTIONS and not problem.get("retryable")
 
 
-async def _update_own_url(own_status: StatusResponse, client: httpx.Client, stop_event: Event) -> bool:
+async def _update_own_url(own_status: StatusResponse, client: SharedResource[httpx.Client], stop_event: Event) -> bool:
     """Updates this member's URL in the cluster's configuration if the URL has changed since the member joined."""
     configuration = own_status.configuration
     if configuration is None or own_status.state not in (State.PARTICIPATING, State.LAGGING, State.ISOLATED):
@@ -238,7 +240,6 @@ async def _update_own_url(own_status: StatusResponse, client: httpx.Client, stop
     configured = next((m for m in (*configuration.voters, *configuration.learners) if m.id == own_status.node_id), None)
     if configured is not None and configured.peer_url != own_status.peer_url:
         urls = [m.peer_url for m in configuration.voters if m.id != own_status.node_id] + [own_status.peer_url]
-        await asyncio.to_thread(
-            admin_of(urls, client, stop_event).change, update_urls(member_of(own_status, promote=False))
-        )
+        change = update_urls(member_of(own_status, promote=False))
+        await client.run(lambda http: admin_of(urls, http, stop_event).change(change))
     return True

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from oarlock.base import system
+from oarlock.base.shared_resource import SharedResource
 from oarlock.object_store.interface import (
     PART_BYTES,
     PARTIAL,
@@ -41,12 +42,11 @@ class Folder:
             await asyncio.to_thread(_make_directory, self._path)
             # The random part keeps the file of a killed process from blocking the name.
             partial = self._path / f"{secrets.token_hex(4)}.{name}{PARTIAL}"
-            file = await asyncio.to_thread(partial.open, "xb")
             try:
-                with file:
+                async with SharedResource(lambda: partial.open("xb")) as file:
                     async for chunk in chunks:
-                        await asyncio.to_thread(file.write, chunk)
-                    await asyncio.to_thread(_sync, file)
+                        await file.run(lambda opened, data: opened.write(data), chunk)
+                    await file.run(_sync)
                 await asyncio.to_thread(self._publish, partial, name, replaces)
             finally:
                 partial.unlink(missing_ok=True)

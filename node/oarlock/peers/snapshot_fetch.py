@@ -15,16 +15,20 @@ import asyncio
 import hashlib
 import os
 from collections.abc import Awaitable, Callable
+from functools import partial
+from io import FileIO
 from pathlib import Path
 
 import httpx
 
+from oarlock.base.shared_resource import SharedResource
 from oarlock.peers.client import DialAddress, HandshakeRejected, PeerClient, PeerUnreachable, check_response
 from oarlock.peers.handshake import Handshake
 from oarlock.peers.options import PeerCounters, PeerOptions
 from oarlock.raft.types import SnapshotMeta
 
 _WRITE_BYTES = 1024 * 1024
+_HASH_BYTES = 32 * _WRITE_BYTES  # After a cancellation, the thread hashes at most this much more.
 
 
 class SnapshotFetchFailed(Exception):
@@ -65,19 +69,15 @@ async def fetch_file(
     OSError if the local disk fails.
     """
     loop = asyncio.get_running_loop()
-    descriptor = await loop.run_in_executor(None, os.open, destination, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    try:
-        stored_bytes = os.fstat(descriptor).st_size
-        if stored_bytes > meta.size_bytes:
-            os.ftruncate(descriptor, 0)
-            stored_bytes = 0
+    async with SharedResource(partial(_open, destination)) as file:
+        stored_bytes = await file.run(_keep_resumable, meta.size_bytes)
         progress_at = loop.time()
         attempt = 0
 
         async def write_piece(piece: bytearray) -> None:
             nonlocal stored_bytes, progress_at
             if piece:
-                await loop.run_in_executor(None, _write_all, descriptor, piece, stored_bytes)
+                await file.run(_write_all, piece, stored_bytes)
                 stored_bytes += len(piece)
                 if pace is not None:
                     await pace(len(piece))
@@ -98,10 +98,10 @@ async def fetch_file(
                 attempt += 1
                 if stored_bytes == before:
                     await asyncio.sleep(options.backoff_max_seconds / 2)
-        digest = await loop.run_in_executor(None, _digest, descriptor)
-    finally:
-        os.close(descriptor)
-    if digest != meta.digest:
+        checksum = hashlib.sha256()
+        for offset in range(0, stored_bytes, _HASH_BYTES):
+            await file.run(_hash_range, checksum.update, offset)
+    if (digest := checksum.hexdigest()) != meta.digest:
         await loop.run_in_executor(None, os.unlink, destination)
         raise SnapshotFetchFailed("mismatch", f"the downloaded snapshot's SHA-256 is {digest}, not {meta.digest}")
 
@@ -161,14 +161,23 @@ async def _fetch_range(
         raise _RangeInterrupted(f"the range ended {missing} bytes early")
 
 
-def _write_all(descriptor: int, piece: bytearray, offset: int) -> None:
+def _open(path: Path) -> FileIO:
+    return FileIO(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600), "r+")
+
+
+def _keep_resumable(file: FileIO, size_bytes: int) -> int:
+    """Empties the file if it is longer than the snapshot, and returns its size."""
+    stored_bytes = os.fstat(file.fileno()).st_size
+    return stored_bytes if stored_bytes <= size_bytes else file.truncate(0)
+
+
+def _write_all(file: FileIO, piece: bytearray, offset: int) -> None:
     view = memoryview(piece)
     while view:
-        written = os.pwrite(descriptor, view, offset)
+        written = os.pwrite(file.fileno(), view, offset)
         view, offset = view[written:], offset + written
 
 
-def _digest(descriptor: int) -> str:
-    os.lseek(descriptor, 0, os.SEEK_SET)
-    with open(descriptor, "rb", buffering=0, closefd=False) as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
+def _hash_range(file: FileIO, update: Callable[[bytes], None], start: int) -> None:
+    for offset in range(start, start + _HASH_BYTES, _WRITE_BYTES):
+        update(os.pread(file.fileno(), _WRITE_BYTES, offset))

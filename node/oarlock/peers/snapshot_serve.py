@@ -13,8 +13,11 @@ import os
 import re
 from collections.abc import Awaitable, Callable, MutableMapping
 from dataclasses import dataclass
+from io import FileIO
 from pathlib import Path
 from typing import Any
+
+from oarlock.base.shared_resource import SharedResource
 
 Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
 
@@ -68,10 +71,8 @@ async def send_file(
     disconnects. If the file does not exist, raises FileNotFoundError before anything is sent. If the file ends early,
     raises OSError, which breaks the connection.
     """
-    loop = asyncio.get_running_loop()
-    descriptor = await loop.run_in_executor(None, os.open, path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        size = os.fstat(descriptor).st_size
+    async with SharedResource(lambda: FileIO(os.open(path, os.O_RDONLY | os.O_CLOEXEC))) as file:
+        size = file.call(lambda opened: os.fstat(opened.fileno())).st_size
         response = evaluate_range(size, digest, if_match, range_header)
         length = response.end - response.start
         headers = [
@@ -88,9 +89,7 @@ async def send_file(
         await send({"type": "http.response.start", "status": response.status, "headers": headers})
         offset = response.start
         while offset < response.end and not disconnected.done():
-            chunk = await loop.run_in_executor(
-                None, os.pread, descriptor, min(chunk_bytes, response.end - offset), offset
-            )
+            chunk = await file.run(_read, min(chunk_bytes, response.end - offset), offset)
             if not chunk:
                 raise OSError(f"{path} ended at byte {offset}, but {response.end} bytes were expected")
             await send({"type": "http.response.body", "body": chunk, "more_body": True})
@@ -99,5 +98,7 @@ async def send_file(
         if not disconnected.done():
             await send({"type": "http.response.body", "body": b"", "more_body": False})
         return response.status
-    finally:
-        os.close(descriptor)
+
+
+def _read(file: FileIO, size_bytes: int, offset: int) -> bytes:
+    return os.pread(file.fileno(), size_bytes, offset)

@@ -44,8 +44,7 @@ class ClusterSource:
                 break
         else:
             overview = next(filter(_reports_lost_data, overviews), overview)
-        with self._client.connection() as http:
-            split = describe_split(survey(http, self._urls, "/v1/status"))
+        split = describe_split(survey(self._client.connection, self._urls, "/v1/status"))
         return _with_split(overview, split) if split else overview
 
     def load(self, seconds: int) -> LoadResponse:

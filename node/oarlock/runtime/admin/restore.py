@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import AsyncIterator
-from contextlib import suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from oarlock.base.event_logging import log
+from oarlock.base.shared_resource import SharedResource
 from oarlock.cluster.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.machine.errors import CannotApply, CannotRestore, StateOutOfSpace, WrongState
 from oarlock.machine.restore import RestoredState
@@ -81,26 +82,31 @@ async def discard_unused_backup(parts: Parts) -> None:
 async def _write(parts: Parts, chunks: AsyncIterator[bytes]) -> tuple[str, int]:
     """Hashes and writes the upload in a thread, and returns its digest and size."""
     files, digest, size = parts.directory.files, hashlib.sha256(), 0
-    handle = await asyncio.to_thread(restore_staging.start_upload, parts.directory)
 
-    def write(buffers: list[bytes], offset: int) -> None:
+    @contextmanager
+    def opened() -> Iterator[int]:
+        handle = restore_staging.start_upload(parts.directory)
+        try:
+            yield handle
+        finally:
+            files.close(handle)
+
+    def write(handle: int, buffers: list[bytes], offset: int) -> None:
         for buffer in buffers:
             digest.update(buffer)
         files.write(handle, buffers, offset)
 
-    try:
+    async with SharedResource(opened) as file:
         buffers: list[bytes] = []
         buffered_bytes = 0
         async for chunk in chunks:
             buffers.append(chunk)
             buffered_bytes += len(chunk)
             if buffered_bytes >= CHUNK_BYTES:
-                await asyncio.to_thread(write, buffers, size)
+                await file.run(write, buffers, size)
                 buffers, size, buffered_bytes = [], size + buffered_bytes, 0
-        await asyncio.to_thread(write, buffers, size)
+        await file.run(write, buffers, size)
         return digest.hexdigest(), size + buffered_bytes
-    finally:
-        files.close(handle)
 
 
 async def restore_cluster(
