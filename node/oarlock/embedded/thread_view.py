@@ -15,6 +15,7 @@ import asyncio
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from operator import methodcaller
 from typing import Any, cast
 
 import lmdb
@@ -137,8 +138,7 @@ class _Locked:
         self._target, self._transaction = target, transaction
 
     def __getattr__(self, name: str) -> Any:
-        method, call = getattr(self._target, name), self._transaction.call
-        return lambda *arguments, **named: call(method, *arguments, **named)
+        return lambda *arguments, **named: self._transaction.call(methodcaller(name, *arguments, **named), self._target)
 
     def __iter__(self) -> Any:
         return self._transaction.call(iter, self._target)

@@ -73,6 +73,10 @@ class StateOutOfSpace(Exception):
     """
 
 
+class ReaderUnavailable(Exception):
+    """A read transaction could not start for lack of a reader slot or of memory. The caller can retry later."""
+
+
 DAMAGE_ERRORS = (
     StateDamaged,
     lmdb.CorruptedError,

@@ -14,14 +14,13 @@ Jobs are not nested write transactions, because LMDB would copy its list of free
 
 from __future__ import annotations
 
-import gc
 import weakref
 from collections.abc import Callable, Mapping, Sequence
 from typing import TypeAlias
 
 import lmdb
 
-from oarlock.machine.errors import DAMAGE_ERRORS, convert_space_errors, is_damage
+from oarlock.machine.errors import DAMAGE_ERRORS, ReaderUnavailable, convert_space_errors, is_damage
 from oarlock.machine.interface import Tree, Trees
 from oarlock.raft.types import Entry
 
@@ -33,6 +32,7 @@ MAX_COMMANDS = 256
 MAX_BYTES = 2 << 20
 MAX_WORK_SECONDS = 0.025
 RAISED_FACTOR = 4  # See `raise_limits`.
+_NO_READER_ERRORS = (lmdb.ReadersFullError, lmdb.MemoryError, MemoryError)
 
 
 class SharedTransaction:
@@ -99,7 +99,10 @@ class SharedTransaction:
         """
         if self._view is None:
             self.restore()
-            self._view = self.view_source.begin(None, self._txn)
+            try:
+                self._view = self.view_source.begin(None, self._txn)
+            except _NO_READER_ERRORS as error:
+                raise ReaderUnavailable(repr(error)) from None
         self.readers += 1
         view: Transaction = weakref.proxy(self._view)
         return view
@@ -117,9 +120,14 @@ class SharedTransaction:
 
 
 class Reader:
-    """`with environment.reader() as trees:` gives one consistent view of the state after the last finished job."""
+    """`with environment.reader() as trees:` gives one consistent view of the state after the last finished job.
 
-    __slots__ = ("_end", "_env", "_named", "_on_damage", "_pending", "_view_type")
+    An ended transaction occupies one of LMDB's reader slots until its object is freed. The view therefore has only a
+    weak proxy of it, so that neither a variable nor a traceback can keep the slot after the block.
+    """
+
+    __slots__ = ("_env", "_named", "_on_damage", "_pending", "_txn", "_view_type")
+    _txn: Transaction | None
 
     def __init__(
         self,
@@ -138,31 +146,30 @@ class Reader:
     def __enter__(self) -> Trees:
         if self._pending.entries:
             try:
-                txn, self._end = self._pending.open_view(), self._pending.close_view
+                txn, self._txn = self._pending.open_view(), None
             except DAMAGE_ERRORS as error:
                 raise self._on_damage(error) from None
         else:
-            txn = begin_reading(self._env)
-            self._end = txn.abort
+            self._txn = begin_reading(self._env)
+            txn = weakref.proxy(self._txn)
         return self._view_type(txn, self._named)
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        self._end()
+        if self._txn is None:
+            self._pending.close_view()
+        else:
+            self._txn.abort()
+            self._txn = None
         if error is not None and is_damage(error):
             raise self._on_damage(error)
 
 
 def begin_reading(env: lmdb.Environment) -> Transaction:
-    """Starts a read transaction.
-
-    An ended transaction occupies one of LMDB's reader slots until its object is freed. The tracebacks of failed reads
-    can hold these objects in reference cycles, and a member rarely collects garbage.
-    """
+    """Starts a read transaction, or raises ReaderUnavailable."""
     try:
         return env.begin()
-    except lmdb.ReadersFullError:
-        gc.collect()
-        return env.begin()
+    except _NO_READER_ERRORS as error:
+        raise ReaderUnavailable(repr(error)) from None
 
 
 def abort_if_alive(reference: weakref.ref[Transaction]) -> None:

@@ -7,6 +7,7 @@ another thread closes it is unsafe, so the reading thread holds `lock` during ea
 from __future__ import annotations
 
 import threading
+import weakref
 from collections.abc import Callable
 from types import TracebackType
 
@@ -18,12 +19,16 @@ from oarlock.machine.tree_handles import with_own_trees
 
 
 class ThreadReader:
-    """A read transaction. Create it with `Environment.thread_reader`. After `close`, every read raises lmdb.Error."""
+    """A read transaction. Create it with `Environment.thread_reader`.
+
+    `close` frees its reader slot, whoever still refers to `trees`. A read then raises ReferenceError or lmdb.Error.
+    """
 
     def __init__(
         self, trees: Trees, own: OwnTrees, state: AppliedState, on_close: Callable[[ThreadReader], None]
     ) -> None:
-        self.trees = trees
+        self.trees = Trees(weakref.proxy(trees.txn), trees.named)
+        self._txn = trees.txn
         self.lock = threading.Lock()
         self.closed = False
         self.applied_index = state.position.index
@@ -43,7 +48,8 @@ class ThreadReader:
             if self.closed:
                 return
             self.closed = True
-            self.trees.txn.abort()
+            self._txn.abort()
+            del self._txn
         self._on_close(self)
 
     def rejects_token(self, command: Command, wall_ms: int) -> bool:

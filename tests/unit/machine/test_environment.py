@@ -11,6 +11,7 @@ from pathlib import Path
 import lmdb
 import pytest
 from tests.support.counter_machine import CounterMachine
+from tests.support.reader_slots import no_reader_slots
 from tests.support.state_machine_driver import Driver, apply, disk_full, never
 
 from oarlock.kv import KvMachine, encode_compact, encode_delete, encode_put, get, list_page
@@ -26,6 +27,7 @@ from oarlock.machine import (
     applied_metadata,
 )
 from oarlock.machine import environment as environment_module
+from oarlock.machine.errors import ReaderUnavailable
 from oarlock.machine.interface import StateSummary
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration
 
@@ -59,6 +61,24 @@ def test_shared_view_is_closed_after_its_block_and_by_a_commit(kv: Driver) -> No
     with environment.share_reader():
         kv.command(encode_put(b"k", b"v"))
         assert environment.shared is None
+
+
+def test_ended_reads_hold_no_reader_slot(kv: Driver) -> None:
+    """A waiting request keeps its variables, which here are the reader, its view and a cursor."""
+    environment, kept = kv.environment, list[object]()
+    for _ in range(environment._env.max_readers() + 1):
+        reader = environment.reader()
+        with reader as trees:
+            kept.append((reader, trees, trees.txn.cursor()))
+        with environment.thread_reader() as thread_reader:
+            kept.append((thread_reader, thread_reader.trees, thread_reader.trees.txn.cursor()))
+
+
+def test_read_fails_while_all_reader_slots_are_in_use(kv: Driver) -> None:
+    with no_reader_slots(kv.environment), pytest.raises(ReaderUnavailable), kv.environment.reader():
+        pass
+    with kv.environment.reader() as trees:
+        assert get(trees, b"a") is None
 
 
 def test_page_counts_predict_the_size_of_a_copy(kv: Driver, tmp_path: Path) -> None:

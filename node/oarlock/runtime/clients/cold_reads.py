@@ -89,7 +89,7 @@ class ColdRead(Exception):
         self._reads.loader.start(self._read, callback, is_obsolete)
 
     def _drop_frames(self) -> None:
-        """Frees the partial result, and the transaction, which would otherwise keep one of LMDB's reader slots."""
+        """Frees the partial result."""
         self.__traceback__ = self.__context__ = None
 
 
@@ -123,7 +123,7 @@ class ColdReads:
             with reader() as trees:
                 return self.attempt(read, trees, *arguments)
         except ColdRead:
-            del trees  # Even an ended transaction occupies one of LMDB's reader slots until it is freed.
+            pass
         await self.loader.load(_bound(read, *arguments))
         with reader() as trees:
             return read(trees, *arguments)

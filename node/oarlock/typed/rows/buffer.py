@@ -19,7 +19,7 @@ from oarlock.typed.rows.overlay import AddedKeys
 from oarlock.typed.rows.source import Changes, RowSource
 
 ABSENT: Final[Any] = object()
-STORAGE_ERRORS: Final = (lmdb.Error, RecordDamaged)
+STORAGE_ERRORS: Final = (lmdb.Error, ReferenceError, RecordDamaged)  # An ended transaction is a dead weak proxy.
 
 
 class RowCodec(Protocol):
