@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine, Generator, Iterable
 from time import perf_counter
 from typing import Any, Final, Self, TypeAlias, TypeVar
 
-from oarlock.runtime.sharing.memory import Grant
+from oarlock.runtime.sharing.memory import Grant, out_of_memory
 from oarlock.runtime.sharing.scheduler import Scheduler
 from oarlock.runtime.sharing.usage import RequestUsage
 
@@ -120,17 +120,11 @@ class LongOperation(WaitingClient):
     def __init__(self, scheduler: Scheduler, usage: RequestUsage, disconnect: WaitForDisconnect) -> None:
         super().__init__(disconnect)
         self._scheduler, self.usage = scheduler, usage
-        self._grant: Grant | None = None
         self._has_had_turn = False
 
     def __exit__(self, *_: object) -> None:
         super().__exit__()
-        self.release_memory()
-
-    def release_memory(self) -> None:
-        if self._grant is not None:
-            self._grant.release()
-            self._grant, self.usage.has_grant = None, False
+        self.usage.release_grant()
 
     async def share_loop(self) -> None:
         """Call this method before each piece of work, which should take about a millisecond or less."""
@@ -142,19 +136,22 @@ class LongOperation(WaitingClient):
         if self._disconnected is not None and self._disconnected.done():
             raise Disconnected
 
-    def request_memory(self, size_bytes: int) -> bool:
-        """Asks for working memory. If the result is False, drop all data, and call `wait_for_memory`.
+    def request_memory(self, size_bytes: int, page_bytes: int = 0, *, continues: bool = False) -> bool:
+        """Asks for working memory. If the result is False, drop all data, and call `wait_for_memory`. See `Grant`.
 
-        Only a request's first call counts, because two requests that hold memory must not wait for each other.
+        A request has at most one grant, because two requests that hold memory must not wait for each other.
         """
-        if not self.usage.has_grant:
-            self._grant, self.usage.has_grant = Grant(self.usage.account, size_bytes), True
-        return self._grant is None or self._grant.ready.done()
+        if self.usage.grant is None:
+            self.usage.grant = Grant(self.usage.account, size_bytes, page_bytes, continues=continues)
+        return self.usage.grant.is_granted
 
     async def wait_for_memory(self) -> None:
-        assert self._grant is not None, "call request_memory first"
-        started_at = perf_counter()
+        """Raises RequestError if the memory does not become available in time."""
+        grant, started_at = self.usage.grant, perf_counter()
+        assert grant is not None, "call request_memory first"
         try:
-            await self.wait(self._grant.ready, None)
+            await self.wait(grant.ready, None)
         finally:
             self.usage.memory_seconds += perf_counter() - started_at
+        if not grant.is_granted:
+            raise out_of_memory()

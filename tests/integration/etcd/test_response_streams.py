@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from asyncio import to_thread
+from asyncio import Runner, SelectorEventLoop, to_thread
 
 import pytest
 from tests.integration.support.served_cluster import eventually, served_pair
@@ -14,7 +14,6 @@ from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.etcd_messages.healthpb import HealthCheckRequest, HealthCheckResponse
 from oarlock.runtime.clients import pins
-from oarlock.service.reads.views import WORKING_BYTES
 
 ALL = {"key": b"k", "range_end": b"l"}
 VARIANTS = [
@@ -62,7 +61,6 @@ async def test_slow_range_stream_keeps_its_revision_and_a_stalled_one_ends(tmp_p
     async with served_pair(tmp_path) as (member, _), connect(member.ports[0], window=0) as slow:
         with EtcdClient(member.url) as client:
             await to_thread(fill, client)
-            monkeypatch.setattr(kv_output, "STALLED_SECONDS", 0)
             monkeypatch.setattr(kv_output, "PAUSED_STREAM_SECONDS", 0)
             stalled = await slow.call(*request)
             await slow.until(lambda: stalled.status)
@@ -82,14 +80,13 @@ async def test_slow_range_stream_keeps_its_revision_and_a_stalled_one_ends(tmp_p
 @pytest.mark.parametrize("fields", [{}, {"sort_order": "DESCEND"}, {"min_mod_revision": 1}], ids=str)
 async def test_paused_range_stream_frees_its_memory_and_lasts_until_a_compaction(tmp_path, monkeypatch, fields) -> None:
     monkeypatch.setattr(pins, "MAX_PIN_SECONDS", 0)
-    monkeypatch.setattr(kv_output, "STALLED_SECONDS", 0)
     request = "/etcdserverpb.KV/RangeStream", message(pb.RangeRequest(**ALL, **fields).SerializeToString())
     async with served_pair(tmp_path) as (member, _), connect(member.ports[0], window=0) as slow:
         with EtcdClient(member.url) as client:
             await to_thread(fill, client)
             complete, compacted = await slow.call(*request), await slow.call(*request)
             await slow.until(lambda: complete.status and compacted.status)
-            await eventually(lambda: member.node.memory.used_bytes < WORKING_BYTES)
+            await eventually(lambda: member.node.memory.used_bytes < 3 << 20)
             deleted = await to_thread(client.call, "DeleteRange", **ALL)
             await slow.open_window(complete)
             assert ((await slow.closed(complete)).code, complete.body.count(b"v" * 3000)) == (Code.OK, 600)
@@ -99,6 +96,36 @@ async def test_paused_range_stream_frees_its_memory_and_lasts_until_a_compaction
             assert (await slow.closed(compacted)).code is Code.OUT_OF_RANGE
             assert compacted.text == "etcdserver: mvcc: required revision has been compacted"
             await eventually(lambda: member.node.memory.used_bytes < 100_000)
+
+
+class SkippingLoop(SelectorEventLoop):
+    skipped_seconds = 0
+
+    def time(self) -> float:
+        return super().time() + self.skipped_seconds
+
+
+@pytest.mark.limit("Time that a client may stop reading a response")
+def test_range_stream_may_pause_for_30_minutes(tmp_path) -> None:
+    async def check(loop: SkippingLoop) -> None:
+        request = "/etcdserverpb.KV/RangeStream", message(pb.RangeRequest(**ALL).SerializeToString())
+        async with served_pair(tmp_path) as (member, _), connect(member.ports[0], window=0) as slow:
+            with EtcdClient(member.url) as client:
+                await to_thread(fill, client)
+            in_time, late = await slow.call(*request), await slow.call(*request)
+            await slow.until(lambda: in_time.status and late.status)
+            await eventually(lambda: not any(caller.grants for caller in member.node.memory.callers.values()))
+            loop.skipped_seconds += 30 * 60 - 20
+            await slow.open_window(in_time)
+            assert ((await slow.closed(in_time)).code, in_time.body.count(b"v" * 3000)) == (Code.OK, 600)
+            assert not late.closed
+            loop.skipped_seconds += 20
+            await slow.synchronize()
+            await slow.open_window(late)
+            assert (await slow.closed(late)).reset is not None or "1800 s" in late.text
+
+    with Runner(loop_factory=SkippingLoop) as runner:
+        runner.run(check(runner.get_loop()))
 
 
 async def test_health_watch_follows_readiness_and_ends_in_a_drain(tmp_path) -> None:

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final
 
 from oarlock.api.etcd.headers import Headers
-from oarlock.api.etcd.kv_output import Output, send_message
+from oarlock.api.etcd.kv_output import Output, wait_for_stream
 from oarlock.api.etcd.kv_requests import deletion_of, put_of, query_of, transaction_of, update_of
 from oarlock.api.etcd.kv_responses import (
     encode_deleted_items,
@@ -181,11 +181,13 @@ class KvService:
             page = b""
             try:
                 async for items in selection.pages():
-                    previous, page = page, encode_items(items)
-                    if previous:
+                    if page:
                         check_still_valid(self._node, rpc.context.caller)
-                        kept_bytes = 2 * (len(previous) + len(page))  # Each page is in memory in two forms.
-                        await send_message(rpc, range_stream_response(previous), reader, kept_bytes)
+                        rpc.call.send(page := range_stream_response(page))
+                        rpc.usage.response_bytes += len(page)
+                    page = encode_items(items)
+                    items.clear()
+                    await wait_for_stream(rpc, len(page))
             except CompactedDuringRead as error:  # A stream fails as in etcd, and kube-apiserver then lists again.
                 raise RevisionCompacted(error.message, error.compact_revision) from None
             return range_stream_response(page, self._header(revision), selection.count, more=selection.more)
@@ -229,7 +231,7 @@ class KvService:
 
     async def _respond(self, rpc: Rpc, plan: TxnPlan, finished: FinishedTxn, *, only_step: bool) -> bytes | None:
         with finished:
-            output = Output(rpc, self._node.scheduler)
+            output = Output(rpc, self._node.scheduler, plan_bytes=plan.steps * OPERATION_BYTES)
             result, reads = finished.result, []
             for position, read in enumerate(result.reads):
                 encode = encode_deleted_items if isinstance(read.step, DeleteRange) else encode_items
@@ -253,7 +255,7 @@ def _plan(request: pb.TxnRequest, context: RequestContext, max_operations: int) 
 def _plan_converted(transaction: TxnRequest, context: RequestContext) -> Steps[TxnPlan]:
     plan = yield from plan_transaction(transaction, context, RANGE_FORMAT)
     usage = context.usage  # The memory of a compare-and-put is part of that of every call.
-    if plan.steps > 2 and not usage.has_grant and not usage.reserve(plan.steps * OPERATION_BYTES):
+    if plan.steps > 2 and usage.grant is None and not usage.reserve(plan.steps * OPERATION_BYTES):
         raise out_of_memory()
     return plan
 

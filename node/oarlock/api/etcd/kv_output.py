@@ -4,11 +4,15 @@ gRPC announces the size of a response before its content, so the result of every
 For a small response, the encoded bytes are kept and sent. For a large response, they are discarded, and the keys are
 read again from the same revision while the response is sent. Memory use therefore does not depend on the size of a
 response (safety rule 33, bounded resources).
+
+While a call waits for its client, it holds no working memory and no decoded page. If the client is slow, the kept bytes
+are discarded too, so that only the transport's buffer remains (safety rule 53, fair sharing).
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
@@ -19,26 +23,31 @@ from oarlock.api.etcd.request import Rpc
 from oarlock.api.rpc import PAUSED_STREAM_SECONDS, Code
 from oarlock.runtime.sharing.memory import OPTIONAL
 from oarlock.runtime.sharing.scheduler import Scheduler
+from oarlock.runtime.sharing.usage import LARGE_BYTES
 from oarlock.service.errors import ResultTooLarge
 from oarlock.service.long_operations import share_loop
 from oarlock.service.reads.selections import Selection
-from oarlock.service.reads.views import WORKING_BYTES, PinnedReader
 
 KEPT_BYTES: Final = 8 << 20  # the encoded keys that one response keeps, if the memory budget allows it
 KEPT_PAGE_BYTES: Final = 64 << 20  # the same for a page of a list, if memory is plentiful; Kubernetes reads 10,000 keys
 PART_BYTES: Final = 64 << 10  # A larger response is sent in parts, and smaller pieces are joined up to this size.
-STALLED_SECONDS: Final = 60.0  # A streamed read releases its working memory if its client stops reading for this long.
+SLOW_SECONDS: Final = 1.0  # The kept keys are discarded after one wait of this length, or in total if memory is scarce.
 MAX_RESPONSE_BYTES: Final = (1 << 31) - 1  # protobuf's limit on the size of a message
 
 
 class Output:
-    """Measures and sends the response of one KV call. `is_page` is True for a range read with a limit."""
+    """Measures and sends the response of one KV call.
 
-    __slots__ = ("_is_page", "_kept_bytes", "_measured_bytes", "_rpc", "_scheduler")
+    `is_page` is True for a range read with a limit. `plan_bytes` is the part of a transaction's working memory that is
+    in use until the call ends.
+    """
 
-    def __init__(self, rpc: Rpc, scheduler: Scheduler, *, is_page: bool = False) -> None:
-        self._rpc, self._scheduler, self._is_page = rpc, scheduler, is_page
+    __slots__ = ("_deferred", "_is_page", "_kept_bytes", "_measured_bytes", "_plan_bytes", "_rpc", "_scheduler")
+
+    def __init__(self, rpc: Rpc, scheduler: Scheduler, *, is_page: bool = False, plan_bytes: int = 0) -> None:
+        self._rpc, self._scheduler, self._is_page, self._plan_bytes = rpc, scheduler, is_page, plan_bytes
         self._kept_bytes = self._measured_bytes = 0
+        self._deferred: list[DeferredItems] = []  # the reads whose kept pages can be discarded
 
     def _keep(self, size_bytes: int) -> bool:
         """Reserves memory for encoded keys until the call ends, or releases it if `size_bytes` is negative."""
@@ -67,8 +76,12 @@ class Output:
                 buffered_pages = None
             size += len(page)
         self._measured_bytes += size
-        pieces: Sequence[Piece] = [DeferredItems(selection, encode, size)] if buffered_pages is None else buffered_pages
-        return EncodedRead(pieces, selection.count, selection.more)
+        if buffered_pages is not None and (self._measured_bytes <= PART_BYTES or size <= LARGE_BYTES):
+            return EncodedRead(buffered_pages, selection.count, selection.more)
+        deferred = DeferredItems(selection, encode, size, deque(buffered_pages or ()))
+        if buffered_pages:
+            self._deferred.append(deferred)
+        return EncodedRead([deferred], selection.count, selection.more)
 
     async def send(self, pieces: Sequence[Piece]) -> bytes | None:
         """Sends a large response in parts, and returns None.
@@ -77,60 +90,94 @@ class Output:
         """
         size = sum(map(len, pieces))
         if size <= PART_BYTES and (message := join_pieces(pieces)) is not None:
-            if self._rpc.usage.has_grant:  # The grant would otherwise pass to the next read while this one is unsent.
-                await self._rpc.wait_until_writable()
+            if self._rpc.usage.grant is not None:  # A burst of such reads must not fill the transport's buffer.
+                await self._wait_for_client()
             if not self._rpc.context.took_effect:
                 self._rpc.usage.check_response(size)
             return message
         _check_size(size)
-        await self._rpc.wait_until_writable()
+        await self._wait_for_client()
         self._rpc.call.begin_response(size)
         self._rpc.usage.response_bytes = size
         pending = bytearray()
         for piece in pieces:
-            if isinstance(piece, bytes):
-                await self._write(pending, piece)
-            else:
-                usage = self._rpc.usage
-                counts = usage.keys, usage.counted_keys
-                async for items in piece.selection.pages():
-                    await self._write(pending, piece.encode(items))
-                usage.keys, usage.counted_keys = counts  # The keys were counted when they were measured.
+            if isinstance(piece, DeferredItems):
+                await self._send_items(pending, piece)
+            elif self._write(pending, piece):
+                await self._pace()
         self._rpc.call.send_part(bytes(pending))
         return None
 
-    async def _write(self, pending: bytearray, data: bytes) -> None:
+    async def _send_items(self, pending: bytearray, piece: DeferredItems) -> None:
+        """Sends the kept pages. If any are missing, reads the keys again, and skips the bytes that were sent."""
+        sent_bytes = 0
+        while piece.kept_pages:
+            sent_bytes += len(piece.kept_pages[0])
+            self._keep(-len(piece.kept_pages[0]))
+            if self._write(pending, piece.kept_pages.popleft()):
+                await self._pace()
+        if sent_bytes == piece.size_bytes:
+            return
+        usage = self._rpc.usage
+        counts = usage.keys, usage.counted_keys
+        async for items in piece.selection.pages():
+            page = piece.encode(items)
+            page, sent_bytes = page[sent_bytes:], max(0, sent_bytes - len(page))
+            has_sent = self._write(pending, page)
+            items.clear()
+            del page
+            if has_sent:
+                await self._pace()
+        usage.keys, usage.counted_keys = counts  # The keys were counted when they were measured.
+
+    def _write(self, pending: bytearray, data: bytes) -> bool:
         """Appends `data` to the buffer `pending`.
 
-        If the buffer and `data` together have at least PART_BYTES, this method sends both and empties the buffer.
+        If both together have at least PART_BYTES, this method sends them, empties the buffer, and returns True.
         """
         if len(pending) + len(data) < PART_BYTES:
             pending += data
-            return
+            return False
         call = self._rpc.call
         call.send_part(bytes(pending))
         pending.clear()
         call.send_part(data)
-        await self._rpc.wait_until_writable()
+        return True
+
+    async def _pace(self) -> None:
+        await self._wait_for_client()
         await share_loop(self._scheduler, self._rpc.usage)
 
+    async def _wait_for_client(self) -> None:
+        rpc, usage = self._rpc, self._rpc.usage
+        if rpc.call.is_writable and not rpc.call.ended:
+            return
+        if usage.grant is not None:
+            usage.hold(min(self._plan_bytes, usage.grant.reserved_bytes))
+            usage.release_grant()
+        self._plan_bytes = 0
+        if self._deferred:
+            is_slow = usage.client_seconds >= SLOW_SECONDS and not usage.account.budget.has_plenty(0)
+            if is_slow or not await _becomes_writable(rpc, SLOW_SECONDS):
+                self._discard_kept_pages()
+        await rpc.wait_until_writable()
 
-async def send_message(rpc: Rpc, message: bytes, reader: PinnedReader, kept_bytes: int) -> None:
-    """Sends one message of a streamed read, and waits until the client is ready for the next message.
+    def _discard_kept_pages(self) -> None:
+        while self._deferred:
+            pages = self._deferred.pop().kept_pages
+            self._keep(-sum(map(len, pages)))
+            pages.clear()
 
-    During a long wait, other reads can use the working memory, except for the `kept_bytes` of the next page.
-    """
-    rpc.call.send(message)
-    rpc.usage.response_bytes += len(message)
-    if await _becomes_writable(rpc, STALLED_SECONDS):
+
+async def wait_for_stream(rpc: Rpc, kept_bytes: int) -> None:
+    """Waits until the client of a streamed read is ready for the next message, which has `kept_bytes`."""
+    if rpc.call.is_writable and not rpc.call.ended:
         return
-    reader.release_memory()
+    rpc.usage.release_grant()
     rpc.usage.hold(kept_bytes)
-    if not await _becomes_writable(rpc, PAUSED_STREAM_SECONDS - STALLED_SECONDS):
+    if not await _becomes_writable(rpc, PAUSED_STREAM_SECONDS):
         reason = f"oarlock: the client did not read the next keys within {PAUSED_STREAM_SECONDS:g} s; read with a limit"
         raise own_error(Code.UNAVAILABLE, reason)
-    if not reader.request_memory(max(WORKING_BYTES, kept_bytes)):
-        await reader.wait_for_memory()
     rpc.usage.hold(-kept_bytes)
 
 

@@ -2,11 +2,12 @@
 
 A response can be too large to hold in memory, so it is assembled in protobuf's wire format rather than as one message.
 A piece is either encoded bytes or a placeholder. A placeholder stands for keys whose encoded size is known, but which
-are not kept in memory. Those keys are read again when the response is sent.
+need not stay in memory. Those keys can be read again when the response is sent.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cache
@@ -38,14 +39,16 @@ _JOINED_BYTES: Final = 16 << 10  # The pieces of a smaller operation are joined,
 
 @dataclass(frozen=True, slots=True)
 class DeferredItems:
-    """A placeholder for key-value pairs that were too large to keep in memory.
+    """A placeholder for key-value pairs that are too large to stay in memory while a slow client reads them.
 
-    When the response is sent, they are read again from `selection`, and each page is passed to `encode`.
+    `kept_pages` has the unsent pages, unless they have been discarded. In that case, they are read again from
+    `selection`, and each page is passed to `encode`.
     """
 
     selection: Selection
     encode: EncodeItems
     size_bytes: int
+    kept_pages: deque[bytes]
 
     def __len__(self) -> int:
         return self.size_bytes

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from time import perf_counter
 from typing import Final
@@ -22,13 +22,12 @@ from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.event_stream import NDJSON
 from oarlock.api.routing.parameters import CONSISTENCY, MIN_REVISION, REVISION
 from oarlock.api.routing.route import Route, Success, json_of, query_parameter
-from oarlock.kv import Page
+from oarlock.kv import KeyValue
 from oarlock.kv.key_ranges import end_of_prefix
 from oarlock.kv.reads.query import MAX_PAGE_KEYS
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.reads.selections import RangeQuery, Selection
-from oarlock.service.reads.views import PARTS
 from oarlock.service.store import Store
 
 _STREAMED: Final = ((b"content-type", NDJSON), NO_STORE, UNBUFFERED)
@@ -85,9 +84,9 @@ class ListRoutes:
             if query.count_only:
                 body = CountResponse(await selection.count_after(after), selection.revision)
                 return await _respond_json(send, common, body, reader.usage)
-            page = await selection.page(after, limit, PARTS if streamed else 1)
             if streamed:
-                return await _stream_items(send, common, selection, page, limit, query.keys_only, reader.usage)
+                return await _stream_items(send, common, selection, after, limit, query.keys_only, reader.usage)
+            page = await selection.page(after, limit, parts=1)
         link: OptionalText = UNSET
         if page.more:
             link = _next_link(parameters, page.after, page.revision)
@@ -102,30 +101,44 @@ async def _stream_items(
     send: Send,
     headers: Headers,
     selection: Selection,
-    page: Page,
+    after: bytes,
     remaining: int | None,
     keys_only: bool,
     usage: RequestUsage,
 ) -> int:
     """Sends one item per line. An error is sent as the last line, and only that line has the field `code`."""
-    await send({"type": "http.response.start", "status": 200, "headers": [*headers, *_STREAMED]})
+    page, has_started = await selection.page(after, remaining), False
     while True:
-        lines = [msgspec.json.encode(item_json(KeyResponse, item, with_value=not keys_only)) for item in page.items]
         if remaining is not None:
             remaining -= len(page.items)
         more = page.more and remaining != 0
-        body, started_at = b"\n".join([*lines, b""]), perf_counter()
+        body, after, started_at = _json_lines(page.items, keys_only), page.after, perf_counter()
+        del page
+        usage.release_grant()  # Any of the following messages may wait for the client.
+        usage.hold(len(body))
+        if not has_started:
+            has_started = True
+            await send({"type": "http.response.start", "status": 200, "headers": [*headers, *_STREAMED]})
         await send({"type": "http.response.body", "body": body, "more_body": more})
+        usage.hold(-len(body))
         usage.response_bytes += len(body)
+        del body
+        if more:  # A server waits before it writes, so an empty message waits without holding the next page.
+            await send({"type": "http.response.body", "body": b"", "more_body": True})
         usage.client_seconds += perf_counter() - started_at
         if not more:
             return 200
         try:
-            page = await selection.page(page.after, remaining)
+            page = await selection.page(after, remaining)
         except RequestError as error:
             problem = to_problem(error)
             await send({"type": "http.response.body", "body": problem_body(problem) + b"\n"})
             return problem.status
+
+
+def _json_lines(items: Sequence[KeyValue], keys_only: bool) -> bytes:
+    lines = [msgspec.json.encode(item_json(KeyResponse, item, with_value=not keys_only)) for item in items]
+    return b"\n".join([*lines, b""])
 
 
 async def _respond_json(send: Send, headers: Headers, body: Struct, usage: RequestUsage) -> int:

@@ -6,7 +6,9 @@ connection, is at most a multiple of the free memory.
 Invariants:
 * As memory runs out, the heaviest caller is refused first, and within a caller, the heaviest connection.
 * No caller can take the last free memory, so there is always some for a caller that holds little.
-* Work that can wait stops growing earlier than work that would be refused, and always makes progress.
+* Work that can wait stops growing earlier than work that would be refused. No wait for memory outlasts `wait_seconds`.
+* A request that waits for its client holds no grant, but only the memory of its buffers. If such buffers keep a read
+  from starting, their callers count as heavy, so the clients that do not read are disconnected.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from typing import Final, Protocol
 from weakref import WeakValueDictionary
 
 from oarlock.runtime.errors import RequestError, overloaded
-from oarlock.runtime.settings import DEFAULT_REQUEST_MEMORY_BYTES
+from oarlock.runtime.settings import DEFAULT_ADMISSION_SECONDS, DEFAULT_REQUEST_MEMORY_BYTES
 from oarlock.runtime.sharing.fair_queue import Flow
 from oarlock.runtime.sharing.scheduler import REQUESTS
 
@@ -38,6 +40,7 @@ LIGHT_BYTES: Final = 64 << 10  # A connection with less than this has only a qua
 # hold all the memory.
 MIN_GRANTS: Final = 2
 MIN_FORCED_GRANTS: Final = 8
+SPARE_BYTES: Final = 2 << 20  # A forced read leaves this much for the responses that cannot wait, such as one value.
 EVICTION_SECONDS: Final = 0.9  # the time limit for a heavy caller that does not read its responses
 POLL_SECONDS: Final = 0.005
 
@@ -66,8 +69,9 @@ class Claim(Protocol):
 
 
 class MemoryBudget:
-    def __init__(self, limit_bytes: int) -> None:
-        self.limit_bytes = limit_bytes
+    def __init__(self, limit_bytes: int, wait_seconds: float = DEFAULT_ADMISSION_SECONDS) -> None:
+        self.limit_bytes, self.wait_seconds = limit_bytes, wait_seconds
+        self.wanted_bytes = 0  # the most memory that a waiting read lacks for its page
         self.used_bytes = self.forced_grants = self.turn_bytes = self.waiting_upload_bytes = 0
         self.upload_accounts: WeakValueDictionary[tuple[int, str], Account] = WeakValueDictionary()
         self.callers: WeakValueDictionary[str, CallerMemory] = WeakValueDictionary()
@@ -95,6 +99,7 @@ class MemoryBudget:
     def _serve_waiting(self) -> None:
         """Offers memory to each waiting connection in turn. A connection that received some moves to the end."""
         lines, outage = deque(self.waiting), self.outage()
+        self.wanted_bytes = 0
         while lines:
             line = lines.popleft()
             claims = self.waiting[line]
@@ -188,51 +193,90 @@ class Account:
 
     @property
     def is_heavy(self) -> bool:
-        """True if the caller holds so much of the budget that its requests are about to be refused."""
-        return not self.allows(0, SCARCE)
+        """True if the caller holds so much of the budget that its requests are about to be refused.
+
+        That includes a request of the size that a waiting read lacks. Many equal callers could otherwise fill the
+        budget without any of them being heavy.
+        """
+        return not self.allows(self.budget.wanted_bytes, SCARCE)
 
 
 class Grant:
-    """Memory that a request can wait for. It is reserved when `ready` completes, and must always be released."""
+    """Memory that a request can wait for. It must always be released.
 
-    __slots__ = ("_caller", "_is_forced", "_size_bytes", "account", "ready")
+    `ready` completes when the wait ends. If `is_granted` is still False then, the request must be rejected.
 
-    def __init__(self, account: Account, size_bytes: int) -> None:
-        self.account, self._size_bytes = account, size_bytes
+    `size_bytes` is an estimate. A read also states `page_bytes`, which may stay in a buffer after the release. A read
+    that `continues` has already had a grant, and goes before new reads, because its failure would waste its work.
+    """
+
+    __slots__ = (
+        *("_caller", "_continues", "_deadline", "_is_forced", "_line", "_loop", "_page_bytes"),
+        *("account", "ready", "reserved_bytes", "size_bytes"),
+    )
+
+    def __init__(self, account: Account, size_bytes: int, page_bytes: int = 0, *, continues: bool = False) -> None:
+        budget, self._loop = account.budget, asyncio.get_running_loop()
+        self.account, self.size_bytes, self.reserved_bytes = account, size_bytes, 0
+        self._page_bytes = min(page_bytes, budget.limit_bytes // 4)  # Even the smallest budget must serve any value.
+        self._continues, self._is_forced = continues, False
         self._caller: CallerMemory | None = None
-        self._is_forced = False
-        self.ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        if account in account.budget.waiting or not self.take():
-            account.budget.enqueue(account, self)
+        self._deadline = self._loop.time() + budget.wait_seconds
+        self._line = (account, continues)
+        self.ready: asyncio.Future[None] = self._loop.create_future()
+        if self._line in budget.waiting or not self.take():
+            budget.enqueue(self._line, self)
+
+    @property
+    def is_granted(self) -> bool:
+        return self._caller is not None
 
     def take(self, outage: RequestError | None = None) -> bool:
         """A grant keeps waiting in an outage, because a read that has started needs no leader."""
-        account, budget = self.account, self.account.budget
-        if not account.reserve(self._size_bytes, FIRST if account.used_bytes <= LIGHT_BYTES else WAITING):
-            if account.caller.grants >= MIN_GRANTS or budget.forced_grants >= MIN_FORCED_GRANTS:
-                return False
-            self._is_forced = True
-            budget.forced_grants += 1
+        account = self.account
+        if self._continues:
+            is_possible = self._has_room(self._page_bytes, NEEDED)
+            size_bytes = self._page_bytes
+        elif account.allows(self.size_bytes, FIRST if account.used_bytes <= LIGHT_BYTES else WAITING):
+            is_possible, size_bytes = True, self.size_bytes
+        else:
+            is_possible = self._is_forced = self._may_force()
             # An estimate beyond the free memory would make the member refuse everybody.
-            self._size_bytes = min(self._size_bytes, max(0, budget.limit_bytes - budget.used_bytes) // 4)
-            account.add(self._size_bytes)
-        self._caller = account.caller
-        self._caller.grants += 1
+            free_bytes = max(0, account.budget.limit_bytes - account.budget.used_bytes)
+            size_bytes = max(self._page_bytes, min(self.size_bytes, free_bytes // 4))
+        if is_possible:
+            account.add(size_bytes)
+            account.budget.forced_grants += self._is_forced
+            self._caller, self.reserved_bytes = account.caller, size_bytes
+            self._caller.grants += not self._continues
+        elif self._loop.time() < self._deadline:
+            return False
         self.ready.set_result(None)
         return True
+
+    def _may_force(self) -> bool:
+        if self.account.caller.grants >= MIN_GRANTS or self.account.budget.forced_grants >= MIN_FORCED_GRANTS:
+            return False
+        return not self._page_bytes or self._has_room(self._page_bytes + SPARE_BYTES, SCARCE)
+
+    def _has_room(self, size_bytes: int, multiple: int) -> bool:
+        if not (has_room := self.account.allows(size_bytes, multiple)):
+            self.account.budget.wanted_bytes = max(self.account.budget.wanted_bytes, size_bytes)
+        return has_room
 
     def release(self) -> None:
         self.ready.cancel()
         if self._caller is not None:
-            self._caller.grants -= 1
+            self._caller.grants -= not self._continues
             self.account.budget.forced_grants -= self._is_forced
-            self._caller = None
-            self.account.add(-self._size_bytes)
+            self.account.add(-self.reserved_bytes)
+            self._caller, self.reserved_bytes = None, 0
 
 
 def out_of_memory() -> RequestError:
     return overloaded(
-        "this caller's requests use too much of the member's memory; send fewer at a time, or use another member"
+        "this caller's requests use too much of the member's memory (--request-memory-mib); send fewer at a time, or"
+        " use another member"
     )
 
 

@@ -8,7 +8,8 @@ Invariants:
 * While memory is plentiful, every upload is admitted at once.
 * An admitted upload needs no more memory to arrive, so partly received requests never wait for each other.
 * An upload belongs to the caller of its own request, even if a proxy sends several callers' requests on one connection.
-* An upload waits only while other uploads are in progress, and while the member can serve writes.
+* An upload waits only while other uploads are in progress, and while the member can serve writes. Once it could start,
+  it waits for free memory no longer than any other request.
 * Uploads and grants wait in different lines, because an admitted request may still need a grant.
 
 For example, the budget is 96 MiB, memory is scarce, and every upload needs 4 MiB. An upload may start while a sum is at
@@ -23,6 +24,7 @@ caller a second time, and those of the same connection a third time:
 from __future__ import annotations
 
 import asyncio
+from math import inf
 from typing import Final
 
 from oarlock.runtime.errors import RequestError
@@ -41,7 +43,7 @@ class Upload:
 
     __slots__ = (
         *("_caller", "_created_at", "_loop", "_needed_bytes", "_reserved_bytes", "_share_bytes", "_turn"),
-        *("account", "is_admitted", "outage", "ready", "received_bytes"),
+        *("_memory_deadline", "account", "is_admitted", "outage", "ready", "received_bytes"),
     )
 
     def __init__(self, connection: Account, token_name: str, size_bytes: int) -> None:
@@ -52,6 +54,8 @@ class Upload:
         self._caller = account.caller
         # When the wait began. It starts the limit of STALL_SECONDS, unless the caller has made progress since.
         self._created_at = self._loop.time()
+        # When the wait for free memory ends. That wait begins when the other uploads first allow this one to start.
+        self._memory_deadline = inf
 
         # The memory for the whole request, in all the forms that it will have.
         self._needed_bytes = REQUEST_COPIES * size_bytes
@@ -76,9 +80,12 @@ class Upload:
             account.budget.enqueue((Upload, account), self)
 
     def take(self, outage: RequestError | None = None) -> bool:
-        can_wait = outage is None and self._can_wait()
+        may_start, now = self._may_start(), self._loop.time()
+        if may_start:
+            self._memory_deadline = min(self._memory_deadline, now + self.account.budget.wait_seconds)
+        can_wait = outage is None and self._can_wait() and not (may_start and now >= self._memory_deadline)
         missing_bytes = self._needed_bytes - self._reserved_bytes
-        if self._may_start() and self.account.reserve(missing_bytes, SCARCE if can_wait else NEEDED):
+        if may_start and self.account.reserve(missing_bytes, SCARCE if can_wait else NEEDED):
             self._begin_turn()
         elif can_wait:
             return False

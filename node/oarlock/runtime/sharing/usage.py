@@ -8,7 +8,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from oarlock.runtime.sharing.fair_queue import Flow
-from oarlock.runtime.sharing.memory import Account, out_of_memory, unlimited_account
+from oarlock.runtime.sharing.memory import Account, Grant, out_of_memory, unlimited_account
 from oarlock.runtime.sharing.uploads import Upload
 
 CALL_BYTES: Final = 4096  # the memory of a call without its request, or with a small response
@@ -23,7 +23,7 @@ class RequestUsage(Struct, gc=False):
     response_bytes: int = 0
     reserved_bytes: int = 0  # The protocol releases this memory when the request ends.
     upload: Upload | None = None  # the admission of a large HTTP body, which `release` closes
-    has_grant: bool = False  # True while the request holds or awaits a `memory.Grant`
+    grant: Grant | None = None  # the working memory that the request holds or awaits
     key: bytes = b""  # the first key or prefix that the request names
     keys: int = 0  # the keys that the request has read or named
     counted_keys: int = 0  # the part of `keys` that is already in the load table
@@ -55,6 +55,12 @@ class RequestUsage(Struct, gc=False):
         """Counts memory that is already in use, until the request ends."""
         self.account.add(size_bytes)
         self.reserved_bytes += size_bytes
+
+    def release_grant(self) -> None:
+        """Releases the request's working memory. Call this method before any wait for the client."""
+        if self.grant is not None:
+            self.grant.release()
+            self.grant = None
 
     def check_response(self, size_bytes: int) -> None:
         """Raises RequestError if the member cannot afford a large response that the client may read slowly."""

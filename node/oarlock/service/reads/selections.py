@@ -16,7 +16,7 @@ from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.kv.reads.query import MAX_PAGE_KEYS
 from oarlock.service.reads.counts import RangeCounts
 from oarlock.service.reads.sorting import Order, SortedItems
-from oarlock.service.reads.views import PARTS, View
+from oarlock.service.reads.views import PARTS, View, size_of
 
 
 class RevisionFilter(NamedTuple):
@@ -67,8 +67,11 @@ class Selection:
         self.count = 0
         self.more = False
 
-    def pages(self) -> AsyncIterator[Sequence[KeyValue]]:
-        """Yields the selected items. No page is empty. Raises ResultTooLarge and the errors of `PinnedReader`."""
+    def pages(self) -> AsyncIterator[list[KeyValue]]:
+        """Yields the selected items. No page is empty. Raises ResultTooLarge and the errors of `PinnedReader`.
+
+        The suspended generators refer to the page, so the caller must clear it before waiting for a slow client.
+        """
         query = self._query
         self._counts.use_stored_count(self._view, query.key, query.end)
         if query.order is not None and query.end != ONE_KEY and not query.count_only:
@@ -94,37 +97,41 @@ class Selection:
         stored = None if after else view.stored_count(query.key, query.end)
         return await view.count_keys(query.key, query.end, after) if stored is None else stored
 
-    async def _plain_pages(self) -> AsyncIterator[Sequence[KeyValue]]:
+    async def _plain_pages(self) -> AsyncIterator[list[KeyValue]]:
         view, query = self._view, self._query
         key_count, after, more = 0, b"", True
         while more and not 0 < query.limit <= key_count:
             page = await self.page(after, query.limit - key_count if query.limit else None)
             key_count, after, more = key_count + page.count, page.after, page.more
-            if page.items:
-                yield page.items
+            items = list(page.items)
+            del page
+            if items:
+                yield items
             elif query.count_only:
                 break
         self.count = await self._counts.count(view, query.key, query.end, after, key_count) if more else key_count
         self.more = self.count > key_count and not query.count_only
 
-    async def _filtered_pages(self, bounds: RevisionFilter) -> AsyncIterator[Sequence[KeyValue]]:
+    async def _filtered_pages(self, bounds: RevisionFilter) -> AsyncIterator[list[KeyValue]]:
         query = self._query
         count = matched = 0
         async for items in self._view.pages(query.key, query.end, keys_only=True):
             matching = bounds.matching(items)
             selected = matching[: max(query.limit - matched, 0)] if query.limit else matching
             count, matched = count + len(items), matched + len(matching)
+            self._view.reader.usage.hold(keys_bytes := size_of(items))
             if selected and query.keys_only:
                 yield selected
             else:
                 async for page in self._view.with_values(selected):
                     yield page
+            self._view.reader.usage.hold(-keys_bytes)
             if 0 < query.limit < matched:
                 count = await self._counts.count(self._view, query.key, query.end, items[-1].key, count)
                 break
         self.count, self.more = count, 0 < query.limit < matched
 
-    async def _sorted_pages(self, order: Order) -> AsyncIterator[Sequence[KeyValue]]:
+    async def _sorted_pages(self, order: Order) -> AsyncIterator[list[KeyValue]]:
         if self._sorted is None:
             self._sorted = await self._sort(order)
         has_values, wants_values = order.field == "value", not self._query.keys_only

@@ -55,7 +55,7 @@ class SortedItems:
             self._runs, self._count, self._size_bytes = [], 0, 0
             self._add_run(best, size_bytes)
 
-    async def pages(self) -> AsyncIterator[Sequence[KeyValue]]:
+    async def pages(self) -> AsyncIterator[list[KeyValue]]:
         """Yields the items in order. A page is never empty, and its total size is limited to about STEP_BYTES."""
         merged = islice(heapq.merge(*self._runs, key=self._field, reverse=self._descending), self._limit or None)
         while True:

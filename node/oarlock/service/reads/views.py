@@ -5,7 +5,8 @@ Invariants:
   `runtime/clients/pins.py`). Every read uses this pin, so a compaction cannot make it fail while the pin lasts.
 * A request reads one page in each step of the scheduler (safety rule 25, short read transactions). A small read
   therefore never has to wait until a large read has finished.
-* A large read holds no page while it waits for memory (safety rule 53, fair sharing).
+* A large read holds no page while it waits for memory, and no grant while it waits for its client (safety rule 53,
+  fair sharing). After such a wait, it asks only for the memory of its next page.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ class PinnedReader(LongOperation):
         self.cold_reads = node.cold_reads
         self.load = node.load
         self.sorted_bytes = self._read_bytes = 0
-        self._has_read = False
+        self._has_read = self._had_grant = False
 
     def __exit__(self, *_: object) -> None:
         self._pin.release()
@@ -77,12 +78,17 @@ class PinnedReader(LongOperation):
     def may_keep(self, items: Sequence[KeyValue]) -> bool:
         """Counts items that have been read. If the result is False, drop them, and call `wait_for_memory`."""
         self._has_read = True
-        if self._read_bytes <= SMALL_READ_BYTES:
-            self._read_bytes += size_of(items)
+        size_bytes = size_of(items)
+        self._read_bytes += size_bytes
         if self._read_bytes <= SMALL_READ_BYTES:
             return True
         self._scheduler.occupy()
-        return self.request_memory(WORKING_BYTES if self.usage.has_grant else max(WORKING_BYTES, 2 * size_of(items)))
+        page_bytes, grant = 2 * size_bytes, self.usage.grant
+        continues, self._had_grant = self._had_grant or grant is not None, True
+        if grant is not None and page_bytes > grant.size_bytes:
+            self.usage.release_grant()
+        working_bytes = page_bytes if continues else max(WORKING_BYTES, page_bytes)
+        return self.request_memory(working_bytes, page_bytes, continues=continues)
 
 
 def size_of(items: Sequence[KeyValue]) -> int:
@@ -157,7 +163,7 @@ class View(NamedTuple):
             count, after, more = count + page.count, page.after, page.more
         return count
 
-    async def with_values(self, items: Sequence[KeyValue]) -> AsyncIterator[Sequence[KeyValue]]:
+    async def with_values(self, items: Sequence[KeyValue]) -> AsyncIterator[list[KeyValue]]:
         """Loads the value of each item in `items`. Every item's key must exist in this view.
 
         Yields the items in pages of about STEP_BYTES.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import json
 from collections.abc import AsyncIterator
@@ -23,7 +24,7 @@ from oarlock.api.server import Servers, bind
 from oarlock.etcd_messages import POOL
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.runtime.metrics import Counters
-from oarlock.runtime.sharing.memory import MemoryBudget
+from oarlock.runtime.sharing.memory import MIN_GRANTS, Grant, MemoryBudget
 from oarlock.runtime.sharing.scheduler import STEP_SECONDS, Scheduler
 
 pytestmark = pytest.mark.timeout(60)
@@ -338,3 +339,30 @@ async def test_a_large_document_spans_chunks_only_while_all_slots_are_taken(serv
     assert await count_chunks() > 1
     stalled[0].call.finish()
     assert await count_chunks() == 1
+
+
+async def test_a_document_waits_for_memory_only_for_a_limited_time(server: Server) -> None:
+    server.memory.wait_seconds, account = 0.02, server.memory.account("client")
+    account.add(server.memory.limit_bytes - (1 << 20))
+    grants = [Grant(account, 1 << 20) for _ in range(MIN_GRANTS)]
+    account.add(400_000)
+    connection, procedure = await server.call("/v3/watch")
+    procedure.call.send(EVENTS)
+    await procedure.until("cancel")
+    assert (procedure.call.error.code, "memory" in procedure.call.error.message) == (Code.UNAVAILABLE, True)
+    assert (await connection.response())[1]["error"]["message"] == procedure.call.error.message
+    for grant in grants:
+        grant.release()
+    account.add(-account.used_bytes)
+
+
+async def test_a_stream_holds_no_grant_while_its_client_does_not_read(server: Server) -> None:
+    _, procedure = await server.call("/v3/watch")
+    call = procedure.call
+    with contextlib.suppress(TimeoutError):
+        while True:  # This ends when the buffers of the sockets are full.
+            call.send(EVENTS)
+            while not call.is_writable:
+                await asyncio.wait_for(procedure.until("writable"), 0.3)
+    assert call.account.caller.grants == 0
+    assert len(EVENTS) < server.memory.used_bytes < 6 * len(EVENTS)

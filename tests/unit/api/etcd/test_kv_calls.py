@@ -9,18 +9,19 @@ from pathlib import Path
 import pytest
 from tests.support.etcd_kv import KvCaller, get, put, values
 from tests.support.in_process_member import running_member, until
+from tests.support.waiting import async_wait_until
 
 from oarlock.api.etcd import kv_output
 from oarlock.api.limits import Limits
 from oarlock.runtime.clients import pins
 from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.service.reads import sorting
-from oarlock.service.reads.views import WORKING_BYTES
 
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 LARGE_VALUES = [bytes([number]) * (600 << 10) for number in range(8)]
 TIMED_OUT = ("UNAVAILABLE", "etcdserver: request timed out")
 SORT_MEMORY_BYTES = 1 << 20
+LONG = b"x" * 20_000
 
 
 @pytest.fixture
@@ -172,7 +173,7 @@ async def test_a_large_page_is_kept_only_within_its_limit_and_while_memory_is_pl
         account = MemoryBudget(budget_bytes).account("lister")
         call = kv.start("Range", slow=True, account=account, limit=limit, **EVERYTHING)
         await call.stalled.wait()
-        held_bytes = account.used_bytes - WORKING_BYTES
+        held_bytes = account.used_bytes
         call.resume()
         assert values((await call.response()).kvs) == LARGE_VALUES
         assert account.used_bytes == 0
@@ -184,6 +185,41 @@ async def test_a_large_page_is_kept_only_within_its_limit_and_while_memory_is_pl
     assert not await is_kept(100, 32 << 20)
     monkeypatch.setattr(kv_output, "KEPT_PAGE_BYTES", kv_output.KEPT_BYTES)
     assert not await is_kept(100, 512 << 20)
+
+
+@pytest.mark.parametrize("fields", [{}, {"sort_order": "DESCEND"}, {"min_mod_revision": 1}], ids=str)
+@pytest.mark.parametrize("method", ["Range", "Txn"])
+async def test_a_slow_client_holds_no_memory_and_still_gets_its_whole_response(
+    kv: KvCaller, monkeypatch: pytest.MonkeyPatch, method: str, fields: dict[str, object]
+) -> None:
+    monkeypatch.setattr(kv_output, "SLOW_SECONDS", 0)
+    for number, value in enumerate(LARGE_VALUES[:3]):
+        await kv.call("Put", key=b"%d" % number, value=value)
+    request = {**EVERYTHING, **fields}
+    if method == "Txn":  # A large nested transaction has its own working memory.
+        request = {"success": [{"request_txn": {"success": [get(**request), get(b"1"), get(b"x", range_end=LONG)]}}]}
+    expected, account = await kv.call(method, **request), MemoryBudget(512 << 20).account("slow")
+    call = kv.start(method, slow=True, account=account, **request)
+    await call.stalled.wait()
+    await async_wait_until(lambda: account.used_bytes < 100_000, seconds=5, interval=0.01)
+    call.resume()
+    assert (await call.response(), account.used_bytes) == (expected, 0)
+
+
+async def test_a_wait_for_memory_ends_with_the_outcome_of_its_request(kv: KvCaller) -> None:
+    await put_large_values(kv)
+    budget = MemoryBudget(32 << 20, wait_seconds=0.02)
+    account, others = budget.account("reader"), budget.account("others")
+    started = kv.start("Range", slow=True, account=account, **EVERYTHING)
+    await started.stalled.wait()
+    others.add(budget.limit_bytes - (1 << 20))
+    started.resume()
+    overloaded = ("RESOURCE_EXHAUSTED", "etcdserver: too many requests", "not_applied")
+    assert await started.status() == overloaded
+    assert await kv.start("Range", account=account, **EVERYTHING).status() == overloaded
+    deletion = kv.start("DeleteRange", account=account, prev_kv=True, **EVERYTHING)
+    assert await deletion.status() == (*TIMED_OUT, "unknown")
+    assert (account.used_bytes, (await kv.call("Range", **EVERYTHING)).count) == (0, 0)
 
 
 async def test_responses_are_complete_without_memory_to_keep_them(

@@ -228,6 +228,19 @@ async def test_a_request_waits_only_while_its_callers_uploads_move(store: Store,
     assert await store.finish(client, admitted) == {"ok"}
 
 
+async def test_a_wait_for_free_memory_ends_while_other_uploads_continue(
+    store: Store, client: Client, monkeypatch
+) -> None:
+    monkeypatch.setattr(uploads, "TURN_SECONDS", 600)
+    await store.put(client, token="other")
+    await exchange_until(client, lambda: store.started)
+    store.server.memory.wait_seconds = 0.02
+    readers = store.server.memory.account("readers")
+    readers.add(BUDGET - 5 * MIB)
+    assert result(await client.closed(await store.put(client))) == "overloaded"
+    readers.add(-readers.used_bytes)
+
+
 async def test_only_a_request_without_progress_times_out(store: Store, client: Client) -> None:
     step = uploads.PROGRESS_BYTES
 

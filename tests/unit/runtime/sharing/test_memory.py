@@ -71,6 +71,42 @@ async def test_waiting_requests_make_progress_although_they_fill_the_budget():
     assert (budget.used_bytes, budget.waiting) == (before, {})
 
 
+async def test_a_wait_ends_although_no_memory_is_ever_released():
+    budget = MemoryBudget(32 * MIB, wait_seconds=0.02)
+    account = budget.account("noisy")
+    fill(account)
+    before, grants = budget.used_bytes, [Grant(account, 100 * MIB) for _ in range(6)]
+    await asyncio.wait_for(grants[-1].ready, 10)
+    assert [grant.is_granted for grant in grants] == [True] * MIN_GRANTS + [False] * (6 - MIN_GRANTS)
+    for grant in grants:
+        grant.release()
+    assert (budget.used_bytes, budget.forced_grants, budget.waiting) == (before, 0, {})
+
+
+async def test_equal_buffers_stay_within_the_budget_and_become_heavy_only_while_a_read_waits():
+    budget, readers = MemoryBudget(64 * MIB), []
+    while (grant := Grant(budget.account(f"pod-{len(readers)}"), 4 * MIB, MIB // 2)).is_granted:
+        grant.account.add(MIB // 4)
+        grant.release()
+        readers.append(grant.account)
+    assert budget.account("quiet").allows(3 * MIB // 2)
+    assert readers[0].is_heavy
+    for account in readers[:2]:
+        account.add(-MIB // 4)
+    await asyncio.wait_for(grant.ready, 10)
+    assert (grant.is_granted, readers[-1].is_heavy) == (True, False)
+
+
+async def test_a_read_that_has_started_overtakes_the_new_reads_of_its_connection():
+    account = MemoryBudget(32 * MIB).account("lister")
+    new = [Grant(account, 4 * MIB, MIB) for _ in range(20)]
+    assert (new[-1].is_granted, Grant(account, MIB, MIB, continues=True).is_granted) == (False, True)
+
+
+async def test_the_smallest_budget_serves_the_largest_value():
+    assert Grant(MemoryBudget(32 * MIB).account("reader"), 32 * MIB, 32 * MIB).is_granted
+
+
 @pytest.mark.parametrize(
     ("cgroups", "files", "budget_mib"),
     [

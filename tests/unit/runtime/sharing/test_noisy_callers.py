@@ -88,16 +88,29 @@ async def test_a_stopping_member_rejects_its_waiting_writes(kv):
 
 async def test_large_lists_wait_for_memory_while_another_caller_lists(kv):
     await kv.call("Txn", success=[put(b"k%d" % number, bytes(10_000)) for number in range(100)])
+    kv.node.memory.wait_seconds = 50
+    kv.noisy.add(25 * MIB)
     calls = [kv.start("Range", account=kv.noisy, slow=True, **LIST) for _ in range(60)]
-    await until(kv.node, lambda: any(call.stalled.is_set() for call in calls) and not kv.node.scheduler.is_busy)
-    assert sum(call.stalled.is_set() for call in calls) < 8
+    await until(kv.node, lambda: kv.node.memory.waiting or any(call.stalled.is_set() for call in calls))
+    assert not any(call.stalled.is_set() for call in calls)
     assert len((await kv.call("Range", account=kv.quiet, **LIST)).kvs) == 100
     assert (await kv.call("Range", account=kv.noisy, limit=1, **LIST)).count == 100
     for call in calls[:30]:
         call.disconnect()
+    kv.noisy.add(-25 * MIB)
     for call in calls[30:]:
         call.resume()
     assert {len((await call.response()).kvs) for call in calls[30:]} == {100}
+
+
+@pytest.mark.parametrize("caller", ["quiet", "noisy"])
+async def test_slow_readers_do_not_block_the_lists_of_others(kv, caller):
+    await kv.call("Txn", success=[put(b"k%d" % number, bytes(10_000)) for number in range(40)])
+    calls = [kv.start("Range", account=kv.noisy, slow=True, **LIST) for _ in range(20)]
+    await until(kv.node, lambda: all(call.stalled.is_set() for call in calls))
+    assert len((await kv.call("Range", account=kv.node.memory.account(caller), **LIST)).kvs) == 40
+    for call in calls:
+        call.disconnect()
 
 
 async def test_requests_beyond_the_budget_are_refused_for_their_caller_only(kv):

@@ -18,7 +18,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError, Message
 
-from oarlock.api.etcd.errors import own_error, to_status
+from oarlock.api.etcd.errors import own_error, to_status, to_stream_status
 from oarlock.api.etcd.gateway.call import GatewayCall
 from oarlock.api.etcd.gateway.json_responses import Transcoder, to_json
 from oarlock.api.etcd.gateway.statuses import error_body, error_headers, http_status, stream_error_body
@@ -26,7 +26,7 @@ from oarlock.api.http.asgi import CLIENT_CLOSED, JSON, NO_STORE, UNBUFFERED, Dir
 from oarlock.api.http.errors import Headers
 from oarlock.api.http.header_bytes import encode_headers
 from oarlock.api.rpc import Code, RpcError
-from oarlock.runtime.sharing.memory import Grant
+from oarlock.runtime.sharing.memory import Grant, out_of_memory
 
 SLICE_BYTES: Final = 16 << 10  # This much protobuf is converted before other tasks run.
 HEADERS_SECONDS: Final = 0.1  # An idle stream delays its headers this long, so that an early error sets the status.
@@ -117,14 +117,16 @@ class Responder:
 
     async def _write_document(self, size: int, *, hold: bool) -> None:
         with contextlib.ExitStack() as memory:
-            if size > SLICE_BYTES:  # The message is in memory as protobuf, in parsed form and as JSON.
-                grant = Grant(self._call.account, 4 * min(size, LARGE_DOCUMENT_BYTES))
+            if hold and size > SLICE_BYTES:  # The message is in memory as protobuf, in parsed form and as JSON.
+                grant = Grant(self._call.account, 4 * size)
                 memory.callback(grant.release)
                 await grant.ready
+                if not grant.is_granted:
+                    raise to_stream_status(out_of_memory(), requires_leader=False)
             self._held.append(b'{"result":')
             await self._convert(size, hold=hold)
-            self._held.append(b"}\n")
-            await self._flush()
+        self._held.append(b"}\n")
+        await self._flush()
         self._within_document = False
 
     async def _convert(self, size: int, *, hold: bool) -> None:
@@ -176,7 +178,11 @@ class Responder:
             self._on_begin()
             await self._send({"type": "http.response.start", "status": 200, "headers": [JSON, NO_STORE, UNBUFFERED]})
         body, self._held = b"".join(self._held), []
-        await self._send({"type": "http.response.body", "body": body, "more_body": not last})
+        self._call.account.add(len(body))
+        try:
+            await self._send({"type": "http.response.body", "body": body, "more_body": not last})
+        finally:
+            self._call.account.add(-len(body))
 
     async def _respond(self, status: int, headers: Headers, body: bytes) -> None:
         if self._writer is None or not self._writer(status, encode_headers(headers), body, False):
