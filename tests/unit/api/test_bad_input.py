@@ -200,7 +200,7 @@ MANY += [b'{"if": [{"key": "a", "version": {%s}}]}' % b",".join(b'"%x": 1' % num
 async def test_body_with_too_many_json_objects_is_rejected_before_parsing(member: RunningMember, body: bytes) -> None:
     """Rule 33: parsing it would hold up everybody, and heartbeats too."""
     response = await member.client.post("/v1/txn", content=body)
-    assert "too many objects and strings" in problem(response, 400, "invalid_argument").detail
+    assert "8192 objects and strings" in problem(response, 400, "invalid_argument").detail
 
 
 async def test_oversized_chunked_body_is_rejected_with_413_while_it_arrives(member: RunningMember) -> None:

@@ -59,7 +59,9 @@ def check_size(body: bytes, max_parts: int = MAX_PARTS) -> None:
     if parts <= max_parts:
         parts += sum(between.count(b"{") for between in unescaped.split(b'"')[::2])
     if parts > max_parts:
-        raise bad_request("the request body has too many objects and strings; split it into several requests")
+        raise bad_request(
+            f"the request body has more than {max_parts} objects and strings; split it into several requests"
+        )
 
 
 def check_duplicate_keys(body: bytes) -> None:
