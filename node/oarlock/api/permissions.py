@@ -11,6 +11,7 @@ from oarlock.api.http.json_values import text_list_fields
 from oarlock.api.http.responses import json_response
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.route import Route, Success, json_of
+from oarlock.machine.auth.roles import listed_prefixes
 from oarlock.machine.permissions import Permissions
 
 
@@ -31,9 +32,10 @@ class PermissionsResponse(Struct):
 async def show_permissions(request: Request) -> Response:
     allowed = request.headers.context.caller.permissions or Permissions(admin=True)
     body = PermissionsResponse(allowed.admin, [], [], [], allowed.calls)
-    if allowed.read or allowed.write or allowed.lock:
-        body.read, body.read_b64 = text_list_fields(allowed.read)
-        body.write, body.write_b64 = text_list_fields(allowed.write)
+    read, write = listed_prefixes(allowed)
+    if read or write or allowed.lock:
+        body.read, body.read_b64 = text_list_fields(read)
+        body.write, body.write_b64 = text_list_fields(write)
         body.lock, body.lock_b64 = text_list_fields(allowed.lock)
     return json_response(body)
 

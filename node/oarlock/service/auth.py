@@ -20,7 +20,8 @@ from typing import Final, NamedTuple
 from oarlock.base.event_logging import log
 from oarlock.kv.encoding import prefix_end
 from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix, upper_bound
-from oarlock.machine.auth.roles import RolePermissions, covers, includes, is_restricted_user
+from oarlock.machine.auth.key_sets import covers
+from oarlock.machine.auth.roles import RolePermissions, includes, is_restricted_user
 from oarlock.machine.auth.tokens import AuthState, Token
 from oarlock.machine.command import ANYBODY, MEMBER, Status
 from oarlock.machine.permissions import Permissions

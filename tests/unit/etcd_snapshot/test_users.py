@@ -12,6 +12,7 @@ from oarlock.cli.backup.backup_file import open_backup
 from oarlock.cli.output import CommandError
 from oarlock.etcd_messages import authpb
 from oarlock.etcd_snapshot import users
+from oarlock.machine.auth.key_sets import KeySet
 from oarlock.machine.auth.roles import MAX_GRANTS, MAX_ROLES
 from oarlock.machine.integrity.verify import StateReport
 
@@ -38,7 +39,7 @@ def test_an_import_never_grants_more_than_etcd_did(tmp_path: Path) -> None:
     report = imported(tmp_path, **buckets)
     web = report.access.tokens["web"]
     assert (report.position.cluster_version, web.roles, web.password_hash) == (5, ("app",), HASH)
-    assert (web.rights.readable, web.rights.writable) == ((b"one", b"one\0"), ())
+    assert (web.rights.readable, web.rights.writable) == ((KeySet((), (b"one",), ()),), ())
     assert not users.is_enabled_in_export(report.access)
     plain = imported(tmp_path, with_users=False, **buckets)
     assert (plain.position.cluster_version, plain.access.on, plain.access.tokens, plain.access.roles) == (

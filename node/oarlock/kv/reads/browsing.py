@@ -29,7 +29,7 @@ from oarlock.kv.metadata import KEYS, read_metadata
 from oarlock.kv.reads.query import PAGE_STEPS
 from oarlock.kv.versions import VERSIONS, value_at
 from oarlock.machine import Trees, interruption
-from oarlock.machine.auth.roles import own_permissions
+from oarlock.machine.auth.roles import listed_prefixes
 from oarlock.machine.change_records import ChangeRecord, decode_change_record
 from oarlock.machine.permissions import Permissions
 
@@ -185,10 +185,11 @@ def visible_lock_names(permissions: Permissions | None, prefix: bytes) -> list[N
     """
     if permissions is None or permissions.admin:
         return [(prefix, prefix_end(prefix))]
-    allowed = {*permissions.read, *own_permissions(permissions).write, *permissions.lock}
+    readable, _ = listed_prefixes(permissions)
+    allowed = {*readable, *permissions.write, *permissions.lock}
     prefixes = {max(grant, prefix) for grant in allowed if grant.startswith(prefix) or prefix.startswith(grant)}
     # The permission to read "a/" covers the keys of the lock "a".
-    names = {grant[:-1] for grant in permissions.read if grant.endswith(b"/") and grant[:-1].startswith(prefix)}
+    names = {grant[:-1] for grant in readable if grant.endswith(b"/") and grant[:-1].startswith(prefix)}
     ranges = [*((grant, prefix_end(grant)) for grant in prefixes), *((name, name + b"\0") for name in names)]
     return sorted(ranges, key=lambda bounds: bounds[0])
 

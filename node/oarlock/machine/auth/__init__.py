@@ -1,8 +1,8 @@
 """Stores tokens, users and roles in the replicated state, next to the data of whichever state machine runs.
 
 `ApplyJob` passes changes to `AuthSession`, which produces a new `AuthState`. Requests are authenticated against the
-current `AuthState`, which is `Environment.access`. A user is a token that was created through etcd's API. Roles are
-resolved into each token's permissions in advance, so a request never consults them.
+current `AuthState`, which is `Environment.access`. A user is a token that was created through etcd's API. A token's
+permissions refer to its roles as they were when the token got its number, so a request never looks a role up.
 
 Invariants, from safety rule 36 (replicated permissions):
 * A token's number always stands for the same permissions, because every change assigns a new number. Permissions that

@@ -17,7 +17,6 @@ from __future__ import annotations
 import hmac
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from functools import cache, partial
 from hashlib import blake2b, sha256
 from typing import TYPE_CHECKING, Final, TypeAlias
 from urllib.parse import quote, unquote
@@ -128,10 +127,10 @@ def token_text(name: str, secret: str) -> str:
 
 
 def with_resolved_roles(tokens: Iterable[Token], roles: Mapping[str, Role]) -> Iterator[Token]:
-    """Yields the tokens with the permissions of their roles. Tokens with the same roles share these permissions."""
-    resolved = cache(partial(resolve, roles=roles))
+    """Yields the tokens with the permissions of their roles."""
     for token in tokens:
-        yield msgspec.structs.replace(token, rights=resolved(own_permissions(token.rights), token.roles, token.is_user))
+        rights = resolve(own_permissions(token.rights), token.roles, token.is_user, roles)
+        yield msgspec.structs.replace(token, rights=rights)
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,7 +210,9 @@ class AuthState:
     @property
     def hash_input(self) -> bytes:
         """The bytes that the authentication state adds to the state hash. They are empty until the first change."""
-        if not self.switched_at and not self.last and not self.roles:
+        if (
+            not self.switched_at and not self.last and not self.digest
+        ):  # Without tokens, the digest is that of the roles.
             return b""
         return _encoder.encode((self.on, self.switched_at, self.last, self.digest.to_bytes(16, "big")))
 
@@ -228,20 +229,35 @@ def read_auth_state(txn: lmdb.Transaction[bytes], tree: Tree) -> AuthState:
     tokens: list[Token] = []
     roles: dict[str, Role] = {}
     digest = 0
-    with txn.cursor(tree) as cursor:
-        for key, stored in cursor:  # Every record is checked, because a token's key may have a damaged prefix.
-            data = state_records.content_of(txn, tree, key, stored)
-            if key.startswith(_TOKENS):
-                tokens.append(decoded(_token_decoder, data))
-                digest = (digest + _digest(data)) % _MODULUS
-            elif key.startswith(_ROLES):
-                role = decoded(_role_decoder, data)
-                roles[role.name] = role
-                digest = (digest + _digest(data)) % _MODULUS
+    for key, data in _records(txn, tree):
+        digest = (digest + _digest(data)) % _MODULUS
+        if key.startswith(_TOKENS):
+            tokens.append(decoded(_token_decoder, data))
+        else:
+            role = decoded(_role_decoder, data)
+            roles[role.name] = role
     tokens = list(with_resolved_roles(tokens, roles))
     by_name, by_number = {token.name: token for token in tokens}, {token.number: token for token in tokens}
     former = frozenset(number for token in tokens for number in token.former)
     return AuthState(on, switched_at, last, digest, by_name, by_number, former, roles)
+
+
+def read_auth_hash_input(txn: lmdb.Transaction[bytes], tree: Tree) -> bytes:
+    """Returns the `hash_input` of the stored state, without making a second copy of the tokens and roles."""
+    metadata = state_records.read(txn, tree, _METADATA)
+    if metadata is None:
+        return AuthState().hash_input
+    on, switched_at, last = decoded(_metadata_decoder, metadata)
+    return AuthState(on, switched_at, last, sum(_digest(data) for _, data in _records(txn, tree)) % _MODULUS).hash_input
+
+
+def _records(txn: lmdb.Transaction[bytes], tree: Tree) -> Iterator[tuple[bytes, bytes]]:
+    """Yields the key and the content of each token and role."""
+    with txn.cursor(tree) as cursor:
+        for key, stored in cursor:  # Every record is checked, because a token's key may have a damaged prefix.
+            data = state_records.content_of(txn, tree, key, stored)
+            if key.startswith((_TOKENS, _ROLES)):
+                yield key, data
 
 
 class AuthSession:

@@ -14,7 +14,7 @@ from msgspec import DecodeError
 from msgspec.structs import replace
 
 from oarlock.machine.auth import user_commands as commands
-from oarlock.machine.auth.roles import MAX_GRANTS, MAX_ROLES, ROOT, Grant, Role, count_grants
+from oarlock.machine.auth.roles import MAX_GRANTS, MAX_ROLES, ROOT, Grant, Role, are_equivalent, count_grants
 from oarlock.machine.auth.tokens import (
     MAX_FORMER,
     MAX_NAME_BYTES,
@@ -199,7 +199,7 @@ def _numbered(state: AuthState, tokens: Iterable[Token]) -> Iterator[Token]:
     number = state.last
     for token in tokens:
         before = state.tokens.get(token.name)
-        if before is not None and before.rights == token.rights and before.password_hash == token.password_hash:
+        if before and are_equivalent(before.rights, token.rights) and before.password_hash == token.password_hash:
             yield token
         else:
             number += 1

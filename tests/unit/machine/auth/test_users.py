@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import itertools
 import random
+import tracemalloc
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
@@ -17,7 +18,8 @@ from oarlock.kv.commands import Enter, GrantLease, Hold, PutKey, RevokeLease, Tx
 from oarlock.machine import Command, Status
 from oarlock.machine.auth import user_commands as c
 from oarlock.machine.auth import users
-from oarlock.machine.auth.roles import MAX_BOUND_BYTES, READ, READ_WRITE, WRITE, Grant, Role, covers, resolve
+from oarlock.machine.auth.key_sets import covers
+from oarlock.machine.auth.roles import MAX_BOUND_BYTES, READ, READ_WRITE, WRITE, Grant, Role, resolve
 from oarlock.machine.auth.tokens import AuthChange, IssueToken, SwitchAuth, digest_of, encode_change
 from oarlock.machine.auth.user_commands import Reason
 from oarlock.machine.command import ANYBODY, MEMBER
@@ -194,9 +196,38 @@ def test_resolved_permissions_are_exactly_the_union_of_the_grants() -> None:
     for _ in range(300):
         drawn = (Grant(rng.randrange(4), rng.choice(bounds), rng.choice([b"", *bounds])) for _ in range(8))
         grants = tuple(grant for grant in drawn if grant.is_valid)
-        rights = resolve(Permissions(), ("r",), True, {"r": Role("r", grants)})
-        for kind, may, merged in ((READ, rights.may_read, rights.readable), (WRITE, rights.may_write, rights.writable)):
+        names = ("a", "b", "c")[: rng.randint(1, 3)]
+        roles = {name: Role(name, grants[first :: len(names)]) for first, name in enumerate(names)}
+        rights = resolve(Permissions(), names, True, roles)
+        for kind, may, sets in ((READ, rights.may_read, rights.readable), (WRITE, rights.may_write, rights.writable)):
             allowed = set().union(*(keys_in(g.key, g.end) for g in grants if g.kind in (kind, READ_WRITE)))
             assert set(filter(may, keys)) == allowed
             for start, end in itertools.combinations([*bounds, None], 2):
-                assert covers(merged, start, end) == (keys_in(start, end or b"\0") <= allowed)
+                assert covers(sets, start, end) == (keys_in(start, end or b"\0") <= allowed)
+
+
+@contextmanager
+def allocates_at_most(size_bytes: int) -> Iterator[None]:
+    tracemalloc.start()
+    try:
+        yield
+        assert tracemalloc.get_traced_memory()[1] <= size_bytes
+    finally:
+        tracemalloc.stop()
+
+
+def test_users_with_different_combinations_of_roles_share_each_role(kv: Driver) -> None:
+    """The roles have 320 KB of keys, and each user has a third of them."""
+    names = [f"role-{number}" for number in range(10)]
+    for name in names:
+        grants = (Grant(READ_WRITE, f"{name}/{number}".encode().ljust(1600, b"k")) for number in range(20))
+        commit(kv, c.AddRole(name), *(c.GrantPermission(name, grant) for grant in grants))
+    with allocates_at_most(400_000):
+        for user, roles in enumerate(itertools.combinations(names, 3)):
+            commit(kv, c.AddUser(str(user), None), *(c.GrantRole(str(user), role) for role in roles))
+    with allocates_at_most(400_000):
+        commit(kv, c.GrantPermission(names[0], APP))
+    with allocates_at_most(800_000):
+        kv.reopen()
+    with allocates_at_most(150_000):
+        assert kv.environment.pin()[1] == kv.environment.state_hash
