@@ -11,6 +11,7 @@ from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
 from oarlock.etcd_snapshot.bbolt_writer import Buckets, Entry
 from oarlock.etcd_snapshot.decoding import decode_message, quoted
 from oarlock.etcd_snapshot.errors import UnusableUsers
+from oarlock.machine.auth.permission_sizes import MAX_PERMISSION_BYTES
 from oarlock.machine.auth.roles import MAX_BOUND_BYTES, MAX_GRANTS, MAX_ROLES, ROOT, Grant, Role, count_grants
 from oarlock.machine.auth.tokens import MAX_NAME_BYTES, MAX_TOKENS, AuthState, Token
 from oarlock.machine.auth.user_commands import MAX_BCRYPT_COST, is_supported_hash
@@ -28,7 +29,11 @@ def read_accounts(reader: SnapshotReader) -> Accounts:
     """Raises UnusableUsers if a user or a role exceeds a limit. Can also raise UnusableSnapshot or OSError."""
     roles = {name: _role(name, record) for name, record in _records(reader, layout.ROLES_BUCKET, "role", MAX_ROLES)}
     users = (_user(name, record, roles) for name, record in _records(reader, layout.USERS_BUCKET, "user", MAX_TOKENS))
-    return Accounts(tuple(users), tuple(roles.values()))
+    accounts = Accounts(tuple(users), tuple(roles.values()))
+    size_bytes = sum(user.size_bytes for user in accounts.users) + sum(role.size_bytes for role in accounts.roles)
+    if size_bytes > MAX_PERMISSION_BYTES:
+        raise UnusableUsers(f"the permissions of all users and roles exceed the limit of {MAX_PERMISSION_BYTES} bytes")
+    return accounts
 
 
 def _records(reader: SnapshotReader, bucket: bytes, kind: str, limit: int) -> Iterator[tuple[str, bytes]]:

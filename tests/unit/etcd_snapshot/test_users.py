@@ -59,6 +59,7 @@ def test_an_import_never_grants_more_than_etcd_did(tmp_path: Path) -> None:
         ("no bcrypt hash", [user(b"u", password=HASH.replace(b"10", b"31"))], []),
         ("more than 1000 roles", [], [role(b"%04d" % number) for number in range(MAX_ROLES + 1)]),
         ("more than 20000 bytes", [user(b"u", "r" * 20_000)], []),
+        ("all users and roles", [], [role(name, *[(b"k", b"")] * 600) for name in (b"r", b"s", b"t")]),
         ("a key of more than", [], [role(b"r", (b"k" * 2049, b""))]),
         ("the role 'r' has more", [], [role(b"r", *[(b"k", b"")] * (MAX_GRANTS + 1))]),
         ("the roles of the user", [user(b"u", "r", "s")], [role(name, *[(b"k", b"")] * 600) for name in (b"r", b"s")]),
@@ -68,6 +69,7 @@ def test_users_beyond_a_limit_fail_only_an_import_with_users(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, reason: str, accounts: list[Entry], roles: list[Entry]
 ) -> None:
     monkeypatch.setattr(users, "MAX_BYTES", 20_000)
+    monkeypatch.setattr(users, "MAX_PERMISSION_BYTES", 300_000)
     with pytest.raises(CommandError, match=reason):
         imported(tmp_path, authUsers=accounts, authRoles=roles)
     result = run("snapshot", "inspect", str(tmp_path / "etcd.snapshot"))

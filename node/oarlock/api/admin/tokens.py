@@ -7,11 +7,11 @@ returned only once. The member logs every change together with the caller that r
 from __future__ import annotations
 
 import datetime
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from typing import TypeAlias
 
 from fastapi import FastAPI
-from fastapi.responses import Response
+from fastapi.responses import Response, StreamingResponse
 from starlette.requests import Request
 
 from oarlock.api.framework.app_factory import json_response, with_timeout
@@ -22,9 +22,11 @@ from oarlock.api.routing.base_app import CALLER_KEY
 from oarlock.cluster.token import generate_client_token
 from oarlock.cluster.versions import AUTH_SINCE
 from oarlock.machine import Result, Status
+from oarlock.machine.auth.permission_sizes import TOO_LARGE
 from oarlock.machine.auth.roles import own_permissions
 from oarlock.machine.auth.tokens import (
     NO_SECRET,
+    TOO_MANY_BYTES,
     AuthChange,
     IssueToken,
     RevokeToken,
@@ -37,7 +39,6 @@ from oarlock.machine.command import Command
 from oarlock.machine.permissions import Permissions
 from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.node import Node
-from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.auth import ANONYMOUS, CLUSTER, Caller, audit
 from oarlock.service.consensus import check_version
@@ -55,6 +56,8 @@ from oarlock.wire.auth_models import (
 )
 
 CommonHeaders: TypeAlias = Callable[[], dict[str, str]]
+
+_PIECE_BYTES = 32 << 10
 
 TOKEN_TAGS = {
     "Authentication": "Manage the tokens that clients authenticate with. On the client port, these operations require"
@@ -74,6 +77,8 @@ class TokenAdmin:
         )
         usage.write_steps += len(self._node.auth.state.tokens) // TOKENS_PER_WRITE_STEP
         result = await self._commit_change(issue, caller, usage)
+        if (result.status, result.body) == (Status.TOO_MANY_TOKENS, TOO_MANY_BYTES):
+            raise ApiError("too_many_tokens", TOO_LARGE)
         if result.status not in (Status.CREATED, Status.OK):
             raise error_for(result)
         kind = {"certificate": True} if request.certificate else {}
@@ -95,20 +100,22 @@ class TokenAdmin:
             raise error_for(result)
         audit(self._node, caller, "token_revoked", token=name)
 
-    async def listed(self, usage: RequestUsage) -> bytes:
-        """Returns a `TokensResponse` as JSON, which is encoded in steps (safety rule 53, fair sharing)."""
+    async def listed(self, usage: RequestUsage) -> AsyncIterator[bytes]:
+        """Returns a `TokensResponse` as JSON. It is encoded while it is sent, because it can exceed 100 MiB."""
         await with_timeout(self._node.read(), self._limits.request_seconds, "the read", changes=False)
         await share_loop(self._node.scheduler, usage)
-        tokens, parts = self._node.environment.access.tokens, []
-        try:
-            for name in sorted(tokens):
-                parts.append(_token_model(tokens[name]).model_dump_json().encode())
-                if not usage.reserve(2 * len(parts[-1])):  # Joining the parts copies them.
-                    raise out_of_memory()
-                await share_loop(self._node.scheduler, usage)
-            return b'{"tokens":[%s]}' % b",".join(parts)
-        finally:
-            usage.release()
+        tokens = self._node.environment.access.tokens
+        return self._encode_list([tokens[name] for name in sorted(tokens)], usage)
+
+    async def _encode_list(self, tokens: list[Token], usage: RequestUsage) -> AsyncIterator[bytes]:
+        piece = bytearray(b'{"tokens":[')
+        for position, token in enumerate(tokens):
+            piece += (b"," if position else b"") + _token_model(token).model_dump_json().encode()
+            if len(piece) >= _PIECE_BYTES:
+                yield bytes(piece)
+                piece.clear()
+            await share_loop(self._node.scheduler, usage)
+        yield bytes(piece + b"]}")
 
     async def switch_auth(self, request: AuthRequest) -> AuthResponse:
         """Enables or disables authentication.
@@ -163,7 +170,7 @@ def add_token_routes(
         """Returns the name, permissions, expiration time and SHA-256 digest of every client token."""
         caller_of(request)
         body = await tokens.listed(usage_of(request.scope))
-        return Response(body, 200, {**common(), "cache-control": CACHE_CONTROL}, "application/json")
+        return StreamingResponse(body, 200, {**common(), "cache-control": CACHE_CONTROL}, "application/json")
 
     @app.delete(f"{prefix}/tokens/{{name}}", tags=["Authentication"], summary="Revoke a token", status_code=204)
     async def revoke(name: str, request: Request) -> Response:

@@ -19,6 +19,7 @@ from oarlock.machine.auth.key_sets import (
     key_set,
     prefix_range,
 )
+from oarlock.machine.auth.permission_sizes import size_of_keys
 from oarlock.machine.permissions import Permissions
 
 ROOT: Final = "root"
@@ -65,6 +66,11 @@ class Role(Struct, frozen=True, array_like=True, dict=True):
     @cached_property
     def writable(self) -> KeySet:
         return _granted_keys(self.grants, _WRITING)
+
+    @cached_property
+    def size_bytes(self) -> int:
+        """See `permission_sizes.py`."""
+        return size_of_keys(bound for grant in self.grants for bound in (grant.key, grant.end))
 
     def __hash__(self) -> int:
         return hash(self.name)  # Hashing every grant would make the caches below slower than their functions.

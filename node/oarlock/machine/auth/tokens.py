@@ -24,7 +24,9 @@ from urllib.parse import quote, unquote
 import msgspec
 from msgspec import Struct
 
+from oarlock.cluster.versions import PERMISSION_BYTES_SINCE
 from oarlock.machine import state_records
+from oarlock.machine.auth.permission_sizes import MAX_PERMISSION_BYTES, size_of_token
 from oarlock.machine.auth.roles import Role, own_permissions, resolve
 from oarlock.machine.checksums import damaged, decoded
 from oarlock.machine.command import ANYBODY, MEMBER, Command, Result, Status
@@ -33,7 +35,7 @@ from oarlock.machine.permissions import Permissions
 if TYPE_CHECKING:
     import lmdb
 
-    from oarlock.machine.interface import Tree
+    from oarlock.machine.interface import ApplyContext, Tree
 
 MAX_TOKENS: Final = 10_000
 MAX_NAME_BYTES: Final = 128
@@ -44,6 +46,7 @@ NO_SECRET: Final = b""
 
 A client uses such a token by presenting a TLS certificate whose common name is the token's name.
 """
+TOO_MANY_BYTES: Final = b"\1"  # the body of TOO_MANY_TOKENS if the size of the permissions is the reason
 _METADATA: Final = b"access"
 _TOKENS: Final = b"token/"
 _ROLES: Final = b"role/"
@@ -65,6 +68,11 @@ class Token(Struct, frozen=True, array_like=True):
     roles: tuple[str, ...] = ()
     is_user: bool = False
     password_hash: bytes | None = None  # bcrypt; None if the user never has a password, and empty if none is accepted
+
+    @property
+    def size_bytes(self) -> int:
+        """See `permission_sizes.py`."""
+        return size_of_token(own_permissions(self.rights), self.roles)
 
 
 class IssueToken(Struct, frozen=True, array_like=True, tag=1):
@@ -148,6 +156,12 @@ class AuthState:
     numbers: Mapping[int, Token] = field(default_factory=dict)
     former: frozenset[int] = frozenset()  # the numbers of replaced tokens whose secrets are still valid
     roles: Mapping[str, Role] = field(default_factory=dict)
+    size_bytes: int = 0  # the sum of the sizes of all tokens and roles
+
+    def may_grow(self, growth_bytes: int, cluster_version: int) -> bool:
+        """A state from an earlier cluster version can exceed the limit, and must still accept all other changes."""
+        is_limited = cluster_version >= PERMISSION_BYTES_SINCE and growth_bytes > 0
+        return not is_limited or self.size_bytes + growth_bytes <= MAX_PERMISSION_BYTES
 
     def find(self, secret: bytes, wall_ms: int) -> Token | None:
         """Returns the token for a secret of the form `NAME.SECRET`, or None if it is unknown or has expired."""
@@ -239,7 +253,8 @@ def read_auth_state(txn: lmdb.Transaction[bytes], tree: Tree) -> AuthState:
     tokens = list(with_resolved_roles(tokens, roles))
     by_name, by_number = {token.name: token for token in tokens}, {token.number: token for token in tokens}
     former = frozenset(number for token in tokens for number in token.former)
-    return AuthState(on, switched_at, last, digest, by_name, by_number, former, roles)
+    size_bytes = sum(token.size_bytes for token in tokens) + sum(role.size_bytes for role in roles.values())
+    return AuthState(on, switched_at, last, digest, by_name, by_number, former, roles, size_bytes)
 
 
 def read_auth_hash_input(txn: lmdb.Transaction[bytes], tree: Tree) -> bytes:
@@ -268,7 +283,7 @@ class AuthSession:
     def __init__(self, txn: lmdb.Transaction[bytes], tree: Tree, before: AuthState) -> None:
         self._txn, self._tree, self.state = txn, tree, before
 
-    def apply(self, command: Command, index: int, wall_ms: int) -> Generator[None, None, Result]:
+    def apply(self, command: Command, context: ApplyContext) -> Generator[None, None, Result]:
         """Applies an `AuthChange` in steps. An invalid payload returns INVALID instead of raising an exception."""
         try:
             change = decode_change(command.payload)
@@ -281,17 +296,17 @@ class AuthSession:
         if command.by != MEMBER and not (state.on and state.numbers[command.by].rights.admin):
             return Result(Status.FORBIDDEN, 0)
         if isinstance(change, IssueToken):
-            return (yield from self._issue(change, wall_ms))
+            return (yield from self._issue(change, context))
         if isinstance(change, RevokeToken):
             if change.name not in state.tokens:
                 return Result(Status.NOT_FOUND, 0)
             self.revoke(change.name)
             return Result(Status.OK, 0)
         if change.issue is not None:
-            issued = yield from self._issue(msgspec.structs.replace(change.issue, replace=True), wall_ms)
+            issued = yield from self._issue(msgspec.structs.replace(change.issue, replace=True), context)
             if issued.status not in (Status.CREATED, Status.OK):
                 return issued
-        self.switch(index, on=change.on)
+        self.switch(context.index, on=change.on)
         return Result(Status.OK, 0)
 
     def switch(self, index: int, *, on: bool) -> None:
@@ -305,8 +320,8 @@ class AuthSession:
             self.revoke(*expired[start : start + STEP_TOKENS])
             yield
 
-    def _issue(self, issue: IssueToken, wall_ms: int) -> Generator[None, None, Result]:
-        yield from self.delete_expired(wall_ms)
+    def _issue(self, issue: IssueToken, context: ApplyContext) -> Generator[None, None, Result]:
+        yield from self.delete_expired(context.wall_ms)
         existing, former = self.state.tokens.get(issue.name), tuple[int, ...]()
         if existing is not None:
             is_identical = existing.digest == issue.digest and existing.rights == issue.rights
@@ -316,11 +331,15 @@ class AuthSession:
                 return _token_result(Status.TOKEN_EXISTS, existing.number)
             if existing.digest == issue.digest:
                 former = (*existing.former, existing.number)[-MAX_FORMER:]
+        growth_bytes = size_of_token(issue.rights, ()) - (0 if existing is None else existing.size_bytes)
+        if not self.state.may_grow(growth_bytes, context.cluster_version):
+            return Result(Status.TOO_MANY_TOKENS, 0, TOO_MANY_BYTES)
+        if existing is not None:
             self.revoke(issue.name)
         if len(self.state.tokens) >= MAX_TOKENS:
             return Result(Status.TOO_MANY_TOKENS, 0)
         number = self.state.last + 1
-        expires_ms = wall_ms + issue.ttl_ms if issue.ttl_ms else 0
+        expires_ms = context.wall_ms + issue.ttl_ms if issue.ttl_ms else 0
         token = Token(issue.name, number, issue.digest, issue.rights, expires_ms, former)
         for _ in self.store_tokens([token]):
             pass
@@ -330,31 +349,42 @@ class AuthSession:
         """Adds or overwrites tokens, one in each step. The tables are copied only once."""
         state = self.state
         tokens, numbers, former = dict(state.tokens), dict(state.numbers), set(state.former)
-        digest, last = state.digest, state.last
+        digest, last, size_bytes = state.digest, state.last, state.size_bytes
         for token in changed:
             if (before := tokens.get(token.name)) is not None:
                 del numbers[before.number]
                 former.difference_update(before.former)
+                size_bytes -= before.size_bytes
                 digest -= self._delete(_TOKENS + token.name.encode())
             tokens[token.name] = numbers[token.number] = token
             former.update(token.former)
+            size_bytes += token.size_bytes
             digest += self._write(_TOKENS + token.name.encode(), _encode_token(token))
             last = max(last, token.number)
             yield
         self.state = replace(
-            state, last=last, digest=digest % _MODULUS, tokens=tokens, numbers=numbers, former=frozenset(former)
+            state,
+            last=last,
+            digest=digest % _MODULUS,
+            tokens=tokens,
+            numbers=numbers,
+            former=frozenset(former),
+            size_bytes=size_bytes,
         )
         self._write_metadata()
 
     def store_role(self, name: str, role: Role | None) -> None:
         """Adds, overwrites or deletes a role. The caller must then store the tokens that have the role."""
         roles, digest, key = dict(self.state.roles), self.state.digest, _ROLES + name.encode()
-        if roles.pop(name, None) is not None:
+        size_bytes = self.state.size_bytes
+        if (before := roles.pop(name, None)) is not None:
+            size_bytes -= before.size_bytes
             digest -= self._delete(key)
         if role is not None:
             roles[name] = role
+            size_bytes += role.size_bytes
             digest += self._write(key, _encoder.encode(role))
-        self.state = replace(self.state, digest=digest % _MODULUS, roles=roles)
+        self.state = replace(self.state, digest=digest % _MODULUS, roles=roles, size_bytes=size_bytes)
         self._write_metadata()
 
     def revoke(self, *names: str) -> None:
@@ -364,7 +394,8 @@ class AuthSession:
             digest = (digest - self._delete(_TOKENS + name.encode())) % _MODULUS
             del numbers[tokens.pop(name).number]
         former = state.former.difference(number for name in names for number in state.tokens[name].former)
-        self.state = replace(state, digest=digest, tokens=tokens, numbers=numbers, former=former)
+        size_bytes = state.size_bytes - sum(state.tokens[name].size_bytes for name in names)
+        self.state = replace(state, digest=digest, tokens=tokens, numbers=numbers, former=former, size_bytes=size_bytes)
 
     def _write(self, key: bytes, data: bytes) -> int:
         """Writes a record, and returns its digest."""

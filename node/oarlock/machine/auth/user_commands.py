@@ -124,6 +124,7 @@ class Reason(IntEnum):
     TOO_MANY_USERS = 16
     TOO_MANY_ROLES = 17
     TOO_MANY_GRANTS = 18
+    TOO_MANY_BYTES = 19
 
 
 class UserError(Exception):

@@ -30,17 +30,18 @@ from oarlock.machine.auth.tokens import (
 )
 from oarlock.machine.auth.user_commands import Reason, UserCommand, UserError
 from oarlock.machine.command import MEMBER, Result, Status
+from oarlock.machine.interface import ApplyContext
 from oarlock.machine.permissions import Permissions
 
 
 def apply_user_command(
-    session: AuthSession, command: UserCommand, by: int, index: int, wall_ms: int
+    session: AuthSession, command: UserCommand, by: int, context: ApplyContext
 ) -> Generator[None, None, Result]:
     """Returns OK, FORBIDDEN or PRECONDITION. If authentication is enabled, `by` must be MEMBER or a valid token."""
     if not _is_permitted(session.state, command, by):
         return Result(Status.FORBIDDEN, 0)
     try:
-        yield from _apply(session, command, index, wall_ms)
+        yield from _apply(session, command, context)
     except UserError as error:
         return Result(Status.PRECONDITION, 0, bytes([error.reason]))
     return Result(Status.OK, 0)
@@ -86,14 +87,14 @@ def _is_permitted(state: AuthState, command: UserCommand, by: int) -> bool:
     return by == MEMBER or (state.on and state.numbers[by].rights.admin)
 
 
-def _apply(session: AuthSession, command: UserCommand, index: int, wall_ms: int) -> Iterator[None]:
+def _apply(session: AuthSession, command: UserCommand, context: ApplyContext) -> Iterator[None]:
     state = session.state
     match command:
         case commands.Setup():
-            yield from _apply(session, command.change, index, wall_ms)
+            yield from _apply(session, command.change, context)
         case commands.AddUser():
             _check_name(command.user, Reason.EMPTY_USER)
-            yield from session.delete_expired(wall_ms)
+            yield from session.delete_expired(context.wall_ms)
             _require(command.user not in session.state.tokens, Reason.USER_EXISTS)
             _require(len(session.state.tokens) < MAX_TOKENS, Reason.TOO_MANY_USERS)
             yield from store_users(session, [new_user(command.user, command.password_hash)])
@@ -103,7 +104,9 @@ def _apply(session: AuthSession, command: UserCommand, index: int, wall_ms: int)
         case commands.ChangePassword() | commands.RegisterSession():
             yield from store_users(session, [_with_credential(state, command)])
         case commands.GrantRole() | commands.RevokeRole():
-            yield from store_users(session, [_with_roles(state, command)])
+            user = _with_roles(state, command)
+            _check_growth(state, user.size_bytes - state.tokens[user.name].size_bytes, context)
+            yield from store_users(session, [user])
         case commands.AddRole():
             _check_name(command.role, Reason.EMPTY_ROLE)
             _require(command.role not in state.roles, Reason.ROLE_EXISTS)
@@ -115,14 +118,16 @@ def _apply(session: AuthSession, command: UserCommand, index: int, wall_ms: int)
             session.store_role(command.role, None)
             yield from store_users(session, (_without_role(token, command.role) for token in holders))
         case commands.GrantPermission() | commands.RevokePermission():
-            yield from _replace_role(session, Role(command.role, _changed_grants(state, command)))
+            role = Role(command.role, _changed_grants(state, command))
+            _check_growth(state, role.size_bytes - state.roles[role.name].size_bytes, context)
+            yield from _replace_role(session, role)
         case commands.EnableAuth():
             if not state.on:
                 _require(ROOT in state.tokens, Reason.NO_ROOT_USER)
                 _require(ROOT in state.tokens[ROOT].roles, Reason.NO_ROOT_ROLE)
-            session.switch(index, on=True)
+            session.switch(context.index, on=True)
         case commands.DisableAuth():
-            session.switch(index, on=False)
+            session.switch(context.index, on=False)
         case _:
             assert_never(command)
 
@@ -214,6 +219,10 @@ def _check_name(name: str, if_empty: Reason) -> None:
 
 def _check_grants(names: Iterable[str], roles: Mapping[str, Role]) -> None:
     _require(count_grants(names, roles) <= MAX_GRANTS, Reason.TOO_MANY_GRANTS)
+
+
+def _check_growth(state: AuthState, growth_bytes: int, context: ApplyContext) -> None:
+    _require(state.may_grow(growth_bytes, context.cluster_version), Reason.TOO_MANY_BYTES)
 
 
 def _require(condition: bool, reason: Reason) -> None:

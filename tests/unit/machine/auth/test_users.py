@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from tests.support.state_machine_driver import Driver
 
+from oarlock.cluster.versions import PERMISSION_BYTES_SINCE
 from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.apply.store import CHUNK_KEYS
 from oarlock.kv.commands import Enter, GrantLease, Hold, PutKey, RevokeLease, Txn, encode, numbers_of
@@ -19,8 +20,9 @@ from oarlock.machine import Command, Status
 from oarlock.machine.auth import user_commands as c
 from oarlock.machine.auth import users
 from oarlock.machine.auth.key_sets import covers
+from oarlock.machine.auth.permission_sizes import ITEM_BYTES, MAX_PERMISSION_BYTES
 from oarlock.machine.auth.roles import MAX_BOUND_BYTES, READ, READ_WRITE, WRITE, Grant, Role, resolve
-from oarlock.machine.auth.tokens import AuthChange, IssueToken, SwitchAuth, digest_of, encode_change
+from oarlock.machine.auth.tokens import AuthChange, IssueToken, RevokeToken, SwitchAuth, digest_of, encode_change
 from oarlock.machine.auth.user_commands import Reason
 from oarlock.machine.command import ANYBODY, MEMBER
 from oarlock.machine.permissions import Permissions
@@ -231,3 +233,49 @@ def test_users_with_different_combinations_of_roles_share_each_role(kv: Driver) 
         kv.reopen()
     with allocates_at_most(150_000):
         assert kv.environment.pin()[1] == kv.environment.state_hash
+
+
+def fill_to_the_size_limit(kv: Driver) -> None:
+    """Commits `WEB` and an empty role, and gives all remaining bytes to the token "large"."""
+    commit(kv, *WEB, c.AddRole("other"))
+    free_bytes = MAX_PERMISSION_BYTES - kv.environment.access.size_bytes - ITEM_BYTES
+    commit(kv, IssueToken("large", b"d", Permissions(read=(bytes(free_bytes),))))
+
+
+GROWING = (
+    c.GrantPermission("app", Grant(READ, b"k")),
+    c.GrantRole("web", "other"),
+    IssueToken("new", b"d", Permissions(calls=("f",))),
+    IssueToken("small", b"d", Permissions(lock=(b"",)), replace=True),
+)
+
+
+@pytest.mark.slow
+def test_permissions_cannot_grow_beyond_their_total_size(kv: Driver) -> None:
+    kv.version(PERMISSION_BYTES_SINCE)
+    fill_to_the_size_limit(kv)
+    commit(kv, IssueToken("small", b"d", Permissions()))
+    before = kv.environment.access
+    assert [outcome(kv, change) for change in GROWING] == [*[Reason.TOO_MANY_BYTES] * 2, *[Status.TOO_MANY_TOKENS] * 2]
+    kv.reopen()
+    assert kv.environment.access == before
+    commit(kv, IssueToken("large", b"d", Permissions(read=(bytes(1000),)), replace=True), *GROWING)
+
+
+@pytest.mark.slow
+def test_permissions_that_exceeded_their_total_size_in_version_5_can_be_maintained(kv: Driver) -> None:
+    fill_to_the_size_limit(kv)
+    commit(kv, *GROWING)
+    kv.version(PERMISSION_BYTES_SINCE)
+    assert outcome(kv, c.GrantPermission("app", Grant(READ, b"new"))) is Reason.TOO_MANY_BYTES
+    commit(
+        kv,
+        *GROWING,
+        SwitchAuth(True, IssueToken("admin", b"d", Permissions(admin=True))),
+        c.ChangePassword("web", b"other"),
+        c.RevokePermission("app", b"k", b""),
+        c.RevokeRole("web", "other"),
+    )
+    assert kv.environment.access.size_bytes > MAX_PERMISSION_BYTES
+    commit(kv, c.DeleteRole("app"), *(RevokeToken(name) for name in ("large", "new", "small")))
+    assert kv.environment.access.size_bytes == 0
