@@ -62,6 +62,10 @@ class Board(Machine):
         return self.scores.get(players.pop())
 
     @query
+    def total(self, players: list[int]) -> int:
+        return sum(self.scores.get(player, 0) for player in players)
+
+    @query
     def text(self, name: str) -> str:
         return self.notes.get(name, "")
 

@@ -1,8 +1,8 @@
 """Serves a live query as server-sent events or as lines of JSON.
 
 Nothing is sent until the first result is available. If the query fails before then, the client gets an ordinary error
-response. Each result is encoded once for all subscribers. A long message is written in pieces, as fast as the
-connection accepts them.
+response. All subscribers share one copy of a result. A long message is written in pieces, as fast as the connection
+accepts them.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class QueryStream(EventStream):
         super().__init__(stream, on_start, ndjson=ndjson)
         self.opened: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
         self._is_open = False
-        self._sent_bytes = 0  # how much of the current message has been written
+        self._sent_bytes = 0  # how much of the current result has been written
 
     @property
     def paused(self) -> bool:
@@ -67,12 +67,9 @@ class QueryStream(EventStream):
             self._open()
         if not self._is_open:
             return True
-        message = result.messages.get(self.ndjson)
-        if message is None:
-            message = result.messages[self.ndjson] = _encode_message(result, ndjson=self.ndjson)
         end = self._sent_bytes + PIECE_BYTES
-        self._stream.write(message[self._sent_bytes : end])
-        self._within_message = end < len(message)
+        self._stream.write(_encode_piece(result, self._sent_bytes, end, ndjson=self.ndjson))
+        self._within_message = end < len(result.data)
         self._sent_bytes = end if self._within_message else 0
         return not self._within_message
 
@@ -94,7 +91,13 @@ class QueryStream(EventStream):
             self.opened.set_result(self.convert_error(error))
 
 
-def _encode_message(result: QueryResult, *, ndjson: bool) -> bytes:
+def _encode_piece(result: QueryResult, start: int, end: int, *, ndjson: bool) -> bytes:
+    """Returns a slice of the result. The first and the last slice include the rest of the message."""
     # A result that the query has encoded itself may have line breaks, which in JSON can only be white space.
-    data = b'{"result":%s,"revision":%d}' % (result.data.replace(b"\n", b" ").replace(b"\r", b" "), result.revision)
-    return data + b"\n" if ndjson else b"id: %d\nevent: result\ndata: %s\n\n" % (result.revision, data)
+    piece = result.data[start:end].replace(b"\n", b" ").replace(b"\r", b" ")
+    head = tail = b""
+    if not start:
+        head = b'{"result":' if ndjson else b'id: %d\nevent: result\ndata: {"result":' % result.revision
+    if end >= len(result.data):
+        tail = b',"revision":%d}%s' % (result.revision, b"\n" if ndjson else b"\n\n")
+    return b"".join((head, piece, tail))

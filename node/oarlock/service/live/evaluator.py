@@ -7,6 +7,8 @@ Invariants:
   reads the current time. The result of such a query can lag by up to TIMED_SECONDS.
 * The cost of processing a change depends only on the queries that have read the changed keys, not on the total number
   of queries.
+* If the recorded reads of all queries are at their limit, a further query depends on one range of keys per table. It is
+  then evaluated more often than necessary.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from oarlock.service.machines.query_views import QueryViews
 from oarlock.typed.calls import Call
 from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.rows.changed_keys import ChangedKeys
-from oarlock.typed.rows.reads import RecordingRows, Span, merged_spans
+from oarlock.typed.rows.reads import SMALL_READ_SET_BYTES, RecordingRows, Span, merged_spans, size_of_spans, table_spans
 from oarlock.typed.rows.source import table_of
 from oarlock.typed.rows.span_index import SpanIndex
 from oarlock.typed.user_errors import contained_exits, is_a
@@ -80,8 +82,9 @@ class Evaluator:
         self._revision_dependent: dict[SharedQuery, None] = {}  # queries that read the number of the last command
         self._changes: list[ChangedKeys] = []
         self._environment: Environment | None = None  # the state that the results were computed from
-        self._total_bytes = 0
+        self._total_bytes = self._span_bytes = 0
         self._max_bytes = calls.node.settings.tuning.live_query_bytes
+        self._max_span_bytes = calls.node.settings.tuning.read_set_bytes
 
     # -- adding and removing ----------------------------------------------------------------------------------------
 
@@ -124,6 +127,7 @@ class Evaluator:
         del self._queries[query.call.name, query.arguments]
         self._node.metrics.live_queries_distinct -= 1
         self._total_bytes -= query.size_bytes
+        query.latest = None  # The connection of a client that does not read can outlive its subscription.
         self._set_spans(query, [])
         for queries in (self._due, self._throttled, self._time_dependent, self._revision_dependent):
             queries.pop(query, None)
@@ -267,6 +271,10 @@ class Evaluator:
     def _set_spans(self, query: SharedQuery, spans: list[Span]) -> None:
         if spans == query.spans:
             return
+        self._span_bytes -= size_of_spans(query.spans)
+        if size_of_spans(spans) > max(SMALL_READ_SET_BYTES, self._max_span_bytes - self._span_bytes):
+            spans = table_spans(spans)
+        self._span_bytes += size_of_spans(spans)
         before, now = set(query.spans), set(spans)
         for span in query.spans:
             if span not in now:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -22,7 +22,6 @@ class QueryResult:
     revision: int
     data: bytes  # the encoded result, as in the response to an ordinary query
     value: Any  # the returned object, if the hub keeps values; subscribers share it, so they must not change it
-    messages: dict[Hashable, bytes] = field(default_factory=dict)  # a cache for the subscribers' message formats
 
 
 class QueryFailed(ServiceError):
@@ -78,8 +77,8 @@ class SharedQuery:
 class Subscription:
     """Tracks which result of a live query one subscriber has received.
 
-    Results are not queued. A subscription holds at most two of them: the last result that it has finished sending, and
-    the result that it is currently sending.
+    Results are not queued. A subscription holds only the result that it is currently sending, or else the last result
+    that it has sent.
     """
 
     query: SharedQuery
@@ -92,3 +91,23 @@ class Subscription:
     sending: QueryResult | None = None  # a result that is partly sent
     revision: int = 0  # the highest revision that the subscriber has received
     heartbeat: asyncio.TimerHandle | None = None
+
+
+def beyond_outdated_bytes(subscriptions: Iterable[Subscription], max_bytes: int) -> list[Subscription]:
+    """Returns the subscriptions that must end, so that the outdated results of the others fit into `max_bytes`.
+
+    Earlier subscriptions take precedence. A result that several subscriptions hold counts once.
+    """
+    counted: set[int] = set()
+    excess = []
+    for subscription in subscriptions:
+        latest, sending = subscription.query.latest, subscription.sending
+        data = subscription.sent if sending is None else sending.data
+        if data is None or id(data) in counted or (latest is not None and data is latest.data):
+            continue
+        if len(data) > max_bytes:
+            excess.append(subscription)
+        else:
+            counted.add(id(data))
+            max_bytes -= len(data)
+    return excess

@@ -200,7 +200,7 @@ class TypedExecutor:
         for ticket in runner.returned:
             self.waits.remove(ticket)
         for waiter in runner.waiters:
-            self.waits.add(waiter, runner.assignment.time_ms)
+            self.waits.add(waiter, runner.assignment.time_ms, runner.assignment.read_set_bytes)
         if writer.base != self._base:
             self._base = writer.base
             self._appended.append(_Appended(index, writer, plan.has_own_work))

@@ -17,7 +17,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from oarlock.machine.execution import ALL_TICKETS, NEVER_MS, Ticket
-from oarlock.typed.rows.reads import Read, ReadKind
+from oarlock.typed.rows.reads import Read, ReadKind, size_of_spans, summarized
 from oarlock.typed.rows.source import RowSource
 from oarlock.typed.rows.span_index import SpanIndex
 
@@ -62,6 +62,10 @@ def _alarm(time_ms: int) -> Read:
     return Read(ReadKind.RANGE, b"", b"", time_ms)
 
 
+def _size_of_reads(waiter: Waiter) -> int:
+    return size_of_spans(read.span for read in waiter.reads)
+
+
 class WaitList:
     def __init__(self) -> None:
         self._waiters: dict[Ticket, Waiter] = {}
@@ -77,18 +81,22 @@ class WaitList:
         self._clock: tuple[int, Read] | None = None
         self._alarms: list[int] = []  # a heap of the times that waiters have asked for
         self._swept_ms = 0
+        self._read_bytes = 0
 
     def __len__(self) -> int:
         return len(self._waiters)
 
-    def add(self, waiter: Waiter, time_ms: int) -> None:
+    def add(self, waiter: Waiter, time_ms: int, max_read_bytes: int) -> None:
         """Adds a waiting command to the list. Does nothing if the list already holds MAX_WAITERS commands.
 
         A command that is not in the list is not woken by changes. It is tried again only when its wait time expires.
+        If the reads of all waiters would exceed `max_read_bytes`, the command is woken by more changes than necessary.
         """
         self.remove(waiter.ticket)
         if len(self._waiters) >= MAX_WAITERS:
             return
+        if self._read_bytes + _size_of_reads(waiter) > max_read_bytes:
+            waiter = waiter._replace(reads=summarized(waiter.reads))
         if waiter.retry_after_ms:
             waiter.reads.append(self._set_alarm(time_ms + waiter.retry_after_ms))
         elif waiter.timed:
@@ -97,6 +105,7 @@ class WaitList:
                 self._clock = (time_ms + delay_ms, Read(ReadKind.RANGE, b"", b"", object()))
             waiter.reads.append(self._clock[1])
         self._waiters[waiter.ticket] = waiter
+        self._read_bytes += _size_of_reads(waiter)
         if waiter.key:
             self._by_key[waiter.key] = waiter.ticket
         for read in waiter.reads:
@@ -124,6 +133,7 @@ class WaitList:
         waiter = self._waiters.pop(ticket, None)
         if waiter is None:
             return
+        self._read_bytes -= _size_of_reads(waiter)
         if self._by_key.get(waiter.key) == ticket:
             del self._by_key[waiter.key]
         for read in waiter.reads:

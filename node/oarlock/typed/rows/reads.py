@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from enum import IntEnum
+from itertools import accumulate
 from typing import Final, NamedTuple, TypeAlias
 
+from oarlock.typed.keys.key_codec import after
 from oarlock.typed.rows.source import RowSource, end_of_table, table_of
 
 MAX_READS: Final = 256
@@ -13,6 +15,10 @@ MAX_READS: Final = 256
 
 For any further reads, only one key range per table is recorded. That range grows to cover all of these reads.
 """
+
+SPAN_BYTES: Final = 700  # the memory for recording and indexing one read, without its keys
+SMALL_READ_SET_BYTES: Final = 2048  # Each query or command may record this much, even if the total is at its limit.
+SUMMARY_KEY_BYTES: Final = 32
 
 Span: TypeAlias = tuple[bytes, bytes]
 """A range of keys, as a pair of an inclusive start and an exclusive end."""
@@ -116,3 +122,28 @@ def merged_spans(reads: Iterable[Read]) -> list[Span]:
         else:
             merged.append((low, high))
     return merged
+
+
+def size_of_spans(spans: Iterable[Span]) -> int:
+    return sum(SPAN_BYTES + len(low) + len(high) for low, high in spans)
+
+
+def table_spans(spans: Iterable[Span]) -> list[Span]:
+    """Returns one range with short bounds for each table, which together contain all of `spans`."""
+    by_table: dict[bytes, Span] = {}
+    for low, high in spans:
+        lowest, highest = by_table.get(table := table_of(low), (low, high))
+        by_table[table] = min(low, lowest), max(high, highest)
+    return [_shortened(low, high, len(table) + SUMMARY_KEY_BYTES) for table, (low, high) in by_table.items()]
+
+
+def summarized(reads: list[Read]) -> list[Read]:
+    """Returns the first reads up to `SMALL_READ_SET_BYTES`, and one range per table for the others."""
+    sizes = accumulate(size_of_spans([read.span]) for read in reads)
+    kept = sum(size_bytes <= SMALL_READ_SET_BYTES for size_bytes in sizes)
+    ranges = table_spans(read.span for read in reads[kept:])
+    return [*reads[:kept], *(Read(ReadKind.RANGE, low, high, object()) for low, high in ranges)]
+
+
+def _shortened(low: bytes, high: bytes, length: int) -> Span:
+    return low[:length], high if len(high) <= length else after(high[:length])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -17,6 +18,7 @@ from tests.unit.service.support import use_short_steps
 from oarlock import Rejected
 from oarlock.api.machine.query_stream import stream_type
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.settings import Tuning
 from oarlock.service.auth import CLUSTER
 from oarlock.service.live import evaluator, hub
 from oarlock.typed import TypedMachine
@@ -238,6 +240,42 @@ async def test_limits_reject_only_the_query_that_exceeds_them(
     assert (a.error, b.error.code, c.error.code) == (None, "overloaded", "result_too_large")
     with pytest.raises(RequestError, match="arguments and results"):
         board.watch("text", name="x" * 1000)
+
+
+async def test_queries_beyond_the_memory_for_reads_miss_no_change(
+    board: LiveBoard, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(board.hub._evaluator, "_max_span_bytes", 10_000)
+    sums = [board.watch("total", players=list(range(start, start + 20, 2))) for start in (0, 100)]
+    await board.settled()
+    assert [len(recorder.subscription.query.spans) for recorder in sums] == [10, 1]
+    for player in (0, 18, 100, 101, 118):
+        await board.do("set", player=player, points=1)
+        await board.settled()
+    assert [recorder.values for recorder in sums] == [[0, 1, 2]] * 2
+    for recorder in sums:
+        board.hub.close(recorder.subscription)
+    assert board.hub._evaluator._span_bytes == 0
+
+
+async def test_stalled_subscribers_hold_a_limited_size_of_outdated_results(
+    board: LiveBoard, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each pair of subscribers stalls with a different result. Two of the outdated results fit."""
+    settings = board.node.settings
+    monkeypatch.setattr(board.node, "settings", replace(settings, tuning=Tuning(live_query_bytes=2500)))
+    reading, pairs = board.watch("text", name="a"), []
+    for letter in "abcde":
+        await board.do("note", name="a", text=letter, times=1000)
+        pairs.append([board.watch("text", name="a") for _ in range(2)])
+        await board.settled()
+        for recorder in pairs[-1]:
+            recorder.paused = True
+    await until(board.node, lambda: pairs[0][0].error and pairs[0][1].error)
+    assert [recorder.error and recorder.error.code for pair in pairs for recorder in pair] == ["too_slow"] * 2 + [
+        None
+    ] * 8
+    assert (pairs[0][0].subscription.sent, reading.error, reading.values[-1]) == (None, None, "e" * 1000)
 
 
 async def test_member_without_a_leader_ends_its_live_queries(board: LiveBoard, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,7 @@ from oarlock.machine.execution import ALL_TICKETS, NEVER_MS, Ticket
 from oarlock.runtime.execution.tickets import MAX_WOKEN, Tickets
 from oarlock.typed.execution import wait_list
 from oarlock.typed.execution.wait_list import CLOCK_MS, RETURN_MS, SWEEP_MS, Waiter, WaitList
-from oarlock.typed.rows.reads import RecordingRows
+from oarlock.typed.rows.reads import SMALL_READ_SET_BYTES, SPAN_BYTES, RecordingRows, size_of_spans
 
 A, B = b"t\0a", b"t\0b"
 
@@ -18,13 +18,14 @@ A, B = b"t\0a", b"t\0b"
 class World:
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes] = {}
-        self.waits = WaitList()
+        self.waits, self.max_read_bytes = WaitList(), 1 << 20
 
     def wait(self, order, *keys, member="m", key="", timed=False, until_ms=NEVER_MS, after_ms=0):
         recording = RecordingRows(self.rows)
         for one in keys:
             recording.get(one)
-        self.waits.add(Waiter(order, Ticket(member, order), until_ms, key, recording.reads(), timed, after_ms), 0)
+        waiter = Waiter(order, Ticket(member, order), until_ms, key, recording.reads(), timed, after_ms)
+        self.waits.add(waiter, 0, self.max_read_bytes)
 
     def write(self, key, value):
         self.rows.pop(key) if value is None else self.rows.update({key: value})
@@ -41,6 +42,22 @@ def world():
     for order, member in ((2, "m"), (1, "other"), (3, "m")):
         world.wait(order, A, member=member, key=f"key-{order}")
     return world
+
+
+@pytest.mark.parametrize("suffix", [b"", b"\xff" * 1500], ids=["short", "long"])
+def test_waiters_beyond_the_memory_for_reads_miss_no_change(suffix):
+    world, keys = World(), [b"t\0%c" % number + suffix for number in range(0, 20, 2)]
+    world.max_read_bytes = size_of_spans((key, key + b"\0") for key in keys)
+    for key in (*keys, b"t\0\x11"):
+        for order in (1, 2):
+            world.wait(order, *keys)
+        assert world.waits._read_bytes <= world.max_read_bytes + SMALL_READ_SET_BYTES + 2 * SPAN_BYTES
+        world.write(key, b"changed")
+        woken = world.woken()
+        world.waits.remove(Ticket("m", 1))  # The first waiter has run, so the second one is next.
+        assert woken + world.woken() == ([1, 2] if key in keys else [2])
+        world.waits.remove(Ticket("m", ALL_TICKETS))
+    assert world.waits._read_bytes == 0
 
 
 def test_waiters_are_woken_in_order_at_the_time_that_they_asked_for():
