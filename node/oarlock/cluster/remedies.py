@@ -1,4 +1,4 @@
-"""Defines the advice for lost data and wrong settings, which the member, the commands and the operator share."""
+"""Defines the advice for lost data, full tables and wrong settings that several programs or packages share."""
 
 from __future__ import annotations
 
@@ -10,6 +10,10 @@ NO_INTACT_MEMBER: Final = (
 )
 CORRUPT_MEMBER: Final = f"replace this member if another member is intact; otherwise {NO_INTACT_MEMBER}"
 DISK_IS_FULL: Final = "the disk is full"  # `storage.failure` of a member that cannot write its log
+IDEMPOTENCY_FULL: Final = (
+    "the cluster has reached its limit on idempotency records, which keep the result of each write with an idempotency"
+    " key for 5 minutes; retry for up to that long, and slow down the client that writes the most"
+)
 WITHOUT_QUORUM: Final = (
     "If the cluster has permanently lost its quorum, run `oarlock cluster recover` or restore a backup"
 )

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from oarlock import kv
+from oarlock.cluster.remedies import IDEMPOTENCY_FULL
 from oarlock.machine import Result, Status
 from oarlock.runtime.errors import Outcome, RequestError
 from oarlock.service.types import Contender
@@ -148,11 +149,7 @@ STATUS_ERRORS: Final[dict[int, tuple[str, bool, str]]] = {
         False,
         "this Idempotency-Key was already used for a different request; use a new key for each new request",
     ),
-    Status.KEYS_FULL: (
-        "idempotency_full",
-        True,
-        "the table of idempotency records is full; retry in a few seconds, or write without an Idempotency-Key",
-    ),
+    Status.KEYS_FULL: ("idempotency_full", True, IDEMPOTENCY_FULL),
     Status.LEASE_NOT_FOUND: (
         "lease_not_found",
         False,

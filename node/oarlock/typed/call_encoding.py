@@ -7,6 +7,7 @@ from contextlib import suppress
 from hashlib import blake2b
 from typing import Any
 
+from oarlock.cluster.remedies import IDEMPOTENCY_FULL
 from oarlock.codec import InvalidArguments
 from oarlock.errors import Error, MachineError, NotYet, Rejected
 from oarlock.machine.command import Result, Status
@@ -88,8 +89,7 @@ def value_of(call: Call, result: Result) -> Any:
         reason = "the idempotency key was already used for a different command or different arguments; use a new key"
         raise Error(reason, code="idempotency_key_reused", status=422)
     if result.status == Status.KEYS_FULL:
-        reason = "the cluster has reached its limit of idempotency keys; retry in a few seconds"
-        raise Error(reason, code="idempotency_full", retryable=True, status=429)
+        raise Error(IDEMPOTENCY_FULL, code="idempotency_full", retryable=True, status=429)
     raise Error("the state machine does not accept this command", code="invalid_argument", status=400)
 
 
