@@ -20,11 +20,14 @@ from tests.apiserver.server import ApiServer
 from tests.chaos.bit_flips import damage_value
 from tests.chaos.cgroups import cpu_group
 from tests.chaos.commands import run
+from tests.chaos.limits.clients import codes, start_calls
 from tests.chaos.syscalls import injected
 from tests.integration.support.copied_directories import copy_directory
-from tests.support import releases
+from tests.support import raw_http2, releases
 from tests.support.process_cluster import MemberProcess, free_ports
 
+from oarlock.api.rpc import Code
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock_operator import crd, names
 
 pytestmark = pytest.mark.timeout(1200)
@@ -107,6 +110,27 @@ async def test_bug_in_a_timer_fires_the_timers_failed_alert(tmp_path: pathlib.Pa
         await now.fires("OarlockTimersFailed warning")
         for path in ("commands/repair", "timers/failed/retry?all=true"):
             (await now.cluster.http.post(f"{url}/v1/{path}")).raise_for_status()
+        await now.calms()
+
+
+async def test_leaked_leases_fire_the_shared_limit_alerts(tmp_path: pathlib.Path) -> None:
+    """The remedy is to revoke leases."""
+
+    async def call_for_each(method: str, leases: range, **fields: int) -> None:
+        path, request_type = f"/etcdserverpb.Lease/{method}", getattr(pb, f"{method}Request")
+        async with raw_http2.connect(now.cluster.members[await now.cluster.leader()].ports[0]) as grpc:
+            grpc.patience_seconds = 60
+            for start in leases[::1000]:
+                requests = [request_type(ID=start + n, **fields).SerializeToString() for n in range(1000)]
+                assert await codes(grpc, await start_calls(grpc, path, requests)) == {Code.OK: 1000}
+
+    async with watched(tmp_path) as now:
+        await call_for_each("LeaseGrant", range(1, 80_001), TTL=3600)
+        await now.fires("OarlockSharedLimit warning")
+        assert await now.fired() == {"OarlockSharedLimit warning"}
+        await call_for_each("LeaseGrant", range(80_001, 100_001), TTL=3600)
+        await now.fires("OarlockSharedLimit critical")
+        await call_for_each("LeaseRevoke", range(1, 21_001))
         await now.calms()
 
 

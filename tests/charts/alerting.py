@@ -53,11 +53,15 @@ MEMBER = {
     "oarlock_state_repairing": "0",
     "oarlock_state_repairs_total": "0",
     "oarlock_peer_duplicates": "0",
+    'oarlock_shared_limit_used{limit="state_file_bytes"}': "1000",
+    'oarlock_shared_limit_capacity{limit="state_file_bytes"}': "100000",
     "oarlock_certificate_expires_timestamp_seconds": "8000000",
 }
 LEADS = {
     "oarlock_raft_voters": "3",
     "oarlock_raft_failure_tolerance": "1",
+    'oarlock_shared_limit_used{limit="leases"}': "79999",
+    'oarlock_shared_limit_capacity{limit="leases"}': "100000",
     **{f'oarlock_raft_peer_in_contact{{peer="db-{n}-c0ffee"}}': "1" for n in NUMBERS},
 }
 

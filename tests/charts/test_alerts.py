@@ -54,6 +54,7 @@ FILE = CHART / "files/alerts.yaml"
 PAGE = (ROOT / alerts.RUNBOOK).read_text()
 CLUSTER = {"namespace": "shop", "cluster": "db"}
 CERTIFICATE = "oarlock_certificate_expires_timestamp_seconds"
+LEASES_USED = 'oarlock_shared_limit_used{limit="leases"}'
 DAY, STARTED_AT = 86400, 1200  # seconds; the time at which scenarios begin
 
 
@@ -231,6 +232,19 @@ CASES = {
         "In cluster shop/db, the data of 1 of the members differs from the leader's data.",
         {0: {"oarlock_raft_diverged_peers": "1"}},
     ),
+    "leases are at 80% of their limit": Case(
+        *("SharedLimit", "warning", 1),
+        "Cluster shop/db uses 80% of its limit leases.",
+        {0: {LEASES_USED: "80000"}},
+        {**CLUSTER, "limit": "leases"},
+    ),
+    "one follower has little address space": Case(
+        *("SharedLimit", "warning", 1),
+        "Cluster db uses 83.33% of its limit state_file_bytes.",
+        {2: {'oarlock_shared_limit_capacity{limit="state_file_bytes"}': "1200"}},
+        {"cluster": "db", "limit": "state_file_bytes"},
+        kubernetes=False,
+    ),
     "timers have failed": Case(
         *("TimersFailed", "warning", 5),
         "In cluster shop/db, 20 of the timers failed. Their work is not done until you retry them.",
@@ -392,10 +406,30 @@ def test_an_activation_that_is_held_for_a_day_fires_the_alert(tmp_path: pathlib.
     assert fires_once(tmp_path, FILE, held, "OarlockActivationHeld", 24 * 60) == ""
 
 
+def test_a_limit_that_is_kept_full_fires_the_critical_alert_until_its_usage_falls(tmp_path: pathlib.Path) -> None:
+    """The usage is at the limit only in every other scrape, and an election leaves a gap before the alerts are due."""
+    capacity = LEASES_USED.replace("used", "capacity")
+    changes = {
+        0: {LEASES_USED: f"100000 {GONE} _x200", capacity: f"100000 {GONE} _x200"},
+        1: {LEASES_USED: "_ _ _ 99990 100000 99990 100000 500x100", capacity: "_ _ _ 100000x104"},
+    }
+    warning, critical = (alert for alert in alerts.ALERTS if alert.name == "OarlockSharedLimit")
+    labels, summary = {**CLUSTER, "limit": "leases"}, "Cluster shop/db uses 99.99% of its limit leases."
+    both = [
+        Fired(warning, labels, summary),
+        Fired(critical, labels, f"{summary} At the limit, it rejects the requests that need more."),
+    ]
+    assert check_scenario(tmp_path, FILE, Scenario(changes), {0.5: [], 1: both, 2: both, 3: []}) == ""
+
+
 def test_every_alert_has_a_case() -> None:
     tested = {(f"Oarlock{case.alert}", case.severity) for case in CASES.values()}
     missing = {(alert.name, alert.severity) for alert in alerts.ALERTS} - tested
-    assert missing == {("OarlockCertificateExpires", "critical"), ("OarlockActivationHeld", "warning")}  # tested apart
+    assert missing == {  # These have their own tests.
+        ("OarlockCertificateExpires", "critical"),
+        ("OarlockActivationHeld", "warning"),
+        ("OarlockSharedLimit", "critical"),
+    }
 
 
 def rolling_update() -> Changes:
@@ -431,6 +465,9 @@ INTENDED = {
     "a running peer is unreachable for four minutes": {
         1: {'oarlock_member_peer_unreachable{peer="db-2-c0ffee",cause="lookup_failed"}': f"_ 1x7 {GONE}"},
         2: {'oarlock_build_info{node_id="db-2-c0ffee"}': APPEARS},
+    },
+    "members of an earlier release report no limits": {
+        n: {name: GONE for name in {**MEMBER, **LEADS} if "_shared_limit_" in name} for n in NUMBERS
     },
     "page checks need a retry": {n: {"oarlock_page_check_overdue_seconds": "1900"} for n in NUMBERS},
     "a release is held for an hour": {n: {"oarlock_machine_held_class_version": "2"} for n in NUMBERS},

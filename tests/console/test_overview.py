@@ -11,6 +11,7 @@ import pytest
 from playwright.async_api import Browser, Locator, Page, Route, expect
 from tests.console.browser import Console, console_tab
 from tests.console.clusters import Served, serve
+from tests.support import overview_observations
 from tests.support.process_cluster import MemberProcess, cluster
 
 HEALTHY = "Healthy: tolerates 1 failure"
@@ -186,6 +187,24 @@ async def test_a_runbook_section_has_an_address_and_links_to_other_sections(cons
     await console.check_accessibility()
     await page.get_by_role("button", name="Close").click()
     await expect(page.get_by_role("dialog")).to_be_hidden()
+
+
+async def test_each_nearly_full_limit_is_a_problem_with_its_own_remedy(console: Console, store: Served) -> None:
+    """The member's own rules make the overview from a prepared status, because filling two tables would take long."""
+    limits = [{"name": "leases", "used": 90, "limit": 100}, {"name": "roles", "used": 80, "limit": 100}]
+    prepared = overview_observations.overview(overview_observations.observe(a={"limits": limits}))
+
+    async def with_limits(route: Route) -> None:
+        await route.fulfill(json=prepared.model_dump(mode="json"))
+
+    await console.page.route("**/v1/overview", with_limits)
+    await console.page.route("**/v1/overview?after=*", lambda _: None)  # The next overview never arrives.
+    page = await console.open(store.url)
+    await expect(verdict(page)).to_contain_text("Degraded: The cluster uses 90% of its limit on leases")
+    problems = page.locator(".overview-problems").get_by_role("listitem")
+    await expect(problems).to_contain_text(["Revoke unused leases", "Delete unused roles"])
+    await problems.last.get_by_role("link", name="Runbook").click()
+    await expect(page.get_by_role("dialog", name="Runbook: OarlockSharedLimit")).to_contain_text("etcdctl role delete")
 
 
 async def test_markup_in_the_overview_stays_text(console: Console, store: Served) -> None:

@@ -25,6 +25,7 @@ from tools.monitoring.elections import elections
 
 from oarlock.cluster import problems
 from oarlock.cluster.problems import Problem
+from oarlock.cluster.shared_limits import CRITICAL_PERCENT, WARNING_PERCENT
 from oarlock.wire.health_rules import THROTTLED_RATIO
 from oarlock_operator.api.archive import INACTIVE_REASONS
 
@@ -99,6 +100,8 @@ VOTERS_MISSING = true_condition(f'kind="RaftCluster",type="Degraded",reason="{pr
 APPLY_LAG = bridged(by_member, "oarlock_raft_apply_lag_entries")
 FREE_BYTES = bridged(by_member, "oarlock_storage_free_bytes")
 EXPIRES = bridged(by_member, "oarlock_certificate_expires_timestamp_seconds")
+LIMIT_SHARE = bridged(by_cluster, "(oarlock_shared_limit_used / oarlock_shared_limit_capacity)", "limit", gap=f"{GAP}:")
+LIMIT_SUMMARY = f"Cluster {CLUSTER} uses {{{{ $value | humanizePercentage }}}} of its limit {{{{ $labels.limit }}}}."
 
 MEMBER_DOWN = f"""\
 {by_cluster("min", "oarlock_raft_peer_in_contact", "peer")} == 0
@@ -270,6 +273,22 @@ ALERTS = (
         f"The disk of member {MEMBER} has only {{{{ $value | humanize1024 }}}}B free. "
         "The cluster rejects puts when half or more of its voters are low on space.",
         "A member is low on disk space. The cluster rejects puts when half or more of its voters are low on space.",
+    ),
+    Alert(
+        problems.SHARED_LIMIT,
+        "warning",
+        1,  # The delays are short, because a table of idempotency records can fill and empty within ten minutes.
+        f"{LIMIT_SHARE} >= {WARNING_PERCENT / 100}",
+        LIMIT_SUMMARY,
+        f"A cluster uses {WARNING_PERCENT}% or more of a limit that all clients share, such as that on leases.",
+    ),
+    Alert(
+        problems.SHARED_LIMIT,
+        "critical",
+        1,
+        f"{LIMIT_SHARE} >= {CRITICAL_PERCENT / 100}",
+        f"{LIMIT_SUMMARY} At the limit, it rejects the requests that need more.",
+        f"A cluster uses {CRITICAL_PERCENT}% or more of such a limit.",
     ),
     Alert(
         problems.SNAPSHOT_FAILING,

@@ -15,7 +15,7 @@ import msgspec
 from pydantic import BaseModel
 
 from oarlock.api.admin.backup_upload import BACKUPS, ReceiveBackup
-from oarlock.api.admin.status import events_response, member_status, samples_response
+from oarlock.api.admin.status import events_response, measured_status, samples_response
 from oarlock.api.counters import HttpCounts
 from oarlock.api.framework.lazy_app import LazyApp
 from oarlock.api.framework.middleware import RequestGuard, RequireToken, RouteName
@@ -47,7 +47,7 @@ from oarlock.wire.admin_models import BarrierResponse
 BARRIER_PATH: Final = "/admin/barrier"
 _MSGPACK: Final = (b"content-type", b"application/vnd.msgpack")
 POLLED: Final[dict[str, Callable[[Node], BaseModel]]] = {
-    "/admin/status": member_status,
+    "/admin/status": measured_status,
     "/admin/events": events_response,
     "/admin/samples": samples_response,
 }

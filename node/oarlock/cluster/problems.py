@@ -259,6 +259,14 @@ DISK_FULL: Final = Problem(
     reasons=("DiskFull",),
     findings=("DiskFull",),
 )
+SHARED_LIMIT: Final = Problem(
+    "shared_limit",
+    "critical",
+    "OarlockSharedLimit",
+    "The cluster is near a limit that all of its clients share. At the limit, it rejects the requests that need more.",
+    "Find the application that uses the most, and reduce its usage.",
+    "Find the application that uses the most, and reduce its usage.",
+)
 CERTIFICATE_EXPIRES: Final = Problem(
     "certificate_expires",
     "warning",

@@ -346,6 +346,14 @@ class PeerErrorModel(_Response):
     message: str = ""
 
 
+class LimitUsageModel(_Response):
+    """The usage of a limit that all clients share. `oarlock.cluster.shared_limits` describes the names."""
+
+    name: str
+    used: int
+    limit: int
+
+
 class QuarantineModel(_Response):
     """Old data that a reset or a quorum recovery moved into quarantine in the member's data directory."""
 
@@ -531,6 +539,8 @@ class StatusResponse(_Response):
     # The peers to which connections have failed for ten election timeouts. None if the member itself has not been
     # running for that long, or runs a release up to 0.5.0.
     peer_errors: dict[str, PeerErrorModel] | None = None
+    # Only the leader reports the replicated tables. The list is empty up to release 0.7.0.
+    limits: list[LimitUsageModel] = []
 
     @property
     def has_lost_data(self) -> bool:

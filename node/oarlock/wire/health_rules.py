@@ -7,13 +7,14 @@ have the same statuses. Any token may read the overview, so no symptom quotes st
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
 from typing import NamedTuple
 
-from oarlock.cluster import problems
+from oarlock.cluster import problems, shared_limits
 from oarlock.cluster.problems import Problem, Severity
 from oarlock.cluster.quorum_size import quorum
 from oarlock.cluster.remedies import DISK_IS_FULL
-from oarlock.wire.admin_models import State, StatusResponse, name_of
+from oarlock.wire.admin_models import LimitUsageModel, State, StatusResponse, name_of
 from oarlock.wire.machine_summary import describe_failed_timers, describe_restriction
 
 _STATES_WITH_STORAGE = (State.PARTICIPATING, State.LAGGING, State.ISOLATED, State.REPLAYING)
@@ -81,6 +82,31 @@ def examine_machine(leader: StatusResponse) -> Iterator[Symptom]:
     if leader.failing_periodic_commands:
         summary = f"The latest periodic run of {', '.join(leader.failing_periodic_commands)} has failed"
         yield Symptom(problems.PERIODIC_COMMAND_FAILS, None, summary, problems.PERIODIC_COMMAND_FAILS.cause)
+
+
+def examine_limits(statuses: Iterable[StatusResponse]) -> Iterator[Symptom]:
+    """Reports the shared limits that are nearly used up, the fullest first. The highest report of each limit counts."""
+    fullest: dict[str, LimitUsageModel] = {}
+    for usage in sorted((usage for status in statuses for usage in status.limits), key=_percent, reverse=True):
+        fullest.setdefault(usage.name, usage)
+    return (_limit_symptom(usage) for usage in fullest.values() if _percent(usage) >= shared_limits.WARNING_PERCENT)
+
+
+def _percent(usage: LimitUsageModel) -> int:
+    return 100 if usage.used >= usage.limit else 100 * usage.used // usage.limit
+
+
+def _limit_symptom(usage: LimitUsageModel) -> Symptom:
+    problem = problems.SHARED_LIMIT
+    unknown = shared_limits.SharedLimit(usage.name, usage.name, "requests that need more fail", problem.on_hosts)
+    limit = shared_limits.BY_NAME.get(usage.name, unknown)  # A newer member can report further limits.
+    return Symptom(
+        replace(problem, on_kubernetes=limit.remedy, on_hosts=limit.remedy),
+        None,
+        f"The cluster uses {_percent(usage)}% of its limit on {limit.subject}",
+        f"The usage is {usage.used:,} of {usage.limit:,}. At the limit, {limit.effect}.",
+        "critical" if _percent(usage) >= shared_limits.CRITICAL_PERCENT else "warning",
+    )
 
 
 def examine_duplicates(statuses: Iterable[StatusResponse]) -> Iterator[Symptom]:

@@ -7,16 +7,19 @@ the fields that have a different source or form.
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from typing import TypeVar
 
 from pydantic import BaseModel
 
+from oarlock.cluster.shared_limits import LimitUsage
 from oarlock.cluster.token import token_id
 from oarlock.raft.types import NodeId, PlacedConfiguration
 from oarlock.runtime.admin.freeze import FreezeResult
 from oarlock.runtime.event_history import Event
 from oarlock.runtime.node import Node
 from oarlock.runtime.status import NodeStatus
+from oarlock.service.limit_usage import measure_limits
 from oarlock.storage.quarantine import Quarantine
 from oarlock.tls import Credentials, certificate_infos
 from oarlock.version import __version__
@@ -29,6 +32,7 @@ from oarlock.wire.admin_models import (
     EventsResponse,
     FrozenResponse,
     KnownClusterModel,
+    LimitUsageModel,
     MemberModel,
     PeerErrorModel,
     PeerModel,
@@ -51,8 +55,13 @@ def _convert(model: type[_Model], source: object, /, **given: object) -> _Model:
     return model(**{name: getattr(source, name) for name in model.model_fields if name not in given}, **given)
 
 
-def member_status(node: Node) -> StatusResponse:
+def measured_status(node: Node) -> StatusResponse:
     """Returns the response of `GET /admin/status`."""
+    return member_status(node, measure_limits(node))
+
+
+def member_status(node: Node, limits: Sequence[LimitUsage] = ()) -> StatusResponse:
+    """Without `limits`, the status is cheap enough for the copy that an idle member keeps for its stand-in."""
     status, credentials = node.status(), node.credentials
     quarantines = [_quarantine_model(quarantine) for quarantine in status.storage.quarantines]
     return _convert(
@@ -77,6 +86,7 @@ def member_status(node: Node) -> StatusResponse:
         activity=_activity_model(node),
         drain=Drain(node.drain.reported_stage),
         drain_owners=node.drain.owners,
+        limits=[_convert(LimitUsageModel, usage) for usage in limits],
         revision_options=True,
         checks_promotion=True,
         transfer_reasons=True,

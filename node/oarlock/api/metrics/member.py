@@ -337,6 +337,23 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
             unit="tokens",
             read=lambda scrape: len(scrape.node.auth.state.tokens),
         ),
+        Metric(
+            "oarlock_shared_limit_used",
+            "gauge",
+            "Usage of a limit that all clients share, without expired entries. Every member reports "
+            "`state_file_bytes`, and only the leader reports the other limits.",
+            unit="depends on the limit",
+            labels=("limit",),
+            read=lambda scrape: {usage.name: usage.used for usage in scrape.limits},
+        ),
+        Metric(
+            "oarlock_shared_limit_capacity",
+            "gauge",
+            "The value of `oarlock_shared_limit_used` at which the cluster rejects requests that need more.",
+            unit="depends on the limit",
+            labels=("limit",),
+            read=lambda scrape: {usage.name: usage.limit for usage in scrape.limits},
+        ),
     ),
     Section.DISK: (
         Metric(

@@ -7,7 +7,9 @@ from collections.abc import Mapping
 from functools import cached_property
 
 from oarlock.api.counters import HttpCounts
+from oarlock.cluster.shared_limits import LimitUsage
 from oarlock.runtime.node import Node
+from oarlock.service.limit_usage import measure_limits
 from oarlock.wire.admin_models import Role
 
 NO_SERIES: Mapping[str, float] = {}
@@ -25,6 +27,10 @@ class Scrape:
         # These two attributes are the driver if it has not halted and if it is the leader, and otherwise None.
         self.running = self.driver if self.driver is not None and not self.driver.halted else None
         self.leader = self.driver if self.status.role == Role.LEADER else None
+
+    @cached_property
+    def limits(self) -> list[LimitUsage]:
+        return measure_limits(self.node)
 
     @cached_property
     def open_streams(self) -> Counter[str]:

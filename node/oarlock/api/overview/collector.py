@@ -14,7 +14,7 @@ import math
 from dataclasses import dataclass
 from typing import Final
 
-from oarlock.api.admin.status import events_response, member_status, samples_response
+from oarlock.api.admin.status import events_response, measured_status, samples_response
 from oarlock.api.overview.observation import MemberReport, Observation
 from oarlock.api.overview.peer_poller import TIMEOUT_SECONDS, PeerPoller, peers_of
 from oarlock.api.overview.response import overview_response
@@ -106,7 +106,7 @@ class OverviewCollector:
 
     def _observe(self) -> Observation:
         node = self._node
-        own = member_status(node)
+        own = measured_status(node)
         if own.activity is not None and own.activity.last_event != self._last_event:
             self._last_event = own.activity.last_event
             self._merge_events(own.node_id, events_response(node).events)

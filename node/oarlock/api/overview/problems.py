@@ -21,6 +21,7 @@ from oarlock.wire.health_rules import (
     Symptom,
     examine_commits,
     examine_duplicates,
+    examine_limits,
     examine_machine,
     examine_partial_failures,
     examine_storage,
@@ -62,6 +63,7 @@ def find_problems(
         else:
             symptoms += [*_state_problems(observation, status), *_resource_problems(observation.time_ms, status)]
             symptoms += _unknown_variables(status)
+    symptoms += examine_limits(observation.statuses.values())
     symptoms += examine_duplicates(observation.statuses.values())
     symptoms += examine_partial_failures(observation.statuses.values())
     symptoms.sort(key=lambda found: (_SEVERITIES.index(found.severity), _NAMES.index(found.problem.name)))

@@ -104,8 +104,8 @@ def _role(observation: Observation, report: MemberReport) -> str | None:
 def _verdict_of(observation: Observation, problems: Sequence[OverviewProblem]) -> Verdict:
     """Returns a one-sentence summary of the cluster's health. `problems` must be sorted by severity.
 
-    The verdict's `level` is `critical` only if the cluster cannot accept writes, if its members may return different
-    data, or if the cluster's status is unknown.
+    The verdict's `level` is `critical` only if the cluster cannot accept writes, if it has reached a shared limit, if
+    its members may return different data, or if the cluster's status is unknown.
     """
     # The verdict describes the quorum itself, so it does not repeat that problem.
     relevant = [problem for problem in problems if problem.severity != "notice" and problem.code != "quorum_at_risk"]
@@ -147,6 +147,8 @@ def _assess(observation: Observation, problems: Sequence[OverviewProblem]) -> tu
         return "critical", f"Stalled: {stalled[0].summary.replace('The', 'the', 1)}"
     if differing := [problem for problem in problems if problem.code == "states_differ"]:
         return "critical", f"Inconsistent: {differing[0].summary}"
+    if full := [problem for problem in problems if (problem.code, problem.severity) == ("shared_limit", "critical")]:
+        return "critical", f"At a limit: {full[0].summary.replace('The', 'the', 1)}"
     spare = max(0, observation.spare_voters)
     tolerance = f"tolerates {pluralize(spare, 'failure')}" if spare else "tolerates no failures"
     if problems:

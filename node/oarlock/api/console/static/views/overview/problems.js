@@ -22,10 +22,11 @@ export function problemList() {
   function show({ problems }) {
     element.hidden = problems.length === 0;
     const previous = items;
-    items = new Map(problems.map((problem) => [keyOf(problem), previous.get(keyOf(problem)) ?? item(problem)]));
+    const keyed = byKey(problems);
+    items = new Map([...keyed].map(([key, problem]) => [key, previous.get(key) ?? item(problem)]));
     arrange(list, [...items.values()]);
-    for (const problem of problems) {
-      const description = items.get(keyOf(problem))?.querySelector("p");
+    for (const [key, problem] of keyed) {
+      const description = items.get(key)?.querySelector("p");
       const advice = `${problem.detail} ${problem.remedy ?? ""}`.trim();
       if (description) update(description, h("strong", {}, `${problem.summary}.`), " ", advice);
     }
@@ -41,7 +42,17 @@ function item(problem) {
   return h("li", {}, badge(TONES[problem.severity], LABELS[problem.severity]), h("p"), link);
 }
 
-/** @param {Problem} problem */
-function keyOf({ code, member, severity }) {
-  return `${code} ${member} ${severity}`;
+/**
+ * Gives each problem a distinct key. Problems can differ only in their text, as those of two limits do.
+ * @param {Problem[]} problems
+ */
+function byKey(problems) {
+  /** @type {Map<string, Problem>} */
+  const keyed = new Map();
+  for (const problem of problems) {
+    let key = `${problem.code} ${problem.member} ${problem.severity}`;
+    while (keyed.has(key)) key += "+";
+    keyed.set(key, problem);
+  }
+  return keyed;
 }

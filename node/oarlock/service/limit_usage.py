@@ -1,0 +1,99 @@
+"""Measures how much of each shared limit (`cluster/shared_limits.py`) is in use.
+
+* Only the leader reports the replicated tables. Another member may be behind, and may not know the cluster time.
+* Every member reports its own state file, because the member with the least address space limits the cluster.
+* Expired entries do not count, although an idle cluster keeps them until later writes remove them.
+
+A measurement examines every token, so it is made only for the admin API's status and for a scrape.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from oarlock.cluster import shared_limits
+from oarlock.cluster.shared_limits import LimitUsage
+from oarlock.kv import KvMachine
+from oarlock.kv.leases import leases
+from oarlock.machine import Trees, idempotency
+from oarlock.machine.applied_metadata import EXPIRY, STATE, read_result_bytes
+from oarlock.machine.auth import roles, tokens
+from oarlock.machine.errors import DAMAGE_ERRORS
+from oarlock.machine.records import RecordTree
+from oarlock.machine.tree_handles import with_own_trees
+from oarlock.raft.state import Role
+from oarlock.runtime.driver import Driver
+from oarlock.runtime.errors import RequestError
+from oarlock.runtime.node import Node
+from oarlock.typed import TypedMachine, timers
+from oarlock.typed.rows.stored import stored_length
+
+_EXPIRY = RecordTree(EXPIRY, plain_sizes=(0,))
+
+
+def measure_limits(node: Node) -> list[LimitUsage]:
+    """Omits the limits that this member cannot measure at the moment."""
+    driver = node.driver
+    if driver is None or driver.halted:
+        return []
+    measured: list[LimitUsage] = []
+    with suppress(*DAMAGE_ERRORS):  # The status must stay available, because it reports the damage.
+        measured.append(_state_file(driver))
+    if driver.core.role is Role.LEADER:
+        measured += _auth_tables(driver.environment.access, node.host.wall_ms())
+        with suppress(RequestError), driver.environment.reader() as trees:
+            measured += _idempotency_table(driver, with_own_trees(trees))
+            measured += _machine_tables(driver, trees)
+    return measured
+
+
+def _state_file(driver: Driver) -> LimitUsage:
+    _, file_bytes = driver.environment.write_position
+    limit = file_bytes + driver.environment.free_bytes - driver.context.settings.tuning.low_space_bytes
+    return shared_limits.STATE_FILE_BYTES.usage(min(file_bytes, limit), limit)
+
+
+def _auth_tables(access: tokens.AuthState, wall_ms: int) -> Iterator[LimitUsage]:
+    valid = sum(not 0 < token.expires_ms <= wall_ms for token in access.tokens.values())
+    yield shared_limits.TOKENS.usage(valid, tokens.MAX_TOKENS)
+    yield shared_limits.ROLES.usage(len(access.roles), roles.MAX_ROLES)
+
+
+def _machine_tables(driver: Driver, trees: Trees) -> Iterator[LimitUsage]:
+    if isinstance(driver.context.machine, KvMachine):
+        metadata = leases.read_lease_metadata(trees)
+        yield shared_limits.LEASES.usage(metadata.leases if metadata else 0, leases.MAX_LEASES)
+    elif isinstance(driver.context.machine, TypedMachine):
+        stored = stored_length(trees, timers.TIMERS) + driver.environment.failed_timers
+        yield shared_limits.TIMERS.usage(stored, timers.MAX_TIMERS)
+
+
+def _idempotency_table(driver: Driver, trees: Trees) -> Iterator[LimitUsage]:
+    share = _unexpired_share(trees, driver.core.time_ms_at(driver.now()))
+    records = round(share * driver.environment.idempotency_records)
+    yield shared_limits.IDEMPOTENCY_RECORDS.usage(records, idempotency.MAX_RECORDS)
+    if driver.context.machine.kept_result_bytes > idempotency.MAX_BODY_BYTES:
+        result_bytes = round(share * read_result_bytes(trees.txn, trees.named[STATE]))
+        yield shared_limits.IDEMPOTENCY_BYTES.usage(result_bytes, idempotency.MAX_KEPT_BYTES)
+
+
+def _unexpired_share(trees: Trees, time_ms: int) -> float:
+    """Estimates the share of the idempotency records that have not expired at the cluster time `time_ms`.
+
+    Counting them would take a scan of the table, so the expiry times are assumed to be spread evenly. The result is
+    exact if no record has expired, or if all have. In between, the table cannot fill up, because each write removes
+    more expired records than it adds.
+    """
+    with _EXPIRY.cursor(trees) as cursor:
+
+        def expiry_ms() -> int:
+            key, data = cursor.item()
+            _EXPIRY.read(trees, key, data)
+            return int.from_bytes(key[:8], "big")
+
+        if not cursor.first() or (oldest_ms := expiry_ms()) > time_ms:
+            return 1.0
+        cursor.last()
+        newest_ms = expiry_ms()
+    return (newest_ms - time_ms) / (newest_ms - oldest_ms) if newest_ms > time_ms else 0.0
