@@ -329,8 +329,8 @@ class ApplyJob:
         if context.cluster_version < AUTH_SINCE:
             return Result(Status.INVALID, 0)
         if context.cluster_version >= USERS_SINCE and (change := decode_user_command(command.payload)) is not None:
-            return apply_user_command(self._access, change, command.by, context.index, context.wall_ms)
-        return self._access.apply(command, context.index, context.wall_ms)
+            return apply_user_command(self._access, change, command.by, context)
+        return self._access.apply(command, context)
 
     def _stored_result(self, command: Command, context: ApplyContext) -> Result | None:
         """Returns None if the command's idempotency key is new. Otherwise returns the stored result or a rejection.

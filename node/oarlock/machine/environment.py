@@ -35,7 +35,7 @@ from oarlock.base import system
 from oarlock.machine import applied_metadata
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE, Applied
 from oarlock.machine.apply import AppliedState, ApplyJob, OwnTrees
-from oarlock.machine.auth.tokens import AuthState, read_auth_state
+from oarlock.machine.auth.tokens import AuthState, read_auth_hash_input, read_auth_state
 from oarlock.machine.errors import (
     DAMAGE_ERRORS,
     EnvironmentClosed,
@@ -346,11 +346,11 @@ class Environment:
                 self.machine.head(Trees(fenced, self._named))
         txn, tree = begin_reading(self._env), self._own.state
         position, placed = applied_metadata.read_position(txn, tree), applied_metadata.read_configuration(txn, tree)
-        head, access = self.machine.head(Trees(txn, self._named)), read_auth_state(txn, tree)
+        head, access = self.machine.head(Trees(txn, self._named)), read_auth_hash_input(txn, tree)
         digest = applied_metadata.configuration_digest(placed)
         self._pins.append(txn)
         content = StateContent(position.applied, placed, position.cluster_version)
-        return content, applied_metadata.state_hash(position, digest, head, access.hash_input)
+        return content, applied_metadata.state_hash(position, digest, head, access)
 
     def first_pages(self) -> bytes:
         """Returns meta pages from which another process can check the last committed transaction. Call `flush` first.

@@ -41,6 +41,7 @@ class Assignment(NamedTuple):
     class_due: int = 0
     own_work: bool = True
     cluster_version: int = LATEST_VERSION
+    read_set_bytes: int = 1 << 62  # the memory for the recorded reads of all waiting commands
 
 
 class PlannedEntry:

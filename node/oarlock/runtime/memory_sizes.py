@@ -45,6 +45,7 @@ def tuning_for(limit_bytes: int | None) -> Tuning:
         uncommitted_bytes=scaled(full.uncommitted_bytes),
         # This window shrinks later than the other sizes, so that it still holds two full entries.
         replication_bytes=min(full.replication_bytes, scaled(2 * full.replication_bytes)),
+        read_set_bytes=scaled(full.read_set_bytes),
         watch_cache_bytes=scaled(full.watch_cache_bytes),
         watch_match_bytes=scaled(full.watch_match_bytes),
         live_query_bytes=scaled(full.live_query_bytes),

@@ -56,6 +56,7 @@ class Tuning:
     forwarded_bytes: int = 128 << 20  # the size of the unfinished writes at which the leader returns forwarded writes
     uncommitted_bytes: int = 64 << 20  # the leader's entries that are not committed, or not on its disk
     replication_bytes: int = 8 << 20  # the entries that a peer has not acknowledged
+    read_set_bytes: int = 64 << 20  # the recorded reads of live queries, and separately of waiting commands
     watch_cache_bytes: int = 16 << 20  # the events that were sent recently
     watch_match_bytes: int = 32 << 20  # the retained matches of live watches, and separately of those that catch up
     live_query_bytes: int = 128 << 20  # the arguments and the latest results of all live queries

@@ -156,7 +156,9 @@ class Passwords:
     def _submit(self, compute: Callable[[], T], usage: RequestUsage, name: str) -> _Job[T]:
         source, connection = usage.account.connection_name, usage.account
         if not _has_room(len(self._queue), self._queued[source], self._queued[connection]):
-            message = f"the limit of {MAX_WAITING:,} passwords that wait to be checked has been reached; try again shortly"
+            message = (
+                f"the limit of {MAX_WAITING:,} passwords that wait to be checked has been reached; try again shortly"
+            )
             raise ServiceError("overloaded", message, retryable=True)
         job = _Job(compute)
         self._queue.push((source, connection, name), job)

@@ -14,6 +14,7 @@ from typing import Final
 from oarlock.api.rpc import Code, RpcError
 from oarlock.base.event_logging import log
 from oarlock.cluster.error_codes import http_status
+from oarlock.machine.auth.permission_sizes import TOO_LARGE
 from oarlock.machine.auth.roles import MAX_BOUND_BYTES, MAX_GRANTS, MAX_ROLES
 from oarlock.machine.auth.tokens import MAX_NAME_BYTES, MAX_TOKENS
 from oarlock.machine.auth.user_commands import Reason, UserError
@@ -82,6 +83,7 @@ _USER_ERRORS: Final = {
         Code.FAILED_PRECONDITION,
         f"oarlock: a role or a user would have more than {MAX_GRANTS} permissions; grant fewer, larger ranges",
     ),
+    Reason.TOO_MANY_BYTES: (Code.FAILED_PRECONDITION, f"oarlock: {TOO_LARGE}"),
 }
 
 _CODES: Final = {

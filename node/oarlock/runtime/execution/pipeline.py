@@ -138,6 +138,7 @@ class Pipeline:
             self._replica.pending_class_version,
             own_work,
             self._state.environment.cluster_version,
+            self._context.settings.tuning.read_set_bytes,
         )
         reader = self._state.environment.thread_reader()
         self.running = Running(Job(partial(self.executor.run, reader, assignment)), reader, batch)

@@ -24,7 +24,7 @@ from oarlock.runtime.errors import RequestError, stopping
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.queries.jobs import Batch, Outcome, QueryJob
 from oarlock.runtime.queries.threads import QueryThreads
-from oarlock.runtime.queries.waiting import WaitingJobs
+from oarlock.runtime.queries.waiting import MAX_GROUP_THREADS, MAX_THREADS, WaitingJobs
 from oarlock.runtime.sharing.scheduler import QUERYING, Scheduler
 
 TICK_SECONDS: Final = 0.1
@@ -170,7 +170,11 @@ class QueryRunner:
                 stack = self._abort(batch, _timeout_error(name, self.timeout_seconds))
                 log.error("query_timeout", query=name, seconds=self.timeout_seconds, stack=stack)
         if expired := self.waiting.take_expired(now):
-            message = "the query did not start, because too many slow queries are running on this member; try again"
+            message = (
+                "the query did not start, because too many slow queries are running on this member, which allows"
+                f" {MAX_THREADS} in total, {MAX_THREADS // 2} of one caller or method, and {MAX_GROUP_THREADS} of one"
+                " caller and method; try again"
+            )
             _fail(expired, RequestError("overloaded", message, retry_after_seconds=1.0))
 
     def _abort(self, batch: Batch, error: RequestError) -> str:

@@ -31,7 +31,7 @@ from oarlock.runtime.sharing.scheduler import STEP_SECONDS, WATCHES
 from oarlock.service.auth import Caller, check_still_valid, invalidation_error, is_invalidated
 from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError
 from oarlock.service.live.evaluator import Evaluator
-from oarlock.service.live.subscriptions import QuerySubscriber, SharedQuery, Subscription
+from oarlock.service.live.subscriptions import QuerySubscriber, SharedQuery, Subscription, beyond_outdated_bytes
 from oarlock.service.machines.calls import MachineCalls
 from oarlock.service.watch.hub import SLOW_SECONDS, TICK_SECONDS
 from oarlock.service.watch.workers import HOUSEKEEPING
@@ -59,6 +59,7 @@ class LiveQueryHub:
         self._stalled: dict[Subscription, float] = {}  # the time at which each subscription stalled, oldest first
         self._work: dict[Flow, dict[SharedQuery | Subscription, None]] = {}  # what to evaluate or send, in order
         self._pause_until = 0.0
+        self._unchecked_bytes = 0  # the size of the results since the last check in `_limit_outdated_results`
         self._tick: asyncio.TimerHandle | None = None
         self._leader_seen_at = 0.0
         self._auth = self._node.auth.state
@@ -114,6 +115,7 @@ class LiveQueryHub:
         del self._subscriptions[subscription], query.subscriptions[subscription]
         self._sending.pop(subscription, None)
         self._stalled.pop(subscription, None)
+        subscription.sent = subscription.sending = None
         query.flows[subscription.flow] -= 1
         if not query.flows[subscription.flow]:
             del query.flows[subscription.flow]
@@ -206,6 +208,22 @@ class LiveQueryHub:
         for subscription in subscriptions:
             if subscription.sent is not query.latest.data and subscription not in self._stalled:
                 self._send_later(subscription)
+        self._limit_outdated_results(len(query.latest.data))
+
+    def _limit_outdated_results(self, new_bytes: int) -> None:
+        """Ends the subscriptions that have stalled longest, because each of them can hold a different large result."""
+        max_bytes = self._node.settings.tuning.live_query_bytes
+        self._unchecked_bytes += new_bytes
+        if self._unchecked_bytes < max_bytes // 8:
+            return
+        self._unchecked_bytes = 0
+        if excess := beyond_outdated_bytes(reversed(self._stalled), max_bytes):
+            self._node.metrics.live_queries_cut_off += len(excess)
+            message = (
+                f"the live query was closed because slow clients hold more than {max_bytes >> 20} MiB of outdated"
+                " results; start it again"
+            )
+            self._fail(excess, ServiceError("too_slow", message, retryable=True))
 
     def _send(self, subscription: Subscription) -> None:
         """Sends the latest result, or one piece of a large result."""
@@ -221,6 +239,7 @@ class LiveQueryHub:
             self._mark_stalled(subscription)
             return
         result = subscription.sending = subscription.sending or latest
+        subscription.sent = None
         if subscriber.send(result):
             subscription.sending, subscription.sent, subscription.revision = None, result.data, result.revision
             self._node.metrics.live_query_results += 1
