@@ -106,7 +106,10 @@ async def test_longest_names_and_passwords_and_1000_roles() -> None:
         assert "72 bytes" in await admin.rejection("UserAdd", name="next", password=password + "p")
         too_costly = base64.b64encode(costly_hash.replace(b"$14$", b"$15$"))
         assert "cost of 4 to 14" in await admin.rejection("UserAdd", name="next", hashedPassword=too_costly)
-        users = [{"name": longest, "password": password}, {"name": "u", "hashedPassword": base64.b64encode(costly_hash)}]
+        users = [
+            {"name": longest, "password": password},
+            {"name": "u", "hashedPassword": base64.b64encode(costly_hash)},
+        ]
         await admin.change("UserAdd", users)
         await admin.change("RoleGrantPermission", [prefix_grant(longest, b"app")])
         await admin.change("UserGrantRole", ({"user": user["name"], "role": longest} for user in users))
