@@ -32,6 +32,7 @@ CHECKS: dict[str, list[object]] = {
     "locked packages": [sys.executable, "tools/checks/locked.py"],
     "manual": [sys.executable, "-m", "tools.docs_site"],
     "guarantees": [sys.executable, "tools/checks/guarantees.py"],
+    "limits": [sys.executable, "tools/checks/limits.py"],
 }
 
 

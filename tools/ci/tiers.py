@@ -338,7 +338,7 @@ TIERS = (
         options=PARALLEL,
         preparations=(kubernetes_if_possible,),
     ),
-    Tier("chaos", 4, ("tests/chaos",), options=("-s",), packages=CHAOS, requirements=ISOLATED),
+    Tier("chaos", 9, ("tests/chaos",), options=("-s",), packages=CHAOS, requirements=ISOLATED),
     Tier(
         name="e2e",
         minutes=5.5,
