@@ -62,8 +62,12 @@ class LimitedCluster(ProcessCluster):
 
     @property
     def followers(self) -> list[MemberProcess]:
-        """The running members other than `member`."""
-        return [one for one in self.members.values() if one is not self.member and one.client_url not in self.killed_at]
+        """The running members other than `member`, without those that a test has added."""
+        return [one for one in self._running if one is not self.member]
+
+    @property
+    def _running(self) -> list[MemberProcess]:
+        return [self.members[name] for name in NAMES if self.members[name].client_url not in self.killed_at]
 
     async def connect(self, source: str = "", member: MemberProcess | None = None) -> Http:
         """Opens an HTTP/1.1 connection. Each loopback address `source` is a separate caller."""
@@ -111,7 +115,7 @@ class LimitedCluster(ProcessCluster):
 
     async def quiet_round(self) -> None:
         """Waits until the quiet client has visited every running member from now on."""
-        since, running = time.monotonic(), {one.client_url for one in (self.member, *self.followers)}
+        since, running = time.monotonic(), {one.client_url for one in self._running}
 
         def visits() -> list[str]:
             urls = [call.url for call in self.quiet_calls(since)]
