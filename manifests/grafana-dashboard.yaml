@@ -4158,7 +4158,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "description": "Open watches, including requests that are waiting for a change or a lock, and active leases. Normal: the numbers depend on your clients, and watches move to other members when a member restarts. The series 'closed' counts watches that were closed because the client read nothing for ten seconds; such a client can resume where it stopped. A cluster can have at most 100,000 leases.",
+         "description": "Open watches, including requests that are waiting for a change or a lock, and active leases. Normal: the numbers depend on your clients, and watches move to other members when a member restarts. The series 'closed' counts watches that were closed because the client read nothing for ten seconds; such a client can resume where it stopped. The leases include those of keys with a TTL.",
          "fieldConfig": {
           "defaults": {
            "custom": {
@@ -4234,6 +4234,65 @@ data:
          "title": "Watches and leases",
          "transparent": false,
          "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Usage of each limit that all clients share, such as those on leases, keys with a TTL and idempotency records. Only the leader reports most of them. Normal: below 80%. At 100%, the cluster rejects the requests that need more.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "percentunit"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 24,
+          "x": 0,
+          "y": 169
+         },
+         "id": 70,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (limit) (oarlock_shared_limit_used{namespace=\"$namespace\",pod=~\"$pod\"} / oarlock_shared_limit_capacity{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{limit}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Shared limits",
+         "transparent": false,
+         "type": "timeseries"
         }
        ],
        "title": "HTTP",
@@ -4245,9 +4304,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 169
+        "y": 177
        },
-       "id": 70,
+       "id": 71,
        "panels": [
         {
          "datasource": {
@@ -4272,9 +4331,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 170
+          "y": 178
          },
-         "id": 71,
+         "id": 72,
          "options": {
           "legend": {
            "calcs": [
@@ -4332,9 +4391,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 170
+          "y": 178
          },
-         "id": 72,
+         "id": 73,
          "options": {
           "legend": {
            "calcs": [
@@ -4392,9 +4451,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 170
+          "y": 178
          },
-         "id": 73,
+         "id": 74,
          "options": {
           "legend": {
            "calcs": [
@@ -4452,9 +4511,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 178
+          "y": 186
          },
-         "id": 74,
+         "id": 75,
          "options": {
           "legend": {
            "calcs": [
@@ -4522,9 +4581,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 178
+          "y": 186
          },
-         "id": 75,
+         "id": 76,
          "options": {
           "legend": {
            "calcs": [
@@ -4581,9 +4640,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 178
+          "y": 186
          },
-         "id": 76,
+         "id": 77,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4650,9 +4709,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 186
+        "y": 194
        },
-       "id": 77,
+       "id": 78,
        "panels": [
         {
          "datasource": {
@@ -4677,9 +4736,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 187
+          "y": 195
          },
-         "id": 78,
+         "id": 79,
          "options": {
           "legend": {
            "calcs": [
@@ -4749,9 +4808,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 187
+          "y": 195
          },
-         "id": 79,
+         "id": 80,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4809,9 +4868,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 187
+          "y": 195
          },
-         "id": 80,
+         "id": 81,
          "options": {
           "legend": {
            "calcs": [
@@ -4866,9 +4925,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 195
+        "y": 203
        },
-       "id": 81,
+       "id": 82,
        "panels": [
         {
          "datasource": {
@@ -4893,9 +4952,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 0,
-          "y": 196
+          "y": 204
          },
-         "id": 82,
+         "id": 83,
          "options": {
           "legend": {
            "calcs": [
@@ -4963,9 +5022,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 12,
-          "y": 196
+          "y": 204
          },
-         "id": 83,
+         "id": 84,
          "options": {
           "legend": {
            "calcs": [
@@ -5031,9 +5090,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 204
+        "y": 212
        },
-       "id": 84,
+       "id": 85,
        "panels": [
         {
          "datasource": {
@@ -5058,9 +5117,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 205
+          "y": 213
          },
-         "id": 85,
+         "id": 86,
          "options": {
           "legend": {
            "calcs": [
@@ -5139,9 +5198,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 205
+          "y": 213
          },
-         "id": 86,
+         "id": 87,
          "options": {
           "legend": {
            "calcs": [
@@ -5198,9 +5257,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 205
+          "y": 213
          },
-         "id": 87,
+         "id": 88,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5302,9 +5361,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 213
+          "y": 221
          },
-         "id": 88,
+         "id": 89,
          "options": {
           "legend": {
            "calcs": [
@@ -5374,9 +5433,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 213
+          "y": 221
          },
-         "id": 89,
+         "id": 90,
          "options": {
           "legend": {
            "calcs": [
@@ -5434,9 +5493,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 213
+          "y": 221
          },
-         "id": 90,
+         "id": 91,
          "options": {
           "legend": {
            "calcs": [
@@ -5480,9 +5539,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 221
+        "y": 229
        },
-       "id": 91,
+       "id": 92,
        "panels": [
         {
          "datasource": {
@@ -5507,9 +5566,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 222
+          "y": 230
          },
-         "id": 92,
+         "id": 93,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5589,9 +5648,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 222
+          "y": 230
          },
-         "id": 93,
+         "id": 94,
          "options": {
           "legend": {
            "calcs": [
@@ -5661,9 +5720,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 222
+          "y": 230
          },
-         "id": 94,
+         "id": 95,
          "options": {
           "legend": {
            "calcs": [
@@ -5708,9 +5767,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 230
+        "y": 238
        },
-       "id": 95,
+       "id": 96,
        "panels": [
         {
          "datasource": {
@@ -5735,9 +5794,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 231
+          "y": 239
          },
-         "id": 96,
+         "id": 97,
          "options": {
           "legend": {
            "calcs": [
@@ -5795,9 +5854,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 231
+          "y": 239
          },
-         "id": 97,
+         "id": 98,
          "options": {
           "legend": {
            "calcs": [
@@ -5855,9 +5914,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 231
+          "y": 239
          },
-         "id": 98,
+         "id": 99,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5948,9 +6007,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 239
+          "y": 247
          },
-         "id": 99,
+         "id": 100,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6008,9 +6067,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 239
+          "y": 247
          },
-         "id": 100,
+         "id": 101,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6079,9 +6138,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 239
+          "y": 247
          },
-         "id": 101,
+         "id": 102,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6139,9 +6198,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 247
+          "y": 255
          },
-         "id": 102,
+         "id": 103,
          "options": {
           "legend": {
            "calcs": [
@@ -6185,9 +6244,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 255
+        "y": 263
        },
-       "id": 103,
+       "id": 104,
        "panels": [
         {
          "datasource": {
@@ -6212,9 +6271,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 256
+          "y": 264
          },
-         "id": 104,
+         "id": 105,
          "options": {
           "legend": {
            "calcs": [
@@ -6272,9 +6331,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 256
+          "y": 264
          },
-         "id": 105,
+         "id": 106,
          "options": {
           "legend": {
            "calcs": [
@@ -6331,9 +6390,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 256
+          "y": 264
          },
-         "id": 106,
+         "id": 107,
          "options": {
           "legend": {
            "calcs": [
@@ -6401,9 +6460,9 @@ data:
           "h": 8,
           "w": 16,
           "x": 0,
-          "y": 264
+          "y": 272
          },
-         "id": 107,
+         "id": 108,
          "options": {
           "legend": {
            "calcs": [
@@ -6460,9 +6519,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 264
+          "y": 272
          },
-         "id": 108,
+         "id": 109,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6507,9 +6566,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 272
+        "y": 280
        },
-       "id": 109,
+       "id": 110,
        "panels": [
         {
          "datasource": {
@@ -6534,9 +6593,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 273
+          "y": 281
          },
-         "id": 110,
+         "id": 111,
          "options": {
           "legend": {
            "calcs": [
@@ -6594,9 +6653,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 273
+          "y": 281
          },
-         "id": 111,
+         "id": 112,
          "options": {
           "legend": {
            "calcs": [
@@ -6664,9 +6723,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 273
+          "y": 281
          },
-         "id": 112,
+         "id": 113,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6724,9 +6783,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 281
+          "y": 289
          },
-         "id": 113,
+         "id": 114,
          "options": {
           "legend": {
            "calcs": [
@@ -6796,9 +6855,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 281
+          "y": 289
          },
-         "id": 114,
+         "id": 115,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6856,9 +6915,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 281
+          "y": 289
          },
-         "id": 115,
+         "id": 116,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6916,9 +6975,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 289
+          "y": 297
          },
-         "id": 116,
+         "id": 117,
          "options": {
           "legend": {
            "calcs": [
@@ -6975,9 +7034,9 @@ data:
           "h": 8,
           "w": 16,
           "x": 8,
-          "y": 289
+          "y": 297
          },
-         "id": 117,
+         "id": 118,
          "interval": "1m",
          "options": {
           "legend": {

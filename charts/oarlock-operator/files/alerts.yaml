@@ -165,6 +165,26 @@ groups:
           summary: "The disk of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} has only {{ $value | humanize1024 }}B free. The cluster rejects puts when half or more of its voters are low on space."
           runbook_url: docs/runbook.md#oarlockdiskfillingup
           description: "A member is low on disk space. While half or more of the voters are, only reads and deletes of keys succeed, and a custom state machine runs no commands or timers. On Kubernetes: Increase spec.storage.size. In the key-value store, you can also delete keys. On hosts: Enlarge the member's disk. In the key-value store, you can also delete keys."
+      - alert: OarlockSharedLimit
+        expr: |-
+          (max by (namespace, cluster, limit) (label_replace(label_replace((oarlock_shared_limit_used / oarlock_shared_limit_capacity), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+            or max by (namespace, cluster, limit) (label_replace(label_replace(last_over_time((oarlock_shared_limit_used / oarlock_shared_limit_capacity)[3m:]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))) >= 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} uses {{ $value | humanizePercentage }} of its limit {{ $labels.limit }}."
+          runbook_url: docs/runbook.md#oarlocksharedlimit
+          description: "The cluster is near a limit that all of its clients share. At the limit, it rejects the requests that need more. Find the application that uses the most, and reduce its usage."
+      - alert: OarlockSharedLimit
+        expr: |-
+          (max by (namespace, cluster, limit) (label_replace(label_replace((oarlock_shared_limit_used / oarlock_shared_limit_capacity), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+            or max by (namespace, cluster, limit) (label_replace(label_replace(last_over_time((oarlock_shared_limit_used / oarlock_shared_limit_capacity)[3m:]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))) >= 0.99
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} uses {{ $value | humanizePercentage }} of its limit {{ $labels.limit }}. At the limit, it rejects the requests that need more."
+          runbook_url: docs/runbook.md#oarlocksharedlimit
+          description: "The cluster is near a limit that all of its clients share. At the limit, it rejects the requests that need more. Find the application that uses the most, and reduce its usage."
       - alert: OarlockSnapshotFailing
         expr: |-
           max by (namespace, job, pod, instance) (label_replace(label_replace(increase(oarlock_snapshot_failures_total[5m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0

@@ -14,6 +14,7 @@ from contextlib import suppress
 
 from oarlock.cluster import shared_limits
 from oarlock.cluster.shared_limits import LimitUsage
+from oarlock.cluster.versions import TTL_KEYS_SINCE
 from oarlock.kv import KvMachine
 from oarlock.kv.leases import leases
 from oarlock.machine import Trees, idempotency
@@ -63,7 +64,10 @@ def _auth_tables(access: tokens.AuthState, wall_ms: int) -> Iterator[LimitUsage]
 def _machine_tables(driver: Driver, trees: Trees) -> Iterator[LimitUsage]:
     if isinstance(driver.context.machine, KvMachine):
         metadata = leases.read_lease_metadata(trees)
-        yield shared_limits.LEASES.usage(metadata.leases if metadata else 0, leases.MAX_LEASES)
+        total, ttl_keys = (metadata.leases, metadata.ttl_keys) if metadata else (0, 0)
+        yield shared_limits.LEASES.usage(total - ttl_keys, leases.MAX_LEASES)
+        if driver.environment.cluster_version >= TTL_KEYS_SINCE:  # Until then, these keys count as leases.
+            yield shared_limits.TTL_KEYS.usage(ttl_keys, leases.MAX_TTL_KEYS)
     elif isinstance(driver.context.machine, TypedMachine):
         stored = stored_length(trees, timers.TIMERS) + driver.environment.failed_timers
         yield shared_limits.TIMERS.usage(stored, timers.MAX_TIMERS)

@@ -12,6 +12,8 @@ from tests.support.in_process_member import RunningMember, running_member, until
 from oarlock import Machine, command
 from oarlock.api.admin.status import measured_status
 from oarlock.api.overview import collector
+from oarlock.cluster.versions import TTL_KEYS_SINCE
+from oarlock.kv import KvMachine
 from oarlock.machine import idempotency
 from oarlock.machine.errors import RecordDamaged
 from oarlock.runtime.host.injected_dependencies import Host, read_wall_ms
@@ -50,6 +52,12 @@ async def put_with_keys(member: RunningMember, keys: range) -> None:
         (await member.client.put("/v1/kv/k", headers={"Idempotency-Key": str(key)})).raise_for_status()
 
 
+async def add_a_lease_and_two_ttl_keys(member: RunningMember) -> None:
+    (await member.client.post("/v1/leases", json={"ttl_seconds": 600})).raise_for_status()
+    for key in "abb":
+        (await member.client.put(f"/v1/kv/{key}?ttl_seconds=600")).raise_for_status()
+
+
 async def test_status_and_metrics_report_the_same_usage(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         await put_with_keys(member, range(3))
@@ -74,6 +82,21 @@ async def test_status_and_metrics_report_the_same_usage(tmp_path: Path) -> None:
     for name, values in reported.items():
         exported = [float(series[f'oarlock_shared_limit_{part}{{limit="{name}"}}']) for part in ("used", "capacity")]
         assert tuple(exported) == values
+
+
+async def test_ttl_keys_do_not_count_as_leases(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member:
+        await add_a_lease_and_two_ttl_keys(member)
+        assert {("leases", 1, 100_000), ("ttl_keys", 2, 1_000_000)} <= set(measure_limits(member.node))
+
+
+async def test_ttl_keys_count_as_leases_in_an_earlier_cluster_version(tmp_path: Path) -> None:
+    class EarlierStore(KvMachine):
+        version = TTL_KEYS_SINCE - 1
+
+    async with running_member(tmp_path, machine=EarlierStore()) as member:
+        await add_a_lease_and_two_ttl_keys(member)
+        assert (used(member)["leases"], "ttl_keys" in used(member)) == (3, False)
 
 
 async def test_full_table_is_reported_until_its_records_expire_although_nothing_removes_them(

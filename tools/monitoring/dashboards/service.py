@@ -231,11 +231,22 @@ def http() -> list[Panel]:
             "Open watches, including requests that are waiting for a change or a lock, and active leases. Normal: the "
             "numbers depend on your clients, and watches move to other members when a member restarts. The series "
             "'closed' counts watches that were closed because the client read nothing for ten seconds; such a client "
-            "can resume where it stopped. A cluster can have at most 100,000 leases.",
+            "can resume where it stopped. The leases include those of keys with a TTL.",
             "short",
             Query(gauge("oarlock_watchers"), "{{pod}} watches"),
             Query(rise(m("oarlock_watchers_cut_off_total")), "{{pod}} closed"),
             Query(f"max({m('oarlock_leases')})", "leases"),
+        ),
+        graph(
+            "Shared limits",
+            "Usage of each limit that all clients share, such as those on leases, keys with a TTL and idempotency "
+            "records. Only the leader reports most of them. Normal: below 80%. At 100%, the cluster rejects the "
+            "requests that need more.",
+            "percentunit",
+            Query(
+                f"max by (limit) ({m('oarlock_shared_limit_used')} / {m('oarlock_shared_limit_capacity')})", "{{limit}}"
+            ),
+            span=24,
         ),
     ]
 

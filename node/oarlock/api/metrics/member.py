@@ -319,7 +319,8 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
         Metric(
             "oarlock_leases",
             "gauge",
-            "Number of active leases. The limit is 100,000.",
+            "Number of active leases, including those of keys with a TTL. `oarlock_shared_limit_used` counts the two "
+            "kinds separately.",
             unit="leases",
             read=_count_leases,
         ),
