@@ -50,9 +50,11 @@ MIN_WAIT_SECONDS = 0.001
 # after the request has waited for 3 s.
 OLD_MEMBER_WAIT_SECONDS = 4.0
 # The total request rate of all lock waiters of a client. To stay at this rate, each waiter asks for a longer heartbeat
-# interval as the number of waiters grows.
+# interval as the number of waiters grows, as far as the TTL of its queue entry allows.
 POLLS_PER_SECOND = 25
-LONGEST_HEARTBEAT_SECONDS = 60
+# A waiting queue entry has the lock's TTL, which the member moves into this range.
+MIN_ENTRY_TTL_SECONDS, MAX_ENTRY_TTL_SECONDS = 5.0, 10.0
+FAILOVER_SECONDS = ATTEMPT_SECONDS + 1.0  # the time to notice a missing heartbeat, and to reach another member
 
 _claims_by_lease: WeakValueDictionary[str, LeaseLifecycle] = WeakValueDictionary()
 
@@ -61,6 +63,12 @@ def note_expiry(lease: str) -> None:
     """Tells the lease's holder in this process that the TTL has passed. `LocalStore` simulates an expiry with this."""
     if (claim := _claims_by_lease.get(lease)) is not None:
         claim._lost = True
+
+
+def heartbeat_seconds(waiters: int, ttl: float) -> int:
+    """Returns the heartbeat interval for one of a client's waiters. If its member hangs, it moves before it expires."""
+    entry_ttl = min(max(ttl, MIN_ENTRY_TTL_SECONDS), MAX_ENTRY_TTL_SECONDS)
+    return max(HEARTBEAT_SECONDS, min(waiters // POLLS_PER_SECOND, int(entry_ttl - FAILOVER_SECONDS)))
 
 
 class LeaseLifecycle:
@@ -274,7 +282,7 @@ class LockLifecycle(LeaseLifecycle):
         headers, heartbeat = dict(JSON), HEARTBEAT_SECONDS
         if self.lease:
             headers["oarlock-queue-entry"] = f"{self.token};{self.lease}"
-            heartbeat = min(max(heartbeat, len(self._calls.waiters) // POLLS_PER_SECOND), LONGEST_HEARTBEAT_SECONDS)
+            heartbeat = heartbeat_seconds(len(self._calls.waiters), self._ttl)
         headers["oarlock-heartbeat"] = str(heartbeat)
         wait = max(0.0, min(max(heartbeat, self._member_waits), self._wait_until - time.monotonic()))
         timeout = self._calls.timeout + min(0.0, self._wait_until - time.monotonic())

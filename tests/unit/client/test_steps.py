@@ -18,6 +18,8 @@ from oarlock.client.lease_lifecycle import LeaseLifecycle, LockLifecycle
 from oarlock.client.txn_buffer import TxnBuffer
 from oarlock.client.watches import WatchState
 from oarlock.machine.idempotency import uuid7_ms
+from oarlock.service.kv.locks import _entry_ttl_seconds
+from oarlock.service.types import LockRequest
 
 ENTRY = {"token": 7, "lease": "abc"}
 
@@ -78,13 +80,26 @@ def test_a_mistyped_endpoint_does_not_end_the_retries_on_a_correct_one(world):
 
 def test_many_waiters_of_one_client_poll_less_often(world):
     calls, responses = Calls(URLS, 10), iter([ok(ENTRY, 202), ok(ENTRY, 201), ok()])
-    calls.waiters.update(range(249))
+    calls.waiters.update(range(149))
     world.run(
         LockLifecycle(calls, 10, "locks", "job", {}, None).acquire(),
         lambda request: (int("locks" in request.url), next(responses)),
     )
-    assert [request.headers.get("oarlock-heartbeat") for _, request in world.requests] == ["1", "10", None]
-    assert len(calls.waiters) == 249
+    assert [request.headers.get("oarlock-heartbeat") for _, request in world.requests] == ["1", "6", None]
+    assert len(calls.waiters) == 149
+
+
+@pytest.mark.parametrize("ttl", [1, 3, 5, 7.5, 10, 3600])
+@pytest.mark.parametrize("waiters", [1, 200, 3000])
+def test_waiter_leaves_a_hung_member_before_its_queue_entry_expires(world, waiters, ttl):
+    """The member hangs right after the second request has renewed the entry."""
+    calls = Calls(URLS, 10)
+    responses = iter([(1, ok(ENTRY, 202)), (1e6, ok()), (0, ok(ENTRY, 201)), (0, ok())])
+    calls.waiters.update(range(waiters - 1))
+    world.run(LockLifecycle(calls, ttl, "locks", "job", {}, None).acquire(), lambda request: next(responses))
+    (renewed_at, hung), (moved_at, moved) = world.requests[1:3]
+    assert hung.url != moved.url
+    assert moved_at - renewed_at <= _entry_ttl_seconds(LockRequest(b"job", b"", 0, int(ttl * 1000), 60)) - 1
 
 
 @pytest.mark.parametrize("kind", ["lease", "lock"])
