@@ -284,6 +284,14 @@ class Counters:
         "Number of watches that the member closed because the client stopped reading.",
         unit="watches",
     )
+    lock_waiters: int = metric_field(
+        int,
+        Section.HTTP,
+        "oarlock_lock_waiters",
+        "gauge",
+        "Number of requests that are waiting for a lock or an election.",
+        unit="requests",
+    )
     watchers_rejected: int = metric_field(
         int,
         Section.HTTP,

@@ -1,4 +1,4 @@
-"""A waiter with a short TTL keeps its place in a lock's queue across restarts, also in a cluster with 0.6.0."""
+"""A waiter with a short TTL keeps its place in a lock's queue when members hang or restart, also beside 0.6.0."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ from pathlib import Path
 import httpx
 import pytest
 from tests.support import releases
-from tests.support.process_cluster import ProcessCluster, cluster
+from tests.support.metrics import metric
+from tests.support.process_cluster import ProcessCluster, cluster, pause, resume
+from tests.support.waiting import async_wait_until
 
 from oarlock.client import AsyncClient, uuid7
 from oarlock.service.kv.locks import MIN_ENTRY_TTL_SECONDS
@@ -23,6 +25,36 @@ async def request_lock(running: ProcessCluster, name: str, key: str) -> httpx.Re
 async def acquire(client: AsyncClient) -> str:
     async with client.lock("job", ttl=3) as lock:
         return lock.id
+
+
+@pytest.mark.slow
+async def test_many_waiters_of_one_client_keep_their_places_when_their_follower_hangs(tmp_path: Path) -> None:
+    async with cluster(tmp_path, "a", "b", "c") as running:
+        leader = running.members[await running.leader()]
+        followers = [member for member in running.members.values() if member is not leader]
+        urls = [member.client_url for member in followers]
+        async with AsyncClient(leader.client_url) as holder, AsyncClient(*urls) as client, holder.lock("job", ttl=600):
+            waiters = [asyncio.create_task(acquire(client)) for _ in range(200)]
+
+            async def are_queued() -> bool:
+                return len(await holder.list("job/")) == 1 + len(waiters)
+
+            await async_wait_until(are_queued)
+            queue = await holder.list("job/")
+            await asyncio.sleep(2)  # Every waiter has resumed with its longer heartbeat.
+            counts = [
+                metric((await running.http.get(f"{member.ops_url}/metrics")).text, "oarlock_lock_waiters")
+                for member in followers
+            ]
+            pause(hung := followers[counts.index(max(counts))])
+            try:
+                await asyncio.sleep(MIN_ENTRY_TTL_SECONDS + 2)
+                assert await holder.list("job/") == queue
+            finally:
+                resume(hung)
+                for waiter in waiters:
+                    waiter.cancel()
+                await asyncio.wait(waiters)
 
 
 @pytest.mark.slow

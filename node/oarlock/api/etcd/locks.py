@@ -20,7 +20,7 @@ from oarlock.kv.leases.lease_ids import signed, unsigned
 from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
 from oarlock.service.errors import invalid_argument
-from oarlock.service.kv.locks import MAX_NAME_BYTES
+from oarlock.service.kv.locks import MAX_NAME_BYTES, TooManyWaiters
 from oarlock.service.store import Store
 from oarlock.service.types import LINEARIZABLE, Contender, LockRequest, LockResult
 
@@ -136,6 +136,8 @@ class _Observer:
 def _as_recipe_errors() -> Iterator[None]:
     try:
         yield
+    except TooManyWaiters as error:
+        raise own_error(Code.RESOURCE_EXHAUSTED, f"oarlock: {error.message}") from None
     except RequestError as error:
         if error.code in ("stopping", "removed"):
             raise etcd_error(Code.UNAVAILABLE, "server stopped", error.outcome) from None

@@ -8,6 +8,7 @@
   queue until it expires. The entry also stays if this member ends the request because it is stopping.
 * Several requests may wait on the same entry, such as a request and its retry. Once one of these requests has acquired
   the lock, the other requests must not remove the entry.
+* A member limits its waiting requests, so that they leave connections and memory for the holders.
 * A request may return while its entry is still queued. The client can then resume waiting on any member. That member
   only renews the existing entry, so resuming writes nothing to the log.
 
@@ -17,6 +18,9 @@ See `kv/leases/leases.py` for how the queues are stored.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
+from collections.abc import Hashable, Iterator
+from contextlib import contextmanager, nullcontext
 from enum import Enum, auto
 from math import inf
 from typing import Final
@@ -46,6 +50,7 @@ MIN_ENTRY_TTL_SECONDS: Final = 5.0  # Members up to 0.6.0 renew every entry at t
 RENEW_SECONDS: Final = 3.0
 RETRY_SECONDS: Final = 1.0  # the delay after a failed renewal
 GIVE_UP_SECONDS: Final = 7.0  # If renewals fail for this long, the client is told to use another member.
+MAX_WAITERS: Final = 3500  # on one member, for all locks and elections (safety rule 33, bounded resources)
 MAX_LISTED: Final = 1000
 MAX_LISTED_BYTES: Final = 1 << 20
 # A queue key consists of the lock's name, a slash and the lease ID.
@@ -61,9 +66,27 @@ class _NotAcquired(Enum):
     STILL_QUEUED = auto()
 
 
+class TooManyWaiters(ServiceError):
+    def __init__(self) -> None:
+        message = f"this member has reached its limit of {MAX_WAITERS:,} waiters for locks; use another member"
+        super().__init__("overloaded", message, retryable=True, retry_after_seconds=1.0)
+
+
+def has_room(on_member: int, of_caller: int, *, resumes: bool) -> bool:
+    """Returns True if a request may wait beside these numbers of waiters.
+
+    Light callers may exceed the limit by a tenth, so that one caller cannot lock the others out. A request that resumes
+    gets half of that headroom, so that a newcomer cannot displace it between two requests.
+    """
+    if of_caller < MAX_WAITERS // 100:
+        return on_member < MAX_WAITERS + MAX_WAITERS // 10
+    return on_member < MAX_WAITERS + (MAX_WAITERS // 20 if resumes else 0)
+
+
 class Locks:
     def __init__(self, consensus: Consensus, watches: WatchHub) -> None:
         self._consensus, self._node, self._watches = consensus, consensus.node, watches
+        self._waiters = Counter[Hashable]()  # by caller
 
     async def acquire(
         self,
@@ -78,11 +101,38 @@ class Locks:
 
         If `return_after_seconds` is set and the lock is not acquired within that time, the call returns early. The
         caller then remains in the lock's queue. To continue waiting, call this method again and pass the queue entry as
-        `resume`.
+        `resume`. Raises TooManyWaiters if the request might have to wait, and this member is at its limit.
         """
         context.usage.key = request.name
         context.caller.check_lock(request.name)
         check_version(self._node)
+        caller = context.usage.flow[1]
+        with self._counted(caller, resumes=resume is not None) if request.wait_seconds > 0 else nullcontext():
+            return await self._acquire(context, request, disconnect, return_after_seconds, resume)
+
+    @contextmanager
+    def _counted(self, caller: Hashable, *, resumes: bool) -> Iterator[None]:
+        metrics, waiters = self._node.metrics, self._waiters
+        if not has_room(metrics.lock_waiters, waiters[caller], resumes=resumes):
+            raise TooManyWaiters
+        metrics.lock_waiters += 1
+        waiters[caller] += 1
+        try:
+            yield
+        finally:
+            metrics.lock_waiters -= 1
+            waiters[caller] -= 1
+            if not waiters[caller]:
+                del waiters[caller]
+
+    async def _acquire(
+        self,
+        context: RequestContext,
+        request: LockRequest,
+        disconnect: WaitForDisconnect,
+        return_after_seconds: float | None,
+        resume: QueueEntry | None,
+    ) -> LockResult:
         now = self._node.loop.time()
         deadline, return_at = now + request.wait_seconds, now + (return_after_seconds or inf)
         entry, entry_revision, first = (resume, 0, False) if resume else await self._enqueue(context, request)
@@ -97,7 +147,7 @@ class Locks:
                     await self._resume(request, entry)
                 context.usage.waits_on_purpose = not first
                 held_at = await self._wait(request, entry, entry_revision, client, deadline, return_at, context)
-            except (Disconnected, RequestError, DeadlineExceeded) as error:
+            except Exception as error:
                 is_sent_away = isinstance(error, RequestError) and error.code == "stopping"
                 is_canceled = isinstance(error, Disconnected)
                 if not may_come_back and not is_sent_away:
