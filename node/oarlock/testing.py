@@ -31,7 +31,7 @@ import msgspec
 
 from oarlock.base.wait_time import checked_wait
 from oarlock.codec import InvalidArguments
-from oarlock.errors import MachineError, NotYet
+from oarlock.errors import Error, MachineError, NotYet
 from oarlock.machine.command import Batch, Command, Result, encode_batch
 from oarlock.machine.environment import Environment
 from oarlock.machine.execution import Assignment
@@ -347,6 +347,8 @@ class LocalMember(Generic[M]):
             self._apply(EntryKind.MACHINE, executed.activation)
         self._executor.finished(self._environment.applied.index)
         self._settle()
+        if executed.out_of_memory:
+            raise Error("the member has run out of memory; retry later", code="overloaded", retryable=True, status=429)
         return [results[position] for position in range(len(commands))]
 
     def _settle(self) -> None:

@@ -105,7 +105,9 @@ CLIENT_ERRORS: Final = (
     ErrorCode(415, "not_grpc", "The path is a gRPC method, but the HTTP/2 request is not a gRPC call."),
     ErrorCode(415, "packed_body", "The request has a `Content-Encoding`, which members do not decode."),
     ErrorCode(422, "idempotency_key_reused", "The `Idempotency-Key` was used for a different request."),
-    ErrorCode(429, "overloaded", "The member has too much work in progress. See `Retry-After`."),
+    ErrorCode(
+        429, "overloaded", "The member has too much work, or lacks a resource such as memory. See `Retry-After`."
+    ),
     ErrorCode(429, "idempotency_full", "The limit on stored idempotency keys has been reached. See `Retry-After`."),
     ErrorCode(429, "too_many_leases", "The cluster has reached its limit on leases, or on keys with a TTL."),
     ErrorCode(429, "too_many_tokens", "The cluster has reached its limit on the number of tokens."),

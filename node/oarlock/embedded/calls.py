@@ -23,7 +23,7 @@ from typing import Any, Generic, TypeVar, cast
 from oarlock.base.event_logging import log
 from oarlock.base.wait_time import checked_wait
 from oarlock.client.retries import uuid7
-from oarlock.embedded.node_runner import NodeRunner, public_error
+from oarlock.embedded.node_runner import NodeRunner, public_error, public_errors
 from oarlock.embedded.retries import KeyBudget, KeySequence, WriteAttempts, is_temporary
 from oarlock.errors import Error, MachineError, NotYet, Rejected
 from oarlock.machine import Result, Status
@@ -214,7 +214,7 @@ class Calls:
     async def _propose(self, command: _Command, wait: Wait | None, attempts: WriteAttempts, timer: _Timer) -> Result:
         """Proposes the command once, and waits for its result. Raises Error if no result arrives."""
         node, key = self._node_with_leader(), attempts.key
-        try:
+        with public_errors():
             if node.clients.is_version_pending():
                 raise RequestError("not_ready", "the cluster is activating a new cluster version; try again shortly")
             if wait is not None and node.environment.cluster_version < self._runner.machine.executes_since:
@@ -222,8 +222,6 @@ class Calls:
                 raise Error(reason, code="not_ready", retryable=True, status=503)
             context = RequestContext(idempotency_key=key)
             write = self._service().prepare(context, command.call, command.arguments, lambda result: result, wait)
-        except RequestError as error:
-            raise public_error(error) from None
         future = node.propose(write.payload, key, write.fingerprint)
         watchdog = _Watchdog(node, future, timer, has_key=bool(key))
         self._watchdogs.add(watchdog, timer)
@@ -268,21 +266,16 @@ class Calls:
 
     async def read_failed_timers(self, start: bytes) -> RowPage:
         environment = await self.environment(stale=False)
-        try:
-            with environment.reader() as trees:
-                return failed_timers.read_page(self._runner.machine.cls, trees, start)
-        except RequestError as error:
-            raise public_error(error) from None
+        with public_errors(), environment.reader() as trees:
+            return failed_timers.read_page(self._runner.machine.cls, trees, start)
 
     def read(self, *, stale: bool) -> StateView[Any]:
         return StateView(self.view, lambda: self.environment(stale=stale))
 
     def view(self, trees: Trees) -> Machine:
         """Returns a read-only instance of the state machine. `trees` is the LMDB transaction that it reads from."""
-        try:
+        with public_errors():
             return self._service().view(trees)
-        except RequestError as error:
-            raise public_error(error) from None
 
     async def environment(self, *, stale: bool) -> Environment:
         """Returns the LMDB environment that holds this member's applied state.
@@ -426,7 +419,8 @@ class StateView(Generic[M]):
     async def __aenter__(self) -> M:
         environment = self._environment = await self._confirm_read()
         reader = environment.reader()
-        trees = reader.__enter__()
+        with public_errors():
+            trees = reader.__enter__()
         try:
             self._state = state = self._view(trees)
         except BaseException as error:

@@ -24,6 +24,7 @@ from oarlock.embedded.host_server import HostServer
 from oarlock.embedded.readiness import explain_unready
 from oarlock.errors import Error, MachineError
 from oarlock.peers.client import PeerClient
+from oarlock.runtime.clients.request_failures import lack_of_resources
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.node import Node
@@ -261,6 +262,19 @@ class NodeRunner:
 
 def stopped_error() -> Error:
     return Error("this member has stopped; use another member", code="stopping", retryable=True, status=503)
+
+
+@contextlib.contextmanager
+def public_errors() -> Iterator[None]:
+    """Converts a RequestError or a lack of resources. The block must not propose a command."""
+    try:
+        yield
+    except RequestError as error:
+        raise public_error(error) from None
+    except Exception as error:
+        if (lack := lack_of_resources(error)) is None:
+            raise
+        raise public_error(lack) from error
 
 
 def public_error(error: RequestError) -> Error:

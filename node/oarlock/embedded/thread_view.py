@@ -22,7 +22,7 @@ import lmdb
 
 from oarlock.embedded.calls import Calls
 from oarlock.embedded.member_thread import MemberThread
-from oarlock.embedded.node_runner import public_error
+from oarlock.embedded.node_runner import public_error, public_errors
 from oarlock.errors import Error
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import DAMAGE_ERRORS, is_damage
@@ -65,7 +65,8 @@ class ThreadViews:
 
     async def _open(self, stale: bool) -> tuple[_Transaction, Machine]:
         environment = await self._calls.environment(stale=stale)
-        transaction = _Transaction(environment)
+        with public_errors():
+            transaction = _Transaction(environment)
         try:
             state = self._calls.view(transaction.trees)
         except BaseException as error:  # The caller releases its slot, so the transaction must not stay open.

@@ -40,6 +40,7 @@ from oarlock.machine.errors import (
     DAMAGE_ERRORS,
     EnvironmentClosed,
     NewerState,
+    ReaderUnavailable,
     StateDamaged,
     StateOutOfSpace,
     WrongState,
@@ -312,7 +313,10 @@ class Environment:
             self.pending.commit()
 
     def reader(self, view_type: type[Trees] = Trees) -> Reader:
-        """Returns a view of the applied state, for one loop iteration (rule 25, short read transactions)."""
+        """Returns a view of the applied state, for one loop iteration (rule 25, short read transactions).
+
+        Entering it can raise ReaderUnavailable.
+        """
         return Reader(self._for_reads, self.pending, self._named, view_type, self.on_damage)
 
     def set_fence(self, fence: Fence, *, only_reads: bool = False) -> None:
@@ -387,7 +391,7 @@ class Environment:
     def thread_reader(self) -> ThreadReader:
         """Returns a view of the last committed state, for use in a thread other than the event loop's.
 
-        Closing the environment also closes the view. Raises StateOutOfSpace, like `flush`.
+        Closing the environment also closes the view. Raises ReaderUnavailable, or StateOutOfSpace like `flush`.
         """
         self.flush()
         trees = Trees(begin_reading(self._for_reads), self._named)
@@ -455,7 +459,7 @@ class Environment:
         """Returns the space usage from LMDB's statistics. The few pages of LMDB's free list are counted as free.
 
         If the statistics are damaged, this method reports that and repeats its last result, so that the member can
-        still manage its log and its disk.
+        still manage its log and its disk. It also repeats that result while no read transaction can start.
         """
         try:
             position = (self._env.info()["last_txnid"], self.applied.index)
@@ -463,6 +467,8 @@ class Environment:
                 self._usage, self._usage_at = self._measure_pages(), position
         except DAMAGE_ERRORS as error:
             self.on_damage(error)
+        except ReaderUnavailable:
+            pass
         return self._usage
 
     def _measure_pages(self) -> PageUsage:

@@ -62,7 +62,7 @@ class Round:
     """The output from executing one batch of commands (a round).
 
     `taken` is the number of commands that the round took from the start of `Assignment.commands`. Each of those
-    commands is in exactly one of `entries`, `unconfirmed` and `immediate`.
+    commands is in exactly one of `entries`, `unconfirmed`, `immediate` and `out_of_memory`.
 
     * `entries` must be appended in order. If `activation` is set, it must be appended next, as an entry of the kind
       MACHINE.
@@ -70,6 +70,7 @@ class Round:
     * `unconfirmed` has results that are not logged. Before the leader returns them to clients, it must confirm its
       leadership and wait until the preceding executions have taken effect.
     * `immediate` has results that are not logged and can be returned without that confirmation.
+    * `out_of_memory` has the commands that raised MemoryError. They are not logged, so that a retry runs them again.
     """
 
     def __init__(self) -> None:
@@ -79,6 +80,7 @@ class Round:
         self.bodies: dict[int, bytes] = {}
         self.unconfirmed: list[tuple[int, Result]] = []
         self.immediate: list[tuple[int, Result]] = []
+        self.out_of_memory: list[int] = []
 
     def log(self, command: Command, position: int) -> None:
         """Adds a command to the round's last planned log entry, or starts a new entry if the command does not fit.

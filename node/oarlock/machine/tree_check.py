@@ -120,7 +120,7 @@ class TreeWalk:
             self.sum = RunningSum(records.name, self._start, cursor.key() if cursor.last() else b"", total)
         previous, end = self.sum.position, self.sum.end
         digests = count = 0
-        check, new_cursor, tree = interruption.current.check, trees.txn.cursor, trees.named[records.name]
+        check, txn, tree = interruption.current.check, trees.txn, trees.named[records.name]
         key, content = records.seek(trees, cursor, previous)
         if key and key == previous:
             key, content = records.next(trees, cursor, key)
@@ -131,7 +131,7 @@ class TreeWalk:
                 key = b""
                 break
             # A cursor that moves from record to record never compares the keys in the branch pages.
-            if not new_cursor(tree).set_key(key):
+            if not txn.cursor(tree).set_key(key):
                 raise damaged(records.name, key, "cannot be found by its key")
             if find_counterpart is not None:
                 find_counterpart(trees, key)

@@ -229,8 +229,14 @@ class Transport:
         outbox = peer.outboxes.get(KINDS[message.__class__]) if peer is not None else None
         if outbox is None or (message.__class__ is Forward and not self._receives_from(message.to)):
             self.counters.dropped["no_stream"] += 1
-        elif outbox.put(encode_message(message)):
-            return True
+        else:
+            try:
+                encoded = encode_message(message)
+            except MemoryError:  # The message contains clients' writes, and is sent again like any dropped message.
+                pass
+            else:
+                if outbox.put(encoded):
+                    return True
         if peer is not None:
             peer.send_failures += 1
         return False

@@ -26,6 +26,7 @@ from oarlock.runtime.clients.client_lifecycle import (
     Kind,
     Phase,
 )
+from oarlock.runtime.clients.request_failures import notify_all
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState, RequestError, no_leader, stopping
 from oarlock.runtime.lifecycle.owner import Lifecycle
@@ -54,8 +55,7 @@ class ClientGate:
     def refresh(self) -> None:
         """Call this method after any change that can end the phase SERVING."""
         self.is_open = False
-        for callback in self.on_change:
-            callback()
+        notify_all(self.on_change)
 
     def phase(self) -> Phase:
         phase = self._current_phase()

@@ -8,6 +8,7 @@ Invariants:
 * The member's clock is `Host.monotonic`, because the event loop's clock has only millisecond resolution.
 * The member's state changes only on the event loop, either in a driver iteration or in a call that schedules one.
 * Nothing in this module blocks.
+* Only a fault of the log, the state or Raft halts the driver, and never the failure of a waiter or a subscriber.
 * Once the driver has halted, nothing is written, sent or applied.
 """
 
@@ -45,6 +46,7 @@ from oarlock.raft.options import Options
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, HardState, LogBase, NodeId, SnapshotMeta
 from oarlock.runtime.clients.leader_state_requests import LeaderRequests
+from oarlock.runtime.clients.request_failures import notify_all, report_callback_failure
 from oarlock.runtime.context import Context
 from oarlock.runtime.driver_callbacks import ChangeNotifier, DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabled_by, stopping
@@ -181,6 +183,7 @@ class Driver:
         """Queues a write. A client's write, which has `usage`, needs admission (safety rule 53, fair sharing)."""
         writes, admission, now, seconds = self.replica.writes, self.admission, self.now(), 0.0
         if usage is not None and waiter is not None:
+            usage.is_proposed = True
             seconds = usage.write_steps * SECONDS_PER_STEP + usage.request_bytes * admission.seconds_per_byte
             if usage.flow[1] != admission.last_caller:
                 if admission.last_caller is not None:
@@ -412,8 +415,11 @@ class Driver:
 
     def _deliver(self, work: IterationWork) -> None:
         for waiter, result in work.results:
-            if waiter is not None and not waiter.done():
-                waiter.set_result(result)
+            try:
+                if waiter is not None and not waiter.done():
+                    waiter.set_result(result)
+            except Exception as error:
+                report_callback_failure(error)
         if work.rejections:
             self.admission.sample = None
             self.context.scheduler.for_each(CHECKING, work.rejections, self._deliver_rejection)
@@ -430,8 +436,11 @@ class Driver:
         waiter, error = rejection
         if error.outcome == "not_applied":
             self.context.metrics.commands_refused += 1
-        if waiter is not None and not waiter.done():
-            waiter.set_exception(error)
+        try:
+            if waiter is not None and not waiter.done():
+                waiter.set_exception(error)
+        except Exception as failure:
+            report_callback_failure(failure)
 
     def _deadline(self) -> float:
         deadline, due_at = self.replica.deadline, self._leader_requests.due_at
@@ -523,8 +532,8 @@ class Driver:
         self.data.applied(entries, results)
         self._deliver(replica.outputs.take())
         self._leader_requests.applied()
-        for callback in self._callbacks.applied:
-            callback()
+        if self._callbacks.applied:
+            notify_all(self._callbacks.applied)
         if [e for e in entries if e.kind != EntryKind.COMMANDS]:
             self._note_versions(replica)
             self._callbacks.changed()
@@ -546,8 +555,7 @@ class Driver:
         self._note_state(self.replica)
         self.data.scrubber.applied()
         self._leader_requests.retry()
-        for callback in self._callbacks.applied:
-            callback()
+        notify_all(self._callbacks.applied)
         self._callbacks.changed()
         self.wake()
 

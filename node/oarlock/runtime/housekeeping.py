@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 
 from oarlock.base.event_logging import log
 from oarlock.machine.command import MEMBER, Result
+from oarlock.machine.errors import ReaderUnavailable
 from oarlock.machine.interruption import interruptible
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, NodeId
@@ -303,6 +304,8 @@ async def _dry_run_migration(reported: ReportedProblems, driver: Driver) -> None
         with environment.reader() as trees:
             for _ in driver.context.machine.dry_run_migration(trees, driver.core.next_time_ms):
                 await driver.context.scheduler.turn(REBUILDING)
+    except ReaderUnavailable:
+        pass  # The next round tries again.
     except Exception as error:
         if driver.environment is environment and not driver.halted and not isinstance(error, DamagedState):
             reported.failed_migration = version

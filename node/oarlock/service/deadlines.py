@@ -89,8 +89,10 @@ class Deadlines:
             if deadline > now or len(overdue) == MAX_EXPIRED:
                 break
             overdue.append(waiter)
-        for waiter in overdue:
-            del self._waiting[waiter]
-            waiter.cancel(msg=_EXPIRED)
-        delay = 0.001 if len(overdue) == MAX_EXPIRED else TICK_SECONDS
-        self._timer = loop.call_later(delay, self._tick, loop, now + delay) if self._waiting else None
+        try:
+            for waiter in overdue:
+                del self._waiting[waiter]
+                waiter.cancel(msg=_EXPIRED)
+        finally:  # A waiter that fails must not end the deadlines of the others.
+            delay = 0.001 if len(overdue) == MAX_EXPIRED else TICK_SECONDS
+            self._timer = loop.call_later(delay, self._tick, loop, now + delay) if self._waiting else None

@@ -106,6 +106,13 @@ def test_slow_read_block_loses_its_transaction(member: ThreadedMember[Tally], mo
     assert (closed.value.code, closed.value.retryable) == ("view_closed", True)
 
 
+def test_ended_read_blocks_hold_no_reader_slot(member: ThreadedMember[Tally]) -> None:
+    views = []
+    for _ in range(300):
+        with member.read(stale=True) as view:
+            views.append(view)
+
+
 def test_open_read_blocks_cannot_use_up_the_reader_slots(tmp_path: Path) -> None:
     with cluster(tmp_path, 1) as (member,), ExitStack() as views:
         for _ in range(thread_view.MAX_VIEWS):

@@ -12,6 +12,7 @@ import msgspec
 import pytest
 
 from oarlock import Machine, MachineError, Rejected, Table, Value, command, query
+from oarlock.errors import Error
 from oarlock.testing import LocalMember
 
 T = TypeVar("T")
@@ -81,8 +82,9 @@ def test_a_value_that_is_changed_in_place_is_written(shop: LocalMember[Shop]) ->
 def test_a_command_that_raises_changes_nothing(shop: LocalMember[Shop], error: str) -> None:
     shop.do(Shop.put, "ann", "a")
     before = shop._environment.revision
-    with pytest.raises(Rejected if error == "rejected" else MachineError):
+    with pytest.raises({"rejected": Rejected, "memory": Error}.get(error, MachineError)) as raised:
         shop.do(Shop.half, "ann", error)
+    assert raised.value.retryable == (error == "memory")
     assert shop._environment.revision == before
     assert shop.do(Shop.put, "ann", "b") == 2
     with shop.read() as state:

@@ -18,6 +18,7 @@ from oarlock.machine.auth.permission_sizes import TOO_LARGE
 from oarlock.machine.auth.roles import MAX_BOUND_BYTES, MAX_GRANTS, MAX_ROLES
 from oarlock.machine.auth.tokens import MAX_NAME_BYTES, MAX_TOKENS
 from oarlock.machine.auth.user_commands import Reason, UserError
+from oarlock.runtime.clients.request_failures import lack_of_resources
 from oarlock.runtime.errors import Outcome, RequestError
 from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.errors import CompactedDuringRead, ResultTooLarge
@@ -108,8 +109,15 @@ def own_error(code: Code, message: str, outcome: Outcome = "not_applied") -> Rpc
     return RpcError(code, message, ((OUTCOME_TRAILER, outcome.encode()),))
 
 
-def to_status(error: Exception, *, writes: bool = False, took_effect: bool = False) -> RpcError:
-    """Converts an exception to the status of a call, and logs the exception if it is unexpected."""
+def to_status(
+    error: Exception, *, writes: bool = False, took_effect: bool = False, is_proposed: bool = True
+) -> RpcError:
+    """Converts an exception to the status of a call, and logs the exception if it is unexpected.
+
+    After a lack of resources, a write has the outcome `unknown`, unless `is_proposed` is False.
+    """
+    if (lack := lack_of_resources(error)) is not None:
+        error = lack.with_unknown_outcome() if writes and is_proposed else lack
     if isinstance(error, RpcError):
         return error
     if isinstance(error, UserError):
@@ -140,6 +148,7 @@ def to_stream_status(error: Exception, *, requires_leader: bool) -> RpcError:
     error only if the client asked to fail when there is no leader (`requires_leader`). Other streams get `Unavailable`
     with a different message.
     """
+    error = lack_of_resources(error) or error
     if isinstance(error, RequestError) and (
         error.code in ("overloaded", "rights_changed") or (error.code == "no_leader" and not requires_leader)
     ):

@@ -310,7 +310,8 @@ class Rpc:
         elif self._streams:
             status = to_stream_status(error, requires_leader=self.requires_leader)
         else:
-            status = to_status(error, writes=self.procedure.writes, took_effect=self.context.took_effect)
+            writes, took_effect = self.procedure.writes, self.context.took_effect
+            status = to_status(error, writes=writes, took_effect=took_effect, is_proposed=self.usage.is_proposed)
             # Without a handler, the call has at most one command, which gets `no leader` only if it was not proposed.
             is_unproposed = status.message == "etcdserver: no leader" and not self.has_handler
             if is_unproposed and self.procedure.writes and (self.seconds_to_move or 0) >= MIN_MOVE_SECONDS:

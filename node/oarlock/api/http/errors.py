@@ -19,6 +19,7 @@ import msgspec
 from oarlock.api.http.json_values import text_fields
 from oarlock.base.event_logging import log
 from oarlock.cluster.error_codes import http_status
+from oarlock.runtime.clients.request_failures import lack_of_resources
 from oarlock.runtime.errors import RequestError
 from oarlock.service import errors as service
 from oarlock.service.deadlines import DeadlineExceeded
@@ -77,11 +78,12 @@ def too_large(detail: str) -> BodyRejected:
     return BodyRejected("request_too_large", detail)
 
 
-def to_problem(error: Exception, *, writes: bool = False) -> ApiError:
+def to_problem(error: Exception, *, writes: bool = False, is_proposed: bool = True, has_key: bool = False) -> ApiError:
     """Converts an exception to an ApiError, and logs the exception if it is unexpected.
 
     Set `writes` if the failed request was a write. Unexpected exceptions and timeouts then have the outcome `unknown`,
-    because the write may still take effect.
+    because the write may still take effect. So does a lack of resources, unless `is_proposed` is False. Such a write
+    is retryable only if it has an idempotency key (`has_key`).
     """
     if isinstance(error, ApiError):
         return error
@@ -89,6 +91,9 @@ def to_problem(error: Exception, *, writes: bool = False) -> ApiError:
         return _from_request_error(error)
     if isinstance(error, DeadlineExceeded):
         return _timeout(error.seconds, writes=writes)
+    if (lack := lack_of_resources(error)) is not None:
+        problem = _from_request_error(lack)
+        return after_effect(problem, repeatable=has_key) if writes and is_proposed else problem
     log.error("request_failed", exc_info=error)
     detail = "the member failed unexpectedly; see its log for the cause"
     return ApiError("internal", detail, outcome="unknown" if writes else "not_applied")

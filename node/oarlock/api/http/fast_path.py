@@ -109,7 +109,8 @@ class FastRequest:
             self._respond(status, lines + self._app.common_lines(self.headers, revision), body)
 
     def set_exception(self, error: Exception) -> None:
-        problem = to_problem(error, writes=self.writes)
+        has_key = b"idempotency-key" in self.headers
+        problem = to_problem(error, writes=self.writes, is_proposed=self.usage.is_proposed, has_key=has_key)
         lines = self._app.common_lines(self.headers, problem.revision)
         lines += encode_headers([CONTENT_TYPE, NO_STORE, *problem.headers])
         self._respond(problem.status, lines, problem_body(problem))

@@ -41,6 +41,7 @@ from oarlock.base.event_logging import log
 from oarlock.codec import InvalidArguments
 from oarlock.errors import Error, NotYet, Rejected
 from oarlock.machine import Result, Status
+from oarlock.runtime.clients.request_failures import lack_of_resources
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.runtime.queries.jobs import Group
@@ -224,6 +225,8 @@ def call_error(call: Call, error: BaseException) -> Exception:
         raise error
     if is_a(error, RequestError):
         return cast(RequestError, error)
+    if (lack := lack_of_resources(error)) is not None:
+        return lack
     if type(error) is VersionNotActive:
         return _api_error(error)
     if is_a(error, Rejected):

@@ -156,7 +156,9 @@ class RawApp:
         except Exception as raised:
             # The traceback and this frame form a reference cycle, which would keep the body in memory until the next
             # garbage collection.
-            error = to_problem(raised, writes=writes).with_traceback(None)
+            has_key = b"idempotency-key" in headers
+            error = to_problem(raised, writes=writes, is_proposed=usage.is_proposed, has_key=has_key)
+            error = error.with_traceback(None)
             raised.__traceback__ = None
         caller = headers.context.caller
         if not writes and (caller is not ANONYMOUS or auth is not node.auth.state) and is_invalidated(node, caller):

@@ -26,11 +26,12 @@ import msgspec
 from oarlock.base.event_logging import log
 from oarlock.machine.command import MEMBER, Command, Result, decode_batch
 from oarlock.machine.environment import Environment
-from oarlock.machine.errors import DAMAGE_ERRORS
+from oarlock.machine.errors import DAMAGE_ERRORS, ReaderUnavailable
 from oarlock.machine.interface import LeaderState, Trees
 from oarlock.peers.messages import RESULT, Forward, ForwardedCommand, ForwardReply, ForwardResult
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind
+from oarlock.runtime.clients.request_failures import report_callback_failure, request_error
 from oarlock.runtime.context import Context
 from oarlock.runtime.errors import DamagedState, RequestError, leader_changed
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
@@ -102,7 +103,7 @@ class LeaderRequests:
         self._loaded_digest = environment.leader_digest
         leader_state, now = self._leader_state, self._context.now()
         if leader_state and self._check_leadership(leader_state, now) and environment.applied.term == self._term:
-            with suppress(DamagedState), environment.reader() as trees:
+            with suppress(DamagedState, ReaderUnavailable), environment.reader() as trees:
                 leader_state.load(trees, now, environment.on_damage)
                 self.due_at = leader_state.due_at
 
@@ -118,7 +119,7 @@ class LeaderRequests:
             return
         self._note_served(now)
         payloads: list[bytes] = []
-        with suppress(DamagedState), self._environment().reader() as trees:
+        with suppress(DamagedState, ReaderUnavailable), self._environment().reader() as trees:
             wait_seconds = now - self._served_until
             payloads = leader_state.due_commands(
                 trees, self._context.now(), self._environment().on_damage, wait_seconds
@@ -165,6 +166,15 @@ class LeaderRequests:
                 self.reject(request, _leader_damaged())
             return
         self._preview(leader_state)
+        try:
+            self._serve_batch(leader_state, requests, index, now)
+        except ReaderUnavailable as error:
+            for request in requests:
+                self.reject(request, request_error(error))
+
+    def _serve_batch(
+        self, leader_state: LeaderState, requests: Sequence[PendingWrite | Forward], index: int, now: float
+    ) -> None:
         served = 0
         with self._environment().reader() as trees:
             for request in requests:
@@ -214,12 +224,16 @@ class LeaderRequests:
         deferred = [self.deferred.popleft() for _ in range(min(self._unvisited, STEP_REQUESTS))]
         self._unvisited -= len(deferred)
         self._submit_next_step()
-        with self._environment().reader() as trees:
-            for index, pending in deferred:
-                if isinstance(pending.waiter, ForwardSlot) or not pending.waiter.done():
-                    self._respond_or_defer(
-                        pending, index, self._evaluate(leader_state, pending.command, index, trees, now)
-                    )
+        try:
+            with self._environment().reader() as trees:
+                for index, pending in deferred:
+                    if isinstance(pending.waiter, ForwardSlot) or not pending.waiter.done():
+                        self._respond_or_defer(
+                            pending, index, self._evaluate(leader_state, pending.command, index, trees, now)
+                        )
+        except ReaderUnavailable as error:
+            for _, pending in deferred:
+                self._respond(pending, request_error(error))
 
     def _retry_next_iteration(self) -> None:
         self._retry_due = False
@@ -242,7 +256,10 @@ class LeaderRequests:
             (entry,) = core.entries(self._previewed_index, self._previewed_index)
             remaining_bytes -= len(entry.data) + ENTRY_BYTES
             if entry.kind == EntryKind.COMMANDS:
-                self._preview_entry(leader_state, entry)
+                try:
+                    self._preview_entry(leader_state, entry)
+                except MemoryError:
+                    self._barrier_index = entry.index
 
     def _preview_entry(self, leader_state: LeaderState, entry: Entry) -> None:
         try:
@@ -272,6 +289,8 @@ class LeaderRequests:
         except DAMAGE_ERRORS as error:
             self._environment().on_damage(error)
             return _leader_damaged()
+        except Exception as error:
+            return request_error(error)
 
     def _respond_or_defer(self, pending: PendingWrite, index: int, result: Result | RequestError | None) -> None:
         if result is None:
@@ -297,14 +316,18 @@ class LeaderRequests:
             else:
                 replica.outputs.resolve(waiter, outcome)
             context.wake()
-        elif waiter.done():
             return
-        elif not isinstance(outcome, RequestError):
-            waiter.set_result(outcome)
-        elif outcome.code == "no_leader" and replica.writes.requeue_leader_request(pending, context.now()):
-            context.wake()
-        else:
-            waiter.set_exception(outcome)
+        try:
+            if waiter.done():
+                return
+            if not isinstance(outcome, RequestError):
+                waiter.set_result(outcome)
+            elif outcome.code == "no_leader" and replica.writes.requeue_leader_request(pending, context.now()):
+                context.wake()
+            else:
+                waiter.set_exception(outcome)
+        except Exception as error:
+            report_callback_failure(error)
 
     def stop(self, error: RequestError) -> None:
         deferred, self.deferred, self._unvisited = self.deferred, deque(), 0

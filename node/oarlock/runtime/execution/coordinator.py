@@ -11,15 +11,16 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from oarlock.base.event_logging import log
-from oarlock.machine.errors import DAMAGE_ERRORS
+from oarlock.machine.errors import DAMAGE_ERRORS, ReaderUnavailable
 from oarlock.machine.execution import ALL_TICKETS, NEVER_MS, Executor, Ticket
 from oarlock.peers.messages import ClusterTime, ExecutionMessage, StopWaiting, Wake
 from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, EntryKind, NodeId
+from oarlock.runtime.clients.request_failures import request_error
 from oarlock.runtime.context import Context
 from oarlock.runtime.execution.cluster_clock import ANNOUNCE_SECONDS, ClusterClock
-from oarlock.runtime.execution.pipeline import Pipeline
+from oarlock.runtime.execution.pipeline import Pipeline, RoundFailed
 from oarlock.runtime.execution.tickets import MAX_WAITING, Tickets
 from oarlock.runtime.host.command_thread import CommandThread, Job
 from oarlock.runtime.replica.forwarding import PendingWrite
@@ -32,7 +33,7 @@ CHECKPOINT_MS = 600_000
 members restart at the same time, cluster time resumes from the last entry, so the timer fires late. Apart from the
 downtime itself, the delay is at most this interval."""
 
-DAMAGE_SECONDS = 0.1  # the pause after a damaged row, which a timer would otherwise read in a busy loop
+FAILURE_SECONDS = 0.1  # the pause after a failed round, which a timer would otherwise repeat in a busy loop
 DAMAGED_OWN_WORK_SECONDS = 1.0  # the interval between the rounds for timers while the state is damaged
 NO_THREAD_SECONDS = 1.0
 MAX_CANCELED = 16 * MAX_WAITING
@@ -96,9 +97,22 @@ class ExecutionCoordinator:
                 self._set_alarm(pipeline)
         except DAMAGE_ERRORS as error:
             self._state.environment.on_damage(error)
-            if self._now() >= self._not_before:
-                self._not_before = self._now() + DAMAGE_SECONDS
-                self._context.loop.call_later(2 * DAMAGE_SECONDS, self._context.wake)
+            self._pause()
+        except RoundFailed:
+            self._pause()
+        except ReaderUnavailable as error:
+            self._reject_queued(error)
+            self._pause()
+
+    def _pause(self) -> None:
+        if self._now() >= self._not_before:
+            self._not_before = self._now() + FAILURE_SECONDS
+            self._context.loop.call_later(2 * FAILURE_SECONDS, self._context.wake)
+
+    def _reject_queued(self, cause: Exception) -> None:
+        writes = self._replica.writes
+        for pending in writes.take(self._now()):
+            writes.reject(pending, request_error(cause))
 
     def applied(self) -> None:
         """Called after entries have been applied. Schedules an iteration if the leader was waiting for them."""
@@ -170,6 +184,7 @@ class ExecutionCoordinator:
         except OSError as error:
             log.error("commands_delayed", why=f"no thread can be started: {error}")
             self._not_before = self._now() + NO_THREAD_SECONDS
+            self._reject_queued(error)
         pipeline.advance()
 
     def _set_alarm(self, pipeline: Pipeline) -> None:
@@ -305,8 +320,12 @@ class ExecutionCoordinator:
             executor.stop_waiting(ticket)
         if executor.wake_ms() == NEVER_MS or executor.wake_ms() > (time_ms := self.now_ms()):
             return
-        with self._state.environment.thread_reader() as reader:
-            woken = executor.wakes(reader, time_ms)
+        try:
+            with self._state.environment.thread_reader() as reader:
+                woken = executor.wakes(reader, time_ms)
+        except MemoryError:  # The executor may have forgotten some waiting commands, so all of them are retried.
+            woken = [Ticket(peer, ALL_TICKETS) for peer in self._replica.core.peers]
+            self.tickets.wake_all()
         by_member: dict[NodeId, list[int]] = {}
         for ticket in woken:
             by_member.setdefault(ticket.member, []).append(ticket.number)

@@ -21,14 +21,17 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, NoReturn
+
+import lmdb
 
 from oarlock.machine.command import Batch, Result, encode_batch
-from oarlock.machine.errors import StateDamaged, is_damage
+from oarlock.machine.errors import ReaderUnavailable, StateDamaged, is_damage
 from oarlock.machine.execution import OWN, Assignment, Executor, PlannedEntry, Round
 from oarlock.machine.thread_reader import ThreadReader
 from oarlock.raft.errors import Busy
 from oarlock.raft.types import EntryKind
+from oarlock.runtime.clients.request_failures import lack_of_resources, request_error
 from oarlock.runtime.context import Context
 from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.host.command_thread import CommandThread, Job
@@ -36,6 +39,10 @@ from oarlock.runtime.replica.forwarding import PendingWrite
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.state.state_file import StateFile
 from oarlock.runtime.state.write_trial import passes_trial
+
+
+class RoundFailed(Exception):
+    """A round has raised an exception, and its commands have been rejected."""
 
 
 class Running(NamedTuple):
@@ -127,8 +134,8 @@ class Pipeline:
     def start(self, batch: list[PendingWrite], time_ms: int, *, own_work: bool) -> None:
         """Starts to execute `batch`.
 
-        If entries have been applied since the last call to `advance`, the caller must call `advance` first. If no
-        thread can be started, this method requeues the batch and raises OSError.
+        If entries have been applied since the last call to `advance`, the caller must call `advance` first. If the
+        round cannot start, this method requeues the batch, and raises ReaderUnavailable or OSError.
         """
         commands = [pending.command for pending in batch]
         assignment = Assignment(
@@ -140,7 +147,11 @@ class Pipeline:
             self._state.environment.cluster_version,
             self._context.settings.tuning.read_set_bytes,
         )
-        reader = self._state.environment.thread_reader()
+        try:
+            reader = self._state.environment.thread_reader()
+        except ReaderUnavailable:
+            self._writes.requeue(batch)
+            raise
         self.running = Running(Job(partial(self.executor.run, reader, assignment)), reader, batch)
         try:
             self._thread.run(self.running.job)
@@ -185,14 +196,8 @@ class Pipeline:
         if running.reader.closed:  # A repair has replaced the state during the round.
             self.discard_round()
             return
-        if isinstance(outcome, BaseException) and is_damage(outcome):
-            running.reader.close()
-            self.running = None
-            for pending in running.batch:
-                self._writes.reject(pending, DamagedState("the command needs data that is damaged on the leader"))
-            raise outcome
         if isinstance(outcome, BaseException):
-            raise RuntimeError(f"a round of commands failed: {outcome!r}") from outcome
+            self._fail_round(running, outcome)
         running.reader.close()
         self.running, batch = None, running.batch
         self._writes.requeue(batch[outcome.taken :])
@@ -200,6 +205,8 @@ class Pipeline:
             batch[position].body = body
         for position, result in outcome.immediate:
             self._writes.complete(batch[position], result)
+        for position in outcome.out_of_memory:
+            self._writes.reject(batch[position], request_error(MemoryError()))
         for entry in outcome.entries:
             writes = [
                 PendingWrite(command, None, grows=True, at=0.0, size=0) if position == OWN else batch[position]
@@ -211,6 +218,18 @@ class Pipeline:
             self._newest = Unconfirmed(results, self.executor.resets, self._context.wake)
         self._activation, self._appending = outcome.activation, True
 
+    def _fail_round(self, running: Running, cause: BaseException) -> NoReturn:
+        """Rejects the round's commands, which have changed nothing, unless LMDB has failed for an unknown reason."""
+        if not is_damage(cause) and isinstance(cause, lmdb.Error) and lack_of_resources(cause) is None:
+            raise RuntimeError(f"a round of commands failed: {cause!r}") from cause
+        running.reader.close()
+        self.running = None
+        damaged = DamagedState("the command needs data that is damaged on the leader")
+        error = damaged if is_damage(cause) else request_error(cause)
+        for pending in running.batch:
+            self._writes.reject(pending, error)
+        raise cause if is_damage(cause) else RoundFailed
+
     def _append(self) -> None:
         """Proposes the log entries that the last batch of commands produced.
 
@@ -220,9 +239,11 @@ class Pipeline:
         try:
             while self._outbox:
                 entry, writes = self._outbox[0]
-                self._writes.append(
-                    writes, encode_batch(Batch(context.host.wall_ms(), tuple(entry.commands))), context.now()
-                )
+                try:
+                    data = encode_batch(Batch(context.host.wall_ms(), tuple(entry.commands)))
+                except MemoryError:
+                    return  # The next tick tries again.
+                self._writes.append(writes, data, context.now())
                 self._outbox.popleft()
                 if self._outbox:  # A large change is appended over several iterations, to keep each of them short.
                     context.wake()

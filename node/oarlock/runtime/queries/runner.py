@@ -20,6 +20,7 @@ from typing import Final
 from oarlock.base.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import is_damage
+from oarlock.runtime.clients.request_failures import lack_of_resources
 from oarlock.runtime.errors import RequestError, stopping
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.queries.jobs import Batch, Outcome, QueryJob
@@ -140,6 +141,8 @@ class QueryRunner:
         self.waiting.record_duration(job.group.query, outcome.seconds)
         if outcome.error is not None and is_damage(outcome.error):
             outcome = Outcome(error=batch.on_damage(outcome.error))
+        elif outcome.error is not None and (lack := lack_of_resources(outcome.error)) is not None:
+            outcome = Outcome(error=lack)
         job.finish(outcome)
 
     def _on_late(self, batch: Batch) -> None:
@@ -196,7 +199,7 @@ def _start_error(error: Exception) -> Exception:
     if isinstance(error, OSError):
         message = f"this member cannot start a thread for the query ({error}); use another member"
         return RequestError("not_ready", message, retry_after_seconds=1.0)
-    return error
+    return lack_of_resources(error) or error
 
 
 def _timeout_error(name: str, seconds: float) -> RequestError:

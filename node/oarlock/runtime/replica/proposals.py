@@ -24,6 +24,7 @@ from oarlock.raft.core import Core
 from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, Entry, NodeId
+from oarlock.runtime.clients.request_failures import request_error
 from oarlock.runtime.errors import (
     DamagedState,
     RequestError,
@@ -295,7 +296,13 @@ class Proposals:
         if not batch:
             return
         try:
-            self.append(batch, encode_batch(Batch(wall_ms, tuple([p.command for p in batch]))), now)
+            data = encode_batch(Batch(wall_ms, tuple([p.command for p in batch])))
+        except MemoryError as error:
+            for pending in batch:
+                self._reject(pending, request_error(error))
+            return
+        try:
+            self.append(batch, data, now)
         except Busy:
             self.requeue(batch)
             self._log_is_full = True

@@ -7,7 +7,9 @@ from functools import partial
 from typing import Final
 
 from oarlock.machine.environment import Environment
+from oarlock.machine.errors import ReaderUnavailable
 from oarlock.peers.messages import Forward
+from oarlock.runtime.clients.request_failures import report_callback_failure
 from oarlock.runtime.replica.forwarding import PendingWrite
 from oarlock.runtime.replica.reads import PendingLeaderRequest
 from oarlock.runtime.replica.types import ReadWaiter, Waiter
@@ -25,16 +27,26 @@ def serve_reads(
 
     A scheduled read sees a later state, which is equally linearizable (safety rule 9, linearizable reads).
     """
-    index, clock = environment.applied.index, scheduler.clock
+    try:
+        with environment.share_reader():
+            return _serve(waiters, environment.applied.index, scheduler)
+    except ReaderUnavailable:  # No waiter has been served. Each read now fails individually.
+        return _serve(waiters, environment.applied.index, scheduler)
+
+
+def _serve(waiters: Sequence[Waiter], index: int, scheduler: Scheduler) -> list[PendingWrite | Forward]:
+    clock = scheduler.clock
     leader_requests, ends_at = [], clock() + MAX_SECONDS
-    with environment.share_reader():
-        for position, waiter in enumerate(waiters):
+    for position, waiter in enumerate(waiters):
+        try:
             if waiter.__class__ is PendingLeaderRequest:
                 leader_requests.append(waiter.request)
             elif position and (position >= MAX_READS or clock() >= ends_at):
                 scheduler.submit(getattr(waiter, "usage", NO_CONNECTION).flow, partial(_complete, waiter, index))
             elif not waiter.done():
                 waiter.set_result(index)
+        except Exception as error:
+            report_callback_failure(error)
     return leader_requests
 
 

@@ -29,6 +29,7 @@ class RequestUsage(Struct, gc=False):
     counted_keys: int = 0  # the part of `keys` that is already in the load table
     write_steps: int = 1  # the estimated cost of applying the request's command, in puts
     waits_on_purpose: bool = False  # True for streams, long polls and waiting locks, which are never slow
+    is_proposed: bool = False  # True once the driver has received a command of the request
     is_prepared: bool = False  # True if the request has no task, so that it waits only for admission and for Raft
     # If this is set, a write waits for admission as long as earlier writes complete. It is called with the waiter.
     restart_timeout: Callable[[Any], None] | None = None

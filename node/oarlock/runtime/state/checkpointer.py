@@ -19,7 +19,7 @@ from typing import TypeVar
 from oarlock.base.event_logging import log
 from oarlock.machine.command import Result
 from oarlock.machine.environment import Environment
-from oarlock.machine.errors import StateOutOfSpace, is_damage, out_of_space
+from oarlock.machine.errors import ReaderUnavailable, StateOutOfSpace, is_damage, out_of_space
 from oarlock.raft.types import Entry
 from oarlock.runtime.context import Context
 from oarlock.runtime.errors import stopping, thread_failure_as_os_error
@@ -238,12 +238,17 @@ class Checkpointer:
             return
         if successor is not None:
             await self._in_thread(state.follow, successor)
-        with contextlib.suppress(StateOutOfSpace):  # A checkpoint of the previous commit can free the missing space.
-            environment.flush()
-        progress, spare_bytes, started_at = self._progress(), environment.page_usage().spare, context.now()
+        while True:
+            with contextlib.suppress(StateOutOfSpace):  # A checkpoint of the previous commit can free some space.
+                environment.flush()
+            progress, spare_bytes, started_at = self._progress(), environment.page_usage().spare, context.now()
+            with contextlib.suppress(ReaderUnavailable):
+                record = state.begin()
+                break
+            await asyncio.sleep(RETRY_SECONDS)
+            self._check_running()
         if successor is not None:
             self._durable_progress = progress  # The counters of the previous file cannot be compared with these.
-        record = state.begin()
         await self._in_thread(state.sync, record)
         while self._replica.core.durable_index < record.index:
             self._check_running()

@@ -24,6 +24,7 @@ from typing import Any, Final
 
 from oarlock.runtime.auth_gate import UNKNOWN
 from oarlock.runtime.clients.client_lifecycle import NO_LEADER_SECONDS, Kind
+from oarlock.runtime.clients.request_failures import request_error
 from oarlock.runtime.errors import RequestError, no_leader
 from oarlock.runtime.queries.jobs import Outcome
 from oarlock.runtime.sharing.fair_queue import Flow
@@ -147,7 +148,10 @@ class LiveQueryHub:
     def _on_applied(self) -> None:
         # This reads the driver directly, so that no change is missed while the member rejects requests.
         if (driver := self._node.driver) is not None:
-            self._evaluator.applied(driver.environment)
+            try:
+                self._evaluator.applied(driver.environment)
+            except Exception as error:  # Any result may now be outdated, so the clients must subscribe again.
+                self._fail(self._subscriptions, request_error(error))
 
     def _on_due(self, query: SharedQuery) -> None:
         for flow in query.flows:  # The first caller whose turn comes evaluates the query for all of them.
@@ -184,7 +188,10 @@ class LiveQueryHub:
                         self._evaluator.start(item, flow[1], partial(self._on_evaluated, item))
                         query_seconds += self._node.queries.waiting.expected_seconds(item.call.name)
                 elif item in self._sending:
-                    self._send(item)
+                    try:
+                        self._send(item)
+                    except Exception as error:
+                        self._fail([item], request_error(error))
                 if query_seconds >= STEP_SECONDS or not scheduler.has_time():
                     break
         finally:

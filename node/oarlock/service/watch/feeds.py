@@ -13,7 +13,8 @@ from typing import Final
 
 from oarlock.kv.reads import history
 from oarlock.machine.errors import DAMAGE_ERRORS
-from oarlock.runtime.errors import DamagedState
+from oarlock.runtime.clients.request_failures import request_error
+from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.fair_queue import Flow
 from oarlock.service.watch.fan_out import notify
@@ -43,7 +44,7 @@ class LiveFeed(Worker):
             try:
                 if not (yield from matcher.advance(end, segment)):
                     yield from self._skip_to(history.oldest_complete_revision(self.runner.reader.trees) - 1, segment)
-            except DamagedState:
+            except (DamagedState, MemoryError):
                 yield from self._skip_to(end, segment)
             except DAMAGE_ERRORS as error:
                 self._node.environment.on_damage(error)
@@ -91,9 +92,11 @@ class CatchUpFeed(Worker):
             except DAMAGE_ERRORS as error:
                 self._node.environment.on_damage(error)
                 yield from self._fail(watchers, DamagedState())
+            except Exception as error:
+                yield from self._fail(watchers, request_error(error))
         self._on_end()
 
-    def _fail(self, watchers: deque[Watcher], error: DamagedState) -> Job:
+    def _fail(self, watchers: deque[Watcher], error: RequestError) -> Job:
         """Ends watchers that would miss events, so that their clients resume elsewhere."""
         while watchers:
             if (watcher := watchers.pop()).state is WatcherState.QUEUED:

@@ -15,6 +15,7 @@ from oarlock.kv.reads.history import KeyChange
 from oarlock.machine import Trees
 from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.runtime.clients.cold_reads import ColdRead
+from oarlock.runtime.clients.request_failures import request_error
 from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.node import Node
 from oarlock.service.errors import WatchCompacted
@@ -69,6 +70,8 @@ class Sender:
         except DAMAGE_ERRORS as error:  # The watcher would miss events, so its client must resume elsewhere.
             self._node.environment.on_damage(error)
             self.fail(watcher, DamagedState())
+        except Exception as error:
+            self.fail(watcher, request_error(error))
         return True
 
     def _fail_if_compacted(self, watcher: Watcher) -> bool:

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from oarlock.machine import Environment
+from oarlock.machine.errors import ReaderUnavailable
 from oarlock.runtime.clients.cold_reads import ColdReads
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.fair_queue import FairQueue, Flow
@@ -101,6 +102,9 @@ class Runner:
                         self.submit(worker)
                     has_ended = False
                     break
+        except ReaderUnavailable:
+            has_ended = False
+            self._waiting.append(worker)
         finally:
             reader.interrupted = None
             if has_ended:

@@ -159,6 +159,9 @@ class RoundRunner:
         outcome = self.invoke(call, submitted.arguments, context, recording or writer.rows, keyed=submitted.keyed)
         if outcome.error is None:
             writer.add(command, position, name, outcome.status, outcome.body, outcome.changes, counts=True)
+        elif is_a(outcome.error, MemoryError):
+            self.machine.failed(name, context.index, outcome.error)
+            writer.round.out_of_memory.append(position)
         elif outcome.status is not Status.NOT_YET:
             if outcome.status is Status.FAILED:
                 self.machine.failed(name, context.index, outcome.error)
