@@ -438,7 +438,7 @@ class Transaction:
         """Buffers a write like `t[key] = value`, and determines the key's lease.
 
         * `lease`: a `Lease` or a lease ID. The commit raises `Lost` if that lease has ended.
-        * `ttl`: the number of seconds after which the key expires. The client grants a lease just before the commit.
+        * `ttl`: the number of seconds after the commit at which the key expires.
         * `keep_lease`: keeps the key's lease or TTL, without renewing it. This counts as a read. If the key does not
           exist, the transaction raises `KeyError` and writes nothing.
 
