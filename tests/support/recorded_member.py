@@ -84,6 +84,8 @@ def _operation(rng: random.Random, before: Content, term: int, number: int) -> k
         (1, kv.Txn(then=(kv.DeleteKeys(key()[:-1], prefix=True),))),
         (2, kv.GrantLease(new_lease, TTL_MS)),
         (4, kv.Txn(then=(kv.PutKey(key(), value(), lease),))),
+        (2, kv.Txn(then=(kv.PutKey(key(), value(), new_lease, TTL_MS),))),
+        (2, kv.StoreDeadlines(term, number, tuple((one, of.order, TTL_MS) for one, of in before.leases.items())[::2])),
         (1, kv.RevokeLease(lease, term, record.order)),
         (3, kv.Enter(lock, value(), new_lease, True, TTL_MS, TTL_MS)),
         (1, kv.Hold(lock, min(filter(None, before.fencing_tokens.values()), default=0), value=value())),

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from tests.integration.support.shared_cluster import eventually, frozen, shared_cluster
 from tests.support.process_cluster import free_ports
-from tests.support.releases import V0_2_0, python
+from tests.support.releases import V0_2_0, V0_7_0, python
 
 from oarlock.client import AsyncClient, Client, Compacted, Error, Held
 
@@ -208,3 +208,17 @@ def test_the_client_waits_and_watches_on_a_released_member_without_heartbeats(tm
         replace_cluster(one)
         with pytest.raises(Compacted, match="went back"):
             next(changes)
+
+
+@pytest.mark.slow
+def test_a_transaction_sets_a_ttl_on_a_member_of_release_0_7(tmp_path):
+    with shared_cluster(tmp_path, "m1", python=python(V0_7_0, tmp_path / "released")) as one, Client(one.urls) as store:
+
+        @store.transaction
+        def start_session(t):
+            if "other" not in t:
+                store.put("other", "1")  # The first attempt conflicts.
+            t.put("session", "active", ttl=600)
+
+        start_session()
+        assert store.run(store._calls.leases()) == [{"lease": store.get("session").lease, "ttl_seconds": 600}]
