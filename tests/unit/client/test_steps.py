@@ -254,7 +254,7 @@ def test_a_write_that_was_never_sent_is_not_retried_so_late_that_its_outcome_is_
 def test_an_unconfirmed_commit_is_not_repeated_with_leases_for_an_older_member(world):
     """The repetition would have a different body and idempotency key, so the transaction could be applied twice."""
     draft, detail = TxnBuffer(), "Object contains unknown field `ttl_seconds` - at `$.then[0]`"
-    draft.put("k", "v", None, 60, False)
+    draft.put("k", "v", "", 60, keep_lease=False)
     rejection = httpx.Response(400, json={"code": "invalid_argument", "outcome": "not_applied", "detail": detail})
     responses = iter([(0.01, httpx.ReadError("reset")), (0.01, rejection)])
     with pytest.raises(Error) as failure:
