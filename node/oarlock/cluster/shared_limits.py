@@ -60,6 +60,12 @@ TOKENS: Final = SharedLimit(
     "Revoke unused tokens, and delete unused users.",
 )
 ROLES: Final = SharedLimit("roles", "roles", "no role can be added", "Delete unused roles.")
+PERMISSION_BYTES: Final = SharedLimit(
+    "permission_bytes",
+    "bytes of permissions",
+    "no role or permission can be granted, and no token with prefixes or commands can be issued",
+    "Revoke unused tokens and permissions, or grant fewer and shorter prefixes.",
+)
 TIMERS: Final = SharedLimit(
     "timers",
     "pending and failed timers",

@@ -19,7 +19,7 @@ from oarlock.kv import KvMachine
 from oarlock.kv.leases import leases
 from oarlock.machine import Trees, idempotency
 from oarlock.machine.applied_metadata import EXPIRY, STATE, read_result_bytes
-from oarlock.machine.auth import roles, tokens
+from oarlock.machine.auth import permission_sizes, roles, tokens
 from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.machine.records import RecordTree
 from oarlock.machine.tree_handles import with_own_trees
@@ -56,9 +56,11 @@ def _state_file(driver: Driver) -> LimitUsage:
 
 
 def _auth_tables(access: tokens.AuthState, wall_ms: int) -> Iterator[LimitUsage]:
-    valid = sum(not 0 < token.expires_ms <= wall_ms for token in access.tokens.values())
-    yield shared_limits.TOKENS.usage(valid, tokens.MAX_TOKENS)
+    expired = [token for token in access.tokens.values() if 0 < token.expires_ms <= wall_ms]
+    yield shared_limits.TOKENS.usage(len(access.tokens) - len(expired), tokens.MAX_TOKENS)
     yield shared_limits.ROLES.usage(len(access.roles), roles.MAX_ROLES)
+    size_bytes = access.size_bytes - sum(token.size_bytes for token in expired)
+    yield shared_limits.PERMISSION_BYTES.usage(size_bytes, permission_sizes.MAX_PERMISSION_BYTES)
 
 
 def _machine_tables(driver: Driver, trees: Trees) -> Iterator[LimitUsage]:

@@ -76,6 +76,7 @@ async def test_status_and_metrics_report_the_same_usage(tmp_path: Path) -> None:
         "idempotency_records": (3, 1_048_576),
         "tokens": (1, 10_000),
         "roles": (1, 1000),
+        "permission_bytes": (0, 32 << 20),
     }
     assert expected.items() <= reported.items()
     series = dict(line.rsplit(" ", 1) for line in metrics.splitlines() if line.startswith("oarlock_shared_limit_"))
@@ -137,11 +138,12 @@ async def test_rare_writes_do_not_keep_the_report_of_an_expired_burst_alive(tmp_
 async def test_expired_tokens_do_not_count(tmp_path: Path) -> None:
     clock = Clock()
     async with running_member(tmp_path, host=clock.host) as member:
-        for token in ({"name": "lasting"}, {"name": "brief", "ttl_seconds": 60}):
+        for token in ({"name": "lasting", "read": ["a/"]}, {"name": "brief", "read": ["b/"], "ttl_seconds": 60}):
             (await member.peer.post("/admin/tokens", json=token)).raise_for_status()
-        assert used(member)["tokens"] == 2
+        assert (used(member)["tokens"], used(member)["permission_bytes"]) == (2, 204)
         clock.ahead_seconds = 60
         assert (used(member)["tokens"], len(member.node.environment.access.tokens)) == (1, 2)
+        assert used(member)["permission_bytes"] == 102
 
 
 async def test_custom_state_machine_reports_its_timers_and_the_size_of_its_results(tmp_path: Path) -> None:
@@ -171,4 +173,4 @@ async def test_status_stays_available_if_a_table_is_damaged(tmp_path: Path, monk
         with monkeypatch.context() as patch:
             patch.setattr(limit_usage, "_unexpired_share", read_damaged)
             names = {usage.name for usage in measured_status(member.node).limits}
-        assert names == {"state_file_bytes", "tokens", "roles"}
+        assert names == {"state_file_bytes", "tokens", "roles", "permission_bytes"}
