@@ -76,7 +76,7 @@ class Node:
         self.loop = asyncio.get_running_loop()
         self.metrics = Counters()
         self.scheduler = Scheduler(self.loop, host.work_clock, self.metrics, host.run_threads)
-        self.memory = MemoryBudget(settings.request_memory_bytes)
+        self.memory = MemoryBudget(settings.request_memory_bytes, settings.admission_seconds)
         self.load = LoadTable(self.metrics, host.wall_ms)
         self.tokens = ClusterTokens(settings.token, *settings.accepted_tokens)
         self.credentials: Credentials | None = None  # for TLS

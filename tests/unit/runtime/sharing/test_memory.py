@@ -1,10 +1,15 @@
 """Rule 53: requests share one memory budget, and the heaviest caller is refused first."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
+from tests.support.in_process_member import settings, without_gc_tuning
 
 from oarlock.base.memory_limit import memory_limit_bytes
+from oarlock.kv import KvMachine
+from oarlock.runtime.host.injected_dependencies import Host
+from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.memory import MIN_GRANTS, Grant, MemoryBudget, budget_for
 
 MIB = 1 << 20
@@ -81,6 +86,14 @@ async def test_a_wait_ends_although_no_memory_is_ever_released():
     for grant in grants:
         grant.release()
     assert (budget.used_bytes, budget.forced_grants, budget.waiting) == (before, 0, {})
+
+
+async def test_a_wait_for_memory_is_as_long_as_a_wait_for_admission(tmp_path):
+    """Both times derive from --request-timeout-ms."""
+    impatient = replace(settings(tmp_path), admission_seconds=0.25)
+    node = await Node.start(impatient, KvMachine(), pytest.fail, without_gc_tuning(Host()))
+    await node.stop()
+    assert node.memory.wait_seconds == 0.25
 
 
 async def test_equal_buffers_stay_within_the_budget_and_become_heavy_only_while_a_read_waits():
