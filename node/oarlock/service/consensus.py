@@ -217,8 +217,11 @@ class Consensus:
         self._awaited_revisions[applied] = revision, needs_leader
         try:
             await self.deadlines.wait(applied)
-        except DeadlineExceeded:
-            message = f"timed out waiting for revision {revision}; this member is at revision {node.revision}"
+        except DeadlineExceeded as error:
+            message = (
+                f"timed out waiting for revision {revision}; this member is at revision {node.revision} after"
+                f" {error.seconds:g} s"
+            )
             raise ServiceError("timeout", message, retryable=True) from None
         finally:
             del self._awaited_revisions[applied]

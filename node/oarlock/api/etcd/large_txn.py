@@ -15,6 +15,9 @@ from oarlock.service.long_operations import STEP_ITEMS, Steps
 MAX_TOTAL_OPERATIONS: Final = 4 * CEILING_TXN_OPERATIONS
 """The limit on the comparisons and operations of all branches and levels together."""
 
+NESTING_LIMIT: Final = "transactions can be nested at most 50 levels deep"
+"""Protobuf parses 100 levels of messages, and each transaction takes two of them."""
+
 _BRANCH_TAGS: Final = (0x12, 0x1A)  # `success` and `failure` in TxnRequest
 _NESTED_TAG: Final = 0x22  # `request_txn` in RequestOp
 _VARINT, _DELIMITED = 0, 2

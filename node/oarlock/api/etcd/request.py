@@ -16,6 +16,7 @@ from typing import Any, Final, Protocol, TypeAlias, cast
 from google.protobuf.message import DecodeError, Message
 
 from oarlock.api.etcd.errors import etcd_error, own_error, to_retried_status, to_status, to_stream_status
+from oarlock.api.etcd.large_txn import NESTING_LIMIT
 from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.rpc import Call, Code, NotProposed, RpcError
 from oarlock.api.transport.http2.encoding import TIMEOUT, timeout_seconds
@@ -157,7 +158,10 @@ class Rpc:
         try:
             return self.procedure.request_type.FromString(message)
         except DecodeError as error:
-            raise own_error(Code.INVALID_ARGUMENT, f"oarlock: the request cannot be decoded: {error}") from None
+            reason = f"oarlock: the request cannot be decoded: {error}"
+            if self.procedure.request_type.DESCRIPTOR.name == "TxnRequest":  # Protobuf does not report the cause.
+                reason += f"; {NESTING_LIMIT}"
+            raise own_error(Code.INVALID_ARGUMENT, reason) from None
 
     # -- for handlers -----------------------------------------------------------------------------------------------
 

@@ -22,6 +22,7 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
 from oarlock.api.etcd.errors import own_error
+from oarlock.api.etcd.large_txn import NESTING_LIMIT
 from oarlock.api.http.json_body import MAX_PARTS
 from oarlock.api.rpc import Code, RpcError
 from oarlock.etcd_messages import is_repeated
@@ -94,7 +95,7 @@ def parse_in_steps(document: bytes, request_type: type[Message], max_values: int
 
 def _fill_message(message: Any, members: _Object, depth: int) -> Steps[None]:
     if depth > MAX_DEPTH:
-        raise invalid(f"it has more than {MAX_DEPTH} levels of nested messages")
+        raise invalid(f"it has more than {MAX_DEPTH} levels of nested messages; {NESTING_LIMIT}")
     fields = _fields_of(message.DESCRIPTOR)
     names_by_slot: dict[str, str] = {}
     for name, value in members:
