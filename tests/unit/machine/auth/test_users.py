@@ -17,8 +17,8 @@ from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.apply.store import CHUNK_KEYS
 from oarlock.kv.commands import Enter, GrantLease, Hold, PutKey, RevokeLease, Txn, encode, numbers_of
 from oarlock.machine import Command, Status
+from oarlock.machine.auth import tokens, users
 from oarlock.machine.auth import user_commands as c
-from oarlock.machine.auth import users
 from oarlock.machine.auth.key_sets import covers
 from oarlock.machine.auth.permission_sizes import ITEM_BYTES, MAX_PERMISSION_BYTES
 from oarlock.machine.auth.roles import MAX_BOUND_BYTES, READ, READ_WRITE, WRITE, Grant, Role, resolve
@@ -260,6 +260,41 @@ def test_permissions_cannot_grow_beyond_their_total_size(kv: Driver) -> None:
     kv.reopen()
     assert kv.environment.access == before
     commit(kv, IssueToken("large", b"d", Permissions(read=(bytes(1000),)), replace=True), *GROWING)
+
+
+def random_change(rng: random.Random) -> c.UserCommand | AuthChange:
+    name, role, key = rng.choice("abé"), rng.choice("xyé"), b"k" * rng.randrange(1, 4)
+    own = Permissions(read=(key * 50,) * rng.randrange(2), calls=(name,) * rng.randrange(2))
+    adding = (
+        *(c.AddUser(name, None), c.AddRole(role), c.GrantRole(name, role)),
+        c.GrantPermission(role, Grant(rng.choice((READ, WRITE)), key)),
+        IssueToken(name, b"d", own, ttl_ms=rng.choice((0, 20)), replace=True),
+    )
+    removing = (RevokeToken(name), c.DeleteRole(role), c.RevokeRole(name, role), c.RevokePermission(role, key, b""))
+    return rng.choice(adding * 4 + removing)
+
+
+def test_member_that_starts_from_a_snapshot_decides_the_total_size_identically(
+    kv: Driver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One member updates the total with each command. The other member computes it from the stored records."""
+    monkeypatch.setattr(tokens, "MAX_PERMISSION_BYTES", 1500)
+    kv.version(PERMISSION_BYTES_SINCE)
+    rng, results = random.Random(0), []
+    for number in range(20):
+        kv.environment.flush()
+        kv.environment.copy_to(copy := tmp_path / f"{number}.mdb")
+        with closing(Driver(copy, KvMachine())) as other:
+            assert other.environment.access == kv.environment.access
+            commands = [logged(random_change(rng)) for _ in range(20)]
+            results += (expected := kv.commands(*commands, wall_ms=10 * number))
+            assert other.commands(*commands, wall_ms=10 * number) == expected
+            assert other.environment.state_hash == kv.environment.state_hash
+    rejections = {
+        (Status.PRECONDITION, bytes([Reason.TOO_MANY_BYTES])),
+        (Status.TOO_MANY_TOKENS, tokens.TOO_MANY_BYTES),
+    }
+    assert rejections <= {(result.status, result.body) for result in results}
 
 
 @pytest.mark.slow
