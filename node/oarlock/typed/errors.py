@@ -12,5 +12,12 @@ class VersionNotActive(Error):
         super().__init__(message, code="version_not_in_force", retryable=True, status=503)
 
 
+class CannotStore(ValueError):
+    """A command's result, or a row or a timer that it wrote, cannot be encoded.
+
+    The error message is returned to the client. It names the field that failed, but never includes a row's content.
+    """
+
+
 class CannotActivate(Exception):
     """The state is incompatible with a new version of the class. The error message ends with the remedy."""

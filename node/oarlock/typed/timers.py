@@ -22,7 +22,7 @@ from oarlock.cluster.versions import FAILED_TIMERS_SINCE
 from oarlock.errors import Rejected
 from oarlock.typed.calls import call_of
 from oarlock.typed.command_context import Context
-from oarlock.typed.errors import VersionNotActive
+from oarlock.typed.errors import CannotStore, VersionNotActive
 from oarlock.typed.keys import key_codec
 from oarlock.typed.rows.buffer import ABSENT, RAW, Rows
 from oarlock.typed.rows.source import FAILED_TIMERS, Changes, table_of
@@ -155,7 +155,10 @@ class TimerBuffer:
     def schedule(
         self, delay: Delay, command: object, arguments: tuple[Any, ...], named: Mapping[str, Any], key: str | None
     ) -> None:
-        due_ms = self._time_ms + to_milliseconds(delay_seconds(delay, self._wall_time, "the delay of a timer"))
+        try:
+            due_ms = self._time_ms + to_milliseconds(delay_seconds(delay, self._wall_time, "the delay of a timer"))
+        except ValueError as error:
+            raise CannotStore(str(error)) from error
         cls = self._form.active.cls
         call = call_of(cls._commands, command, f"a @command of {cls.__name__}")
         backoff = None

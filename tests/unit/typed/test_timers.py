@@ -130,6 +130,11 @@ def test_an_invalid_timer_fails_the_command_that_creates_it(seats, seconds, seat
     assert why in str(failed.value.__cause__)
 
 
+def test_the_client_is_told_the_limit_of_a_delay(seats):
+    with pytest.raises(MachineError, match="at most 1,000 years"):
+        seats.do(Seats.schedule, 1e300, "a")
+
+
 def test_a_query_cannot_start_a_timer(seats):
     with pytest.raises(TypeError, match="only a command"):
         seats.query(Seats.schedule_in_query)

@@ -20,7 +20,7 @@ from oarlock.errors import NotYet, Rejected
 from oarlock.machine.command import Status
 from oarlock.typed.calls import Call
 from oarlock.typed.command_context import Context
-from oarlock.typed.errors import VersionNotActive
+from oarlock.typed.errors import CannotStore, VersionNotActive
 from oarlock.typed.indexes.index import IndexBuffer
 from oarlock.typed.indexes.partial_reads import MissedChange
 from oarlock.typed.log_entries import encode_failure
@@ -40,13 +40,6 @@ class Outcome(Struct, frozen=True):
     body: bytes
     changes: Changes
     error: BaseException | None = None
-
-
-class CannotStore(ValueError):
-    """A command's result, or a row that it wrote, cannot be encoded.
-
-    The error message is returned to the client. It names the field that failed, but omits the field's value.
-    """
 
 
 def invoke(
