@@ -55,6 +55,9 @@ class Wire(asyncio.Transport):
     def is_closing(self) -> bool:
         return False
 
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        """Does nothing, because nothing is buffered."""
+
     def pause_reading(self) -> None:
         """Does nothing, because a client sends nothing more before it has a response."""
 
@@ -99,7 +102,8 @@ class Member:
     async def _open_client_port(self) -> Callable[[], asyncio.Protocol]:
         node, limits, counts = self.node, Limits(), HttpCounts()
         app, rejected = ClientApp(node, limits, counts), counts.port("client")
-        config = configuration(app, limits, rejected, EmbeddedConfig, SharedInput(node.memory, node.scheduler))
+        shared = SharedInput(node.memory, node.scheduler, node.capacity)
+        config = configuration(app, limits, rejected, EmbeddedConfig, shared)
         config.load()
         port = GrpcPort(app.etcd.methods, limits, counts, rejected, node.scheduler)
         make_http = partial(config.http_protocol_class, config, ServerState(), {})

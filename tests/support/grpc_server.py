@@ -22,6 +22,7 @@ from oarlock.api.transport.http1.server import EmbeddedConfig, PortServer, confi
 from oarlock.api.transport.http2.detection import ProtocolDetector
 from oarlock.api.transport.http2.port import GrpcPort
 from oarlock.runtime.metrics import Counters
+from oarlock.runtime.sharing.capacity import Capacity, CapacitySizes
 from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.runtime.sharing.scheduler import Scheduler
 
@@ -63,8 +64,10 @@ class Server:
         memory_bytes: int,
         app: App,
         inner: bool,
+        capacity_bytes: int,
     ) -> None:
         self.memory = MemoryBudget(memory_bytes)
+        self.capacity = Capacity(self.memory, CapacitySizes(capacity_bytes))
         self.scheduler = Scheduler(asyncio.get_running_loop(), time.perf_counter, Counters())
         self.calls: list[Recorded] = []
         self.counts = HttpCounts()
@@ -80,7 +83,7 @@ class Server:
         self.grpc = GrpcPort(
             {method.path: method for method in (*own, *methods)}, limits, self.counts, rejected, self.scheduler
         )
-        shared = None if inner else SharedInput(self.memory, self.scheduler)
+        shared = None if inner else SharedInput(self.memory, self.scheduler, self.capacity)
         config = configuration(app, limits, rejected, EmbeddedConfig, shared)
         detector = None if inner else partial(ProtocolDetector, port=self.grpc, gate=None)
         self.uvicorn = PortServer(config, policy, limits, rejected, detector)
@@ -128,13 +131,14 @@ async def serving(
     memory_bytes: int = 512 << 20,
     app: App = _hello,
     inner: bool = False,
+    capacity_bytes: int = 1 << 40,
     **limits: float,
 ) -> AsyncIterator[Server]:
     """Runs a server with the given changes to `Limits`. At the end, checks that it has released all resources.
 
     With `inner`, the server works like that of the peer port or the metrics port.
     """
-    server = Server(Limits(**limits), policy, methods, memory_bytes, app, inner)
+    server = Server(Limits(**limits), policy, methods, memory_bytes, app, inner, capacity_bytes)
     uvicorn = server.uvicorn
     uvicorn.config.load()
     uvicorn.lifespan = uvicorn.config.lifespan_class(uvicorn.config)
@@ -152,5 +156,6 @@ async def serving(
     counts = server.counts.grpc_transport
     await until(lambda: not counts.streams)  # Many streams close in steps of the scheduler.
     assert (counts.connections, counts.streams, counts.queued_bytes, server.counts.reading_bytes) == (0, 0, 0, 0)
+    assert server.capacity.used_bytes == 0
     assert all(recorded.call.ended for recorded in server.calls)
     assert (server.memory.used_bytes, server.memory.turn_bytes, server.memory.waiting_upload_bytes) == (0, 0, 0)

@@ -94,6 +94,9 @@ class Connection(asyncio.Transport):
 
     abort = close
 
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        """Does nothing, because nothing is buffered."""
+
     def get_write_buffer_size(self) -> int:
         return 0
 

@@ -147,7 +147,7 @@ class Servers:
             name: str, app: App, port_limits: Limits, tls: TlsPolicy | None, detector: Detector | None = None
         ) -> PortServer:
             rejected = counts.port(name)
-            shared = SharedInput(node.memory, node.scheduler) if app is client else None
+            shared = SharedInput(node.memory, node.scheduler, node.capacity) if app is client else None
             config = configuration(app, port_limits, rejected, config_class, shared)
             return PortServer(config, tls, port_limits, rejected, detector)
 

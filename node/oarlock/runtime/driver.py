@@ -126,7 +126,11 @@ class Driver:
             recovered.wal.index.first_index,
         )
         tuning = settings.tuning
-        limits = ReplicaLimits(in_flight_bytes=tuning.in_flight_bytes, forwarded_bytes=tuning.forwarded_bytes)
+        limits = ReplicaLimits(
+            in_flight_bytes=tuning.in_flight_bytes,
+            forwarded_bytes=tuning.forwarded_bytes,
+            waiting_reads=tuning.waiting_reads,
+        )
         limits = limits.for_execution() if machine.executes_since else limits
         self.replica: Replica = Replica(
             core, self.now(), limits, self._first_request_number(), host.wall_ms, self._may_have_expired_tokens

@@ -1,7 +1,8 @@
 """Derives the sizes of a member's buffers from its memory limit (safety rule 33, bounded resources).
 
 A third of the limit is the budget for requests. The buffers outside that budget have their default sizes at
-`FULL_SIZE_BYTES`, and shrink in proportion to the memory that remains beside `FIXED_BYTES`. The functions are pure.
+`FULL_SIZE_BYTES`, and shrink in proportion to the memory that remains beside `FIXED_BYTES`. So does the capacity for
+connections, calls and watches, which also grows beyond that size. The functions are pure.
 
 Invariants:
 * No size affects how an entry is applied, so the members of a cluster can have different limits.
@@ -15,6 +16,8 @@ from typing import Final
 
 from oarlock.cluster.request_limits import MIN_MEMORY_LIMIT_BYTES
 from oarlock.runtime.settings import Tuning
+from oarlock.runtime.sharing.capacity import CapacitySizes
+from oarlock.runtime.sharing.memory import MIN_BUDGET_BYTES
 
 FULL_SIZE_BYTES: Final = 1 << 30
 FIXED_BYTES: Final = 128 << 20  # for the interpreter, child processes and a minimum of page cache
@@ -50,4 +53,14 @@ def tuning_for(limit_bytes: int | None) -> Tuning:
         watch_match_bytes=scaled(full.watch_match_bytes),
         live_query_bytes=scaled(full.live_query_bytes),
         export_bytes=scaled(full.export_bytes),
+        waiting_reads=scaled(full.waiting_reads),
     )
+
+
+def capacity_for(limit_bytes: int | None) -> CapacitySizes:
+    """Returns the memory for connections, calls and watches. It holds 50,000 streams at `FULL_SIZE_BYTES`."""
+    if limit_bytes is None:
+        return CapacitySizes()
+    spare_bytes = max(limit_bytes, MIN_MEMORY_LIMIT_BYTES) - FIXED_BYTES
+    # `FIXED_BYTES` has room for the smallest budget for requests, and the buffers need a quarter of the rest.
+    return CapacitySizes(spare_bytes * 5 // 8, MIN_BUDGET_BYTES + spare_bytes * 3 // 4)

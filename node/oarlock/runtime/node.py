@@ -41,12 +41,14 @@ from oarlock.runtime.identity_writer import IdentityWriter
 from oarlock.runtime.lifecycle.owner import Lifecycle, LifecycleCallbacks
 from oarlock.runtime.lifecycle.participation import Participation
 from oarlock.runtime.lifecycle.parts import Parts
+from oarlock.runtime.memory_sizes import capacity_for
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.peer_events import PeerEvents, note_cluster
 from oarlock.runtime.queries.runner import QueryRunner
 from oarlock.runtime.replacement.defragmenter import Defragmented
 from oarlock.runtime.replica.types import ReadWaiter, ResultWaiter
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.sharing.capacity import Capacity
 from oarlock.runtime.sharing.load import LoadTable
 from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.runtime.sharing.scheduler import Scheduler
@@ -77,6 +79,7 @@ class Node:
         self.metrics = Counters()
         self.scheduler = Scheduler(self.loop, host.work_clock, self.metrics, host.run_threads)
         self.memory = MemoryBudget(settings.request_memory_bytes, settings.admission_seconds)
+        self.capacity = Capacity(self.memory, capacity_for(settings.memory_limit_bytes))
         self.load = LoadTable(self.metrics, host.wall_ms)
         self.tokens = ClusterTokens(settings.token, *settings.accepted_tokens)
         self.credentials: Credentials | None = None  # for TLS

@@ -61,6 +61,7 @@ class Tuning:
     watch_match_bytes: int = 32 << 20  # the retained matches of live watches, and separately of those that catch up
     live_query_bytes: int = 128 << 20  # the arguments and the latest results of all live queries
     export_bytes: int = 64 << 20  # A snapshot of up to this size is converted to etcd's format in memory, in one pass.
+    waiting_reads: int = 65_536  # the linearizable reads that wait for the leader
     # The next two fields implement safety rule 5 (disk failures and full disks).
     low_space_bytes: int = 64 << 20  # the free space below which puts are rejected
     ballast_bytes: int = 8 << 20  # reserved space that is released on a full disk, so that deletes can still be written

@@ -8,8 +8,10 @@ import pytest
 from tests.support import in_process_member
 
 from oarlock.cluster.request_limits import CEILING_REQUEST_BYTES
-from oarlock.runtime.memory_sizes import tuning_for
+from oarlock.runtime.memory_sizes import capacity_for, tuning_for
 from oarlock.runtime.settings import Tuning
+from oarlock.runtime.sharing.capacity import CONNECTION_BYTES, OPEN_CALL_BYTES, TLS_BYTES, WATCH_BYTES, Capacity
+from oarlock.runtime.sharing.memory import MemoryBudget
 
 MIB = 1 << 20
 
@@ -42,3 +44,22 @@ async def test_a_small_limit_is_reported_and_the_member_serves(tmp_path, monkeyp
         assert (await member.peer.get("/admin/status")).json()["memory_limit_bytes"] == limit_mib * MIB
         codes = [problem["code"] for problem in (await member.client.get("/v1/overview")).json()["problems"]]
     assert ("memory_limit_small" in codes, "memory_limit_small" in warnings) == (is_reported, is_reported)
+
+
+def test_one_gibibyte_holds_the_full_numbers_of_calls_and_connections():
+    limit_bytes = capacity_for(1 << 30).limit_bytes
+    assert limit_bytes > 50_000 * (OPEN_CALL_BYTES + WATCH_BYTES)
+    assert limit_bytes > 4096 * (CONNECTION_BYTES + TLS_BYTES)
+
+
+@pytest.mark.parametrize(
+    ("limit_mib", "budget_mib", "used_mib", "left_mib"),
+    [(256, 85, 40, 85), (256, 85, 80, 48), (256, 32, 90, 32), (256, 128, 10, 118), (1024, 341, 500, 204)],
+)
+def test_budget_lends_memory_to_the_capacity(limit_mib, budget_mib, used_mib, left_mib):
+    budget = MemoryBudget(budget_mib * MIB)
+    capacity = Capacity(budget, capacity_for(limit_mib * MIB))
+    capacity.add("a", used_mib * MIB)
+    assert budget.limit_bytes == left_mib * MIB
+    capacity.add("a", -used_mib * MIB)
+    assert budget.limit_bytes == budget_mib * MIB

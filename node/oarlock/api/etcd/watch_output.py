@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from oarlock.api.etcd.watch_responses import FRAGMENT_BYTES
 from oarlock.api.rpc import Call
 from oarlock.runtime.sharing.memory import WAITING, Account
 
@@ -84,6 +85,12 @@ class WatchOutput:
 
     # -- ownership --------------------------------------------------------------------------------------------------
 
+    def acquire(self, watcher: object) -> None:
+        """Gives a watcher exclusive use of the stream, and counts the events that its response may collect."""
+        if self.owner is None:
+            self._account.add(FRAGMENT_BYTES)
+        self.owner = watcher
+
     def release(self, watcher: object) -> None:
         """Ends this watcher's exclusive use of the Watch stream, and sends the queued responses.
 
@@ -91,6 +98,7 @@ class WatchOutput:
         """
         if self.owner is watcher:
             self.owner = None
+            self._account.add(-FRAGMENT_BYTES)
             queued, self._control = self._control, []
             for response in queued:
                 self.call.send(response)

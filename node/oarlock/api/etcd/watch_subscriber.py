@@ -139,7 +139,7 @@ class EtcdSubscriber:
 
     def _open_large(self, revision: int) -> FragmentedResponse | SingleResponse:
         self._flush()
-        self._output.owner = self
+        self._output.acquire(self)
         header = self._stream.headers.encoded(self._stream.node.revision if self._catching_up else revision)
         kind = FragmentedResponse if self._fragment else SingleResponse
         self._large = kind(self._output.call, header + self._id_field)

@@ -14,14 +14,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import select
+import socket
 from collections import deque
 from collections.abc import Callable
 from typing import Final
 
 from oarlock.base import system
+from oarlock.runtime.sharing.capacity import must_release
 from oarlock.runtime.sharing.memory import EVICTION_SECONDS, Account
 
 PIECE_BYTES: Final = 64 << 10
+UNCHARGED_BYTES: Final = 16 << 10  # A plaintext connection pauses, and is charged, beyond this much buffered output.
+NARROW_BYTES: Final = 16 << 10  # the size of a piece, and half of the receive buffer, with narrow TLS buffers
 READING_BYTES: Final = 32 << 10  # A client with a full buffer makes progress by reading this much.
 CLOSE_CHECK_SECONDS: Final = 0.05  # A closing connection checks this often whether its output has been sent.
 CONFIRMATION_SECONDS: Final = 0.001  # A check that has found no output is repeated after this time.
@@ -30,7 +34,7 @@ LINGER_SECONDS: Final = 1.0  # After all output has been sent, the client has th
 
 def allowed_stall_seconds(account: Account, stall_seconds: float) -> float:
     """Returns how long a client may stop reading. The time is short if its caller holds most of the memory budget."""
-    return EVICTION_SECONDS if account.is_heavy else stall_seconds
+    return EVICTION_SECONDS if must_release(account) else stall_seconds
 
 
 class ConnectionOutput:
@@ -43,6 +47,7 @@ class ConnectionOutput:
     __slots__ = (
         *("_charged_bytes", "_close_timer", "_is_tls", "_pieces", "_progress_at", "_rejected", "_stall_seconds"),
         *("_stalled_bytes", "_unsent_bytes", "account", "closed", "is_closing", "stalled_since", "transport", "write"),
+        "_piece_bytes",
     )
 
     def __init__(
@@ -57,17 +62,25 @@ class ConnectionOutput:
         self.stalled_since: float | None = None  # When the client last made progress, while the buffer is full.
         self._stalled_bytes = 0  # The most unsent output that a sweep has found since then.
         self._pieces: deque[bytes] = deque()
-        self._charged_bytes = 0
+        self._piece_bytes, self._charged_bytes = PIECE_BYTES, 0
         self._close_timer: asyncio.TimerHandle | None = None
         self._unsent_bytes, self._progress_at = 0, 0.0  # The output of a closing connection, and when it last changed.
-        if self._is_tls:
-            transport.set_write_buffer_limits(high=PIECE_BYTES)
+        transport.set_write_buffer_limits(high=PIECE_BYTES if self._is_tls else UNCHARGED_BYTES)
+
+    def narrow_tls_buffers(self) -> None:
+        """Limits the size of each read and write, because the buffers of the TLS layer grow to it and never shrink."""
+        self._piece_bytes = NARROW_BYTES
+        self.transport.set_write_buffer_limits(high=NARROW_BYTES)
+        self.transport.set_read_buffer_limits(high=NARROW_BYTES)  # type: ignore[attr-defined]  # TLS transports have it
+        if (connection := self.transport.get_extra_info("socket")) is not None:
+            system.try_socket_option(connection, socket.SOL_SOCKET, socket.SO_RCVBUF, 2 * NARROW_BYTES)
 
     def _write_in_pieces(self, data: bytes) -> None:
-        if len(data) <= PIECE_BYTES and not self._pieces:
+        size = self._piece_bytes
+        if len(data) <= size and not self._pieces:
             self.transport.write(data)
         else:
-            self._pieces += [data[start : start + PIECE_BYTES] for start in range(0, len(data), PIECE_BYTES)]
+            self._pieces += [data[start : start + size] for start in range(0, len(data), size)]
             self._send_pieces()
 
     def _send_pieces(self) -> None:

@@ -91,7 +91,10 @@ class Reads:
     def add(self, waiter: Any, now: float) -> None:
         """Queues a read. Raises RequestError (`overloaded`) if too many are waiting (rule 33, bounded resources)."""
         if self._count >= self._limit + (RESERVED_LEADER_REQUESTS if waiter.__class__ is PendingLeaderRequest else 0):
-            raise overloaded("too many reads are waiting for confirmation at this member; retry at a lower rate")
+            raise overloaded(
+                f"too many reads are waiting for confirmation at this member, whose limit is {self._limit:,};"
+                " retry at a lower rate"
+            )
         self._count += 1
         self.queued.append((waiter, now))
 

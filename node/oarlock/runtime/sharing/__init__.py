@@ -2,8 +2,8 @@
 
 `Scheduler` runs long work in steps, within one time budget for each event loop iteration. `MemoryBudget` charges
 requests and responses to the `Account` of their connection. An `Upload` admits a large request, or lets it wait.
-`WriteAdmission` limits the estimated apply time of unfinished writes. A `RequestUsage` accompanies each request, and
-`LoadTable` adds up the usage by caller.
+`Capacity` limits the open connections, calls and watches. `WriteAdmission` limits the estimated apply time of
+unfinished writes. A `RequestUsage` accompanies each request, and `LoadTable` adds up the usage by caller.
 
 Invariants, from safety rule 53 (fair sharing):
 * Resources are divided among callers first, and then among the connections of each caller.

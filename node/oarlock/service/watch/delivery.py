@@ -33,7 +33,7 @@ class Delivery:
     def __init__(self, node: Node, close: Callable[[Watcher], None], check: Callable[[], Environment | None]) -> None:
         self.node, self.runner = node, Runner(node, check)
         self.live, self.catch_up = LiveFeed(node, self.runner), CatchUpFeeds(node, self.runner)
-        self.sender = Sender(node, self.runner.reader, close)
+        self.sender = Sender(node, self.runner, close)
         self.stalled_since: dict[Stream, float] = {}  # the stalled streams that have a timeout, oldest first
         self._all = Group(self.runner, (WATCHES, None))
         self._groups: WeakValueDictionary[Flow, Group] = WeakValueDictionary()

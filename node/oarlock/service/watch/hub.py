@@ -21,6 +21,7 @@ from oarlock.runtime.auth_gate import UNKNOWN
 from oarlock.runtime.clients.client_lifecycle import NO_LEADER_SECONDS, Kind
 from oarlock.runtime.errors import RequestError, no_leader, overloaded
 from oarlock.runtime.node import Node
+from oarlock.runtime.sharing.capacity import WATCH_BYTES
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.auth import CLUSTER, current_caller
 from oarlock.service.consensus import check_version
@@ -35,6 +36,7 @@ from oarlock.service.watch.watchers import Watcher, WatcherState, WatcherStream,
 from oarlock.service.watch.workers import HOUSEKEEPING, Wakeups
 
 MAX_WATCHERS: Final = 100_000  # Only light clients can open further watches (safety rule 33, bounded resources).
+FEW_WATCHERS: Final = 100  # A connection with fewer watchers may use the reserve of the member's capacity.
 FREE_KEY_BYTES: Final = 256  # Beyond this size, the keys of a watcher count toward the memory budget.
 TICK_SECONDS: Final = 0.1
 WHEEL_SLOTS: Final = 95  # ticks between two progress messages, unless the watcher asks for a shorter heartbeat
@@ -78,9 +80,7 @@ class WatchHub:
         check_version(self._node)
         stream = stream or self.open_stream(context)
         stream.caller = context.caller  # The new watcher may depend on a permission that was added a moment ago.
-        if not has_room(*[group.size for group in stream.groups]):
-            node.metrics.watchers_rejected += 1
-            raise overloaded(f"this member has reached its limit of {MAX_WATCHERS:,} watches; use another member")
+        self._check_room(stream)
         current_revision = node.environment.revision
         heartbeat = request.heartbeat_seconds
         ticks = min(WHEEL_SLOTS, round(heartbeat / TICK_SECONDS)) if heartbeat else WHEEL_SLOTS
@@ -95,6 +95,18 @@ class WatchHub:
         if watcher.heartbeats:
             self._send_progress(watcher)
         return watcher
+
+    def _check_room(self, stream: Stream) -> None:
+        capacity, sizes = self._node.capacity, [group.size for group in stream.groups]
+        name, is_light_connection = stream.account.connection_name, sizes[-1] < FEW_WATCHERS
+        if not has_room(*sizes):
+            limit = f"this member has reached its limit of {MAX_WATCHERS:,} watches"
+        elif capacity.free_bytes(name, is_light_connection=is_light_connection) < WATCH_BYTES:
+            limit = capacity.describe_limit()
+        else:
+            return
+        self._node.metrics.watchers_rejected += 1
+        raise overloaded(f"{limit}; use another member")
 
     def _check_start(self, watcher: Watcher, start: int) -> None:
         """Rejects a start revision that has been compacted, even if its history has not been deleted from disk yet."""
@@ -133,6 +145,7 @@ class WatchHub:
         if watcher.heartbeats or isinstance(watcher.subscriber, ChangeSignal):
             self._leader_bound[stream] = None
         node.metrics.watchers += 1
+        node.capacity.add(stream.account.connection_name, WATCH_BYTES)
         stream.account.add(_charged_bytes(watcher))
         if watcher.heartbeats:
             self._schedule_progress(watcher)
@@ -149,6 +162,7 @@ class WatchHub:
         stream = watcher.stream
         self._wheel[watcher.slot].pop(watcher, None)
         self._node.metrics.watchers -= 1
+        self._node.capacity.add(stream.account.connection_name, -WATCH_BYTES)
         stream.account.add(-_charged_bytes(watcher))
         self._delivery.detach(watcher)
         if not stream.watchers:
@@ -185,6 +199,7 @@ class WatchHub:
         for stream in too_slow:
             del stalled[stream]
         node.scheduler.for_each(HOUSEKEEPING, too_slow, self._cut_off)
+        self._delivery.sender.memory_waits.poll()
         self._delivery.runner.resume()
         self._delivery.free_memory()
         if node.leader or not self._streams:

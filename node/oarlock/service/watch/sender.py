@@ -19,9 +19,11 @@ from oarlock.runtime.clients.request_failures import request_error
 from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.node import Node
 from oarlock.service.errors import WatchCompacted
-from oarlock.service.watch.events import EVENT_BYTES, EventBatch, HistoryReader, RevisionCursor
+from oarlock.service.watch.events import EVENT_BYTES, EventBatch, RevisionCursor
+from oarlock.service.watch.memory_waits import MemoryWaits
 from oarlock.service.watch.topics import PART_CHANGES
 from oarlock.service.watch.watchers import Interest, Match, Topic, Watcher, revision_of
+from oarlock.service.watch.workers import Runner
 
 MIN_WATCHERS_TO_MERGE: Final = 16
 """Revisions are combined into one message if this many watchers share a topic, or have events on one stream."""
@@ -38,8 +40,9 @@ COUNTED_BYTES: Final = 4 << 10  # A revision counts as at most this large, so th
 
 
 class Sender:
-    def __init__(self, node: Node, reader: HistoryReader, close: Callable[[Watcher], None]) -> None:
-        self._node, self._reader, self._close = node, reader, close
+    def __init__(self, node: Node, runner: Runner, close: Callable[[Watcher], None]) -> None:
+        self._node, self._runner, self._reader, self._close = node, runner, runner.reader, close
+        self.memory_waits = MemoryWaits(node.loop, runner.reader)
 
     def fail(self, watcher: Watcher, error: RequestError) -> None:
         self._close(watcher)
@@ -114,6 +117,8 @@ class Sender:
         if watcher.interest != interest:
             batch = self._narrow(batch, watcher.interest)
         if batch.events:
+            if not self._runner.has_plenty_of_memory:
+                self.memory_waits.check(watcher, batch.events)
             forms = len(batch.encoded)
             written = watcher.subscriber.send(batch)
             if written is None:
@@ -143,6 +148,10 @@ class Sender:
     def _send_piece(self, watcher: Watcher, cursor: RevisionCursor) -> None:
         if self._fail_if_compacted(watcher):
             return
+        # A response of etcd's API holds memory from its first piece on, so it must not wait for more.
+        is_begun = cursor.has_events or watcher.subscriber.repeats_revision
+        if not self._runner.has_plenty_of_memory and (watcher.heartbeats or not is_begun):
+            self.memory_waits.check(watcher)
         current, subscriber, wants = self._reader.slice_at(cursor), watcher.subscriber, watcher.interest.wants
         # If the topic is wider than the watcher's range, the revision may have no events for the watcher.
         cursor.has_events = cursor.has_events or any(cursor.remaining(current, wants))

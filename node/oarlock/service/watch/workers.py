@@ -53,7 +53,7 @@ class Runner:
     """`check` returns the applied state, or None if the workers must wait until `resume` is called."""
 
     def __init__(self, node: Node, check: Callable[[], Environment | None]) -> None:
-        self._scheduler, self._check = node.scheduler, check
+        self._scheduler, self._budget, self._check = node.scheduler, node.memory, check
         # Watches have their own budget for page faults, so that the cold reads of other clients cannot starve them.
         self.reader = HistoryReader(
             ColdReads(node.host, node.cold_reads.loader),
@@ -61,6 +61,7 @@ class Runner:
             lambda revision: node.active_driver().data.scrubber.check_gap(revision),
         )
         self.jobs = 0
+        self.has_plenty_of_memory = True  # One step is too short to use up the rest, so events need no check.
         self._waiting: list[Worker] = []
 
     def submit(self, worker: Worker) -> None:
@@ -88,7 +89,7 @@ class Runner:
             self._waiting.append(worker)
             return
         assert worker.job is not None
-        has_ended = True
+        has_ended, self.has_plenty_of_memory = True, self._budget.has_plenty(0)
         try:
             with environment.reader() as trees:
                 reader.begin_step(trees, environment.lineage)

@@ -36,6 +36,9 @@ class Transport(asyncio.Transport):
     def abort(self) -> None:
         self.aborted = True
 
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        """Does nothing, because nothing is buffered."""
+
     def get_write_buffer_size(self) -> int:
         return 0
 

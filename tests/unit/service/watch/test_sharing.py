@@ -17,12 +17,13 @@ from oarlock.kv.commands import PutKey, Txn, encode, encode_compact, encode_put
 from oarlock.kv.reads.history import KeyChange
 from oarlock.machine.command import MEMBER
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.sharing.capacity import WATCH_BYTES, Capacity, CapacitySizes
 from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.auth import CLUSTER, Caller
 from oarlock.service.context import RequestContext
 from oarlock.service.watch import hub as watch_hub
-from oarlock.service.watch import topics
+from oarlock.service.watch import memory_waits, topics
 from oarlock.service.watch.hub import WatchHub
 from oarlock.service.watch.watchers import Interest, WatchRequest
 from oarlock.service.watch.workers import WAKEUPS_PER_ITERATION
@@ -236,3 +237,40 @@ async def test_long_keys_count_toward_the_memory_budget(hub):
     for watcher in list(client.stream.watchers):
         hub.close(watcher)
     assert budget.used_bytes == 0
+
+
+async def put(node, key, value):
+    await node.propose(encode_put(key, value), MEMBER)
+
+
+async def test_large_events_wait_while_their_caller_holds_the_budget(node, hub):
+    heavy = node.memory.account("heavy")
+    large, small, other = Client(hub, heavy), Client(hub, heavy), Client(hub, node.memory.account("other"))
+    large.watch(b"large"), small.watch(b"small"), other.watch(b"large")
+    heavy.add(held_bytes := node.memory.limit_bytes * 9 // 10)
+    await put(node, b"large", bytes(5000))
+    await put(node, b"small", b"v")
+    await until(node, lambda: small.revisions and other.revisions)
+    assert not large.revisions
+    heavy.add(-held_bytes)
+    await until(node, lambda: large.revisions == other.revisions)
+
+
+async def test_small_event_with_a_large_previous_value_waits_in_a_full_budget(node, hub, monkeypatch):
+    monkeypatch.setattr(memory_waits, "MAX_WAIT_SECONDS", 0.2)
+    await put(node, b"k", bytes(5000))
+    client = Client(hub, node.memory.account("light"))
+    client.watch(b"k")
+    node.memory.account("heavy").add(node.memory.limit_bytes)
+    await put(node, b"k", b"v")
+    await until(node, lambda: client.error)
+    assert (client.error.code, client.revisions, node.metrics.watchers) == ("overloaded", [], 0)
+
+
+async def test_watches_share_the_capacity_and_leave_a_reserve(node, hub):
+    node.capacity = Capacity(node.memory, CapacitySizes(3200 * WATCH_BYTES))
+    clients = [Client(hub, node.memory.account(name)) for name in (*["heavy"] * 4, "light")]
+    assert [fill(client) for client in clients] == [3200, 100, 100, 0, 200]
+    for watcher in [watcher for client in clients for watcher in client.stream.watchers]:
+        hub.close(watcher)
+    assert node.capacity.used_bytes == 0

@@ -43,6 +43,7 @@ from oarlock.api.transport.http1.header_cache import HeaderCache
 from oarlock.api.transport.http1.request_head import head_error, malformed
 from oarlock.api.transport.http1.response_writer import ResponseBatch, ResponseWriter
 from oarlock.api.transport.output import ConnectionOutput
+from oarlock.runtime.sharing.capacity import CONNECTION_BYTES, TLS_BYTES, Allotment, Capacity
 from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.runtime.sharing.scheduler import Scheduler
 from oarlock.runtime.sharing.uploads import Upload
@@ -51,6 +52,7 @@ from oarlock.tls import certificate_name
 
 MAX_READS: Final = 192  # Further small input of an iteration is parsed in steps of the scheduler.
 MAX_NAME_LENGTH = 128
+SMALL_HEAD_BYTES: Final = 4096  # A connection keeps its last head, so a larger head counts toward the capacity.
 MAX_CACHE_MISSES = 16  # After this many consecutive cache misses, a connection stops using the header cache.
 
 REASONS = (
@@ -72,6 +74,7 @@ class SharedInput:
 
     memory: MemoryBudget
     scheduler: Scheduler
+    capacity: Capacity
     reads: int = 0
 
     def reset(self) -> None:
@@ -85,7 +88,7 @@ class BoundedProtocol(HttpToolsProtocol):
     __slots__ = (
         *("account", "active", "body_since", "cache_misses", "certificate_name", "deferred", "ended", "fast_app"),
         *("fast_writer", "head_bytes", "head_since", "incomplete_request", "on_drained", "output", "shutting_down"),
-        "upload",
+        *("allotment", "allowed_head_bytes", "upload"),
     )
 
     output: ConnectionOutput  # uvicorn also uses it, as `transport`.
@@ -118,6 +121,8 @@ class BoundedProtocol(HttpToolsProtocol):
         self.cache_misses = 0  # The number of consecutive header cache misses.
         self.certificate_name: str | None = None
         self.account = NO_CONNECTION
+        self.allotment: Allotment | None = None  # Only the connections of the client port have one.
+        self.allowed_head_bytes = min(SMALL_HEAD_BYTES, self.limits.max_head_bytes)
         self.upload: Upload | None = None  # The admission of the latest request.
         self.deferred = b""  # Input that waits for a step of the scheduler.
 
@@ -127,23 +132,41 @@ class BoundedProtocol(HttpToolsProtocol):
         if self.shared is not None:
             address = self.client[0].removeprefix("::ffff:") if self.client else "unknown"
             self.account = self.shared.memory.account(str(self.certificate_name or address)[:MAX_NAME_LENGTH])
+            self.allotment = Allotment(self.shared.capacity, self.account.connection_name)
         self.output = ConnectionOutput(transport, self.account, self.limits.stalled_write_seconds, self.rejected)
         self.transport = cast(asyncio.Transport, self.output)
         now = self.loop.time()
         is_full = len(self.connections) > self.limits.max_connections
         if is_full and not make_room(self.idle_connections, now, self.rejected):
-            detail = (
-                f"this member has reached its limit of {self.limits.max_connections} connections per port;"
-                " close some connections, or use another member"
-            )
-            self.end("too_many_connections", ApiError("too_many_connections", detail, retryable=True))
-            return
-        self.head_since = self.idle_connections[self] = now
+            self._reject(f"this member has reached its limit of {self.limits.max_connections} connections per port")
+        elif self.allotment is None or self._admit(self.allotment.capacity):
+            self.head_since = self.idle_connections[self] = now
+
+    def _admit(self, capacity: Capacity) -> bool:
+        is_tls = self.scheme == "https"
+        if not self.allot(CONNECTION_BYTES + (TLS_BYTES if is_tls else 0)):
+            self._reject(capacity.describe_limit())
+        elif is_tls and not capacity.affords_wide_tls(len(self.connections)):
+            self.output.narrow_tls_buffers()
+        return not self.ended
+
+    def allot(self, size_bytes: int) -> bool:
+        """Takes more of the member's capacity, if necessary from idle connections. Returns False if there is none."""
+        while self.allotment is not None and not self.allotment.grow(size_bytes):
+            if not make_room(self.idle_connections, self.loop.time(), self.rejected):
+                return False
+        return True
+
+    def _reject(self, limit: str) -> None:
+        detail = f"{limit}; close some connections, or use another member"
+        self.end("too_many_connections", ApiError("too_many_connections", detail, retryable=True))
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.head_since = self.body_since = None
         self.deferred = b""
         self.output.on_lost()
+        if self.allotment is not None:
+            self.allotment.release()
         self.idle_connections.pop(self, None)
         self._abandon_requests()
         super().connection_lost(exc)
@@ -214,8 +237,8 @@ class BoundedProtocol(HttpToolsProtocol):
             self.send_400_response("")
         if head_only and self.head_since is not None and not self.ended:
             self.head_bytes += len(data)
-            if self.head_bytes > self.limits.max_head_bytes:
-                self._reject_large_head()
+            if self.head_bytes > self.allowed_head_bytes:
+                self._admit_large_head(self.head_bytes)
 
     def _decline_upgrade(self, rest: memoryview) -> None:
         """Continues with HTTP/1.1 after a client has offered a protocol upgrade (RFC 9110, 7.8).
@@ -294,8 +317,8 @@ class BoundedProtocol(HttpToolsProtocol):
         if self.parser.should_upgrade():
             return
         size = len(self.url) + sum([len(name) + len(value) + 4 for name, value in self.headers])
-        if size > self.limits.max_head_bytes:
-            self._reject_large_head()
+        if size > self.allowed_head_bytes:
+            self._admit_large_head(size)
         version = self.parser.get_http_version()
         error = head_error(self.parser.get_method(), version, self.headers)
         if error is not None:
@@ -427,9 +450,15 @@ class BoundedProtocol(HttpToolsProtocol):
             detail = f"the request body made too little progress in {limits.body_seconds:g} s"
             self.end("slow_body", ApiError("request_timeout", detail, retryable=True))
 
-    def _reject_large_head(self) -> None:
-        detail = f"the request line and headers exceed the limit of {self.limits.max_head_bytes} bytes"
-        self.end("head_too_large", ApiError("headers_too_large", detail))
+    def _admit_large_head(self, size_bytes: int) -> None:
+        """Ends the connection if the head exceeds its limit or the capacity. A parsed head is in memory twice."""
+        if size_bytes > self.limits.max_head_bytes:
+            detail = f"the request line and headers exceed the limit of {self.limits.max_head_bytes} bytes"
+            self.end("head_too_large", ApiError("headers_too_large", detail))
+        elif self.allotment is None or self.allot(2 * (size_bytes - self.allowed_head_bytes)):
+            self.allowed_head_bytes = size_bytes
+        else:
+            self._reject(self.allotment.capacity.describe_limit())
 
     def end(self, reason: str, error: ApiError) -> None:
         """Discards all further input and closes the connection.
@@ -461,6 +490,8 @@ class BoundedProtocol(HttpToolsProtocol):
         self.ended = True
         self.idle_connections.pop(self, None)
         self.output.close()
+        if self.allotment is not None:
+            self.allotment.release()  # The new connection must not wait until this one has closed.
 
     def hand_over(self) -> HttpEndpoint:
         """Stops tracking this connection, so that the HTTP/2 protocol can take it over.

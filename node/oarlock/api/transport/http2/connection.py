@@ -30,6 +30,7 @@ from oarlock.api.transport.http2.session import FIELD_OVERHEAD_BYTES, MAX_HEADER
 from oarlock.api.transport.http2.upload_credit import UploadCredit
 from oarlock.api.transport.http2.url_authority import without_url_authority
 from oarlock.api.transport.output import ConnectionOutput
+from oarlock.runtime.sharing.capacity import OPEN_CALL_BYTES, Allotment
 from oarlock.runtime.sharing.memory import Account
 from oarlock.runtime.sharing.scheduler import CHECKING, Scheduler
 from oarlock.tls import certificate_name
@@ -40,7 +41,9 @@ SMALL_INPUT_BYTES: Final = 1024  # While the scheduler is busy, it also gets all
 INPUT_PIECE_BYTES: Final = 16 << 10
 FULL_INPUT_BYTES: Final = 64 << 10
 READ_BYTES: Final = 256  # the overhead of one read, as an amount of input
-FEW_CALLS: Final = 16  # A connection with fewer calls may exceed the member's limit on calls, by a sixteenth in total.
+# A connection with fewer calls may exceed the member's limit on calls, by a sixteenth in total. The connections of a
+# heavy caller get only half of that.
+FEW_CALLS: Final = 16
 MAX_KEPT_FIELDS: Final = 16  # A connection keeps the headers of its last call, unless they have more fields.
 ACKNOWLEDGMENT_SECONDS: Final = 1.0  # The final GOAWAY frame waits this long for the client to acknowledge the first.
 SHUTDOWN_SECONDS: Final = 1.5  # At shutdown, calls have this long to finish. It is less than the server's grace period.
@@ -100,8 +103,15 @@ class GrpcConnection(asyncio.Protocol):
     """
 
     def __init__(
-        self, port: GrpcPort, idle_connections: IdleConnections, output: ConnectionOutput, endpoint: HttpEndpoint
+        self,
+        port: GrpcPort,
+        idle_connections: IdleConnections,
+        output: ConnectionOutput,
+        endpoint: HttpEndpoint,
+        allotment: Allotment,
     ) -> None:
+        # The allotment keeps the capacity of finished calls until the next sweep, so most calls need not change it.
+        self._allotment, self._allotted_calls = allotment, 0
         self._endpoint, self.output, account = endpoint, output, output.account
         self.port, self._connections, self._idle_connections = port, endpoint.state.connections, idle_connections
         self.account, self.session = account, Session(port.limits, port.counts, account)
@@ -148,7 +158,7 @@ class GrpcConnection(asyncio.Protocol):
         try:
             self.session.receive(data, self)
         except SessionFailed as failure:
-            self._abort(failure.reason)
+            self._fail(failure)
         if self.session.is_changing_window:  # No WINDOW_UPDATE should be unsent when the acknowledgment arrives.
             self.flush()
         self.port.call_soon(self.flush)
@@ -200,8 +210,8 @@ class GrpcConnection(asyncio.Protocol):
         if self in self._idle_connections:
             del self._idle_connections[self]
         port.counts.streams += 1
-        excess = port.counts.streams - port.limits.max_streams
-        over_limit = excess > 0 and (len(self._calls) >= FEW_CALLS or excess > port.limits.max_streams // FEW_CALLS)
+        has_room = port.counts.streams <= port.limits.max_streams and len(self._calls) < self._allotted_calls
+        over_limit = "" if has_room else self._admit_call()
         last_fields, method, metadata = self._last_call
         if fields == last_fields and not over_limit:  # These headers have already passed the following checks.
             self._calls[stream] = GrpcCall(self, stream, method, metadata)
@@ -225,7 +235,7 @@ class GrpcConnection(asyncio.Protocol):
             rejected = Rejected("head_too_large", Code.RESOURCE_EXHAUSTED, f"oarlock: {oversized}")
             self._limit_rejections()
         elif over_limit:
-            rejected = overloaded("too_many_streams", streams=call.streams)
+            rejected = overloaded("too_many_streams", streams=call.streams, cause=over_limit)
             self._limit_rejections()
         elif size > SMALL_BYTES and not call.reserve_metadata(size):
             rejected = overloaded("too_many_request_bytes", streams=call.streams)
@@ -242,6 +252,19 @@ class GrpcConnection(asyncio.Protocol):
             return
         call.reject(rejected)
         metadata.clear()
+
+    def _admit_call(self) -> str:
+        """Makes room for one more call. Returns the limit that prevents this, or an empty string."""
+        allotment, max_calls = self._allotment, self.port.limits.max_streams
+        has_few_calls = len(self._calls) < FEW_CALLS
+        reserve = max_calls // FEW_CALLS // (1 if allotment.capacity.is_light(allotment.name) else 2)
+        if self.port.counts.streams > max_calls + (reserve if has_few_calls else 0):
+            return f"this member has reached its limit of {max_calls:,} concurrent calls"
+        missing = max(0, len(self._calls) + 1 - self._allotted_calls)
+        if missing and not allotment.grow(missing * OPEN_CALL_BYTES, is_light_connection=has_few_calls):
+            return allotment.capacity.describe_limit()
+        self._allotted_calls += missing
+        return ""
 
     def _limit_rejections(self) -> None:
         if self.output.stalled_since is not None:  # Rejections that cannot be sent would accumulate.
@@ -329,6 +352,10 @@ class GrpcConnection(asyncio.Protocol):
             if self.after_flush or self._pings.due_at is not None:
                 self.port.call_soon(self.flush)
             self.credit.begin_sweep()
+            self.session.forget_sent_pieces()
+            if (unused := self._allotted_calls - len(self._calls)) > 0:
+                self._allotted_calls -= unused
+                self._allotment.add(-unused * OPEN_CALL_BYTES)
             streams = [stream for stream, call in self._calls.items() if call.needs_sweep]
             self.port.scheduler.for_each(CHECKING, streams, partial(self._sweep_call, now))
 
@@ -345,6 +372,13 @@ class GrpcConnection(asyncio.Protocol):
             self._incomplete = (self._frames.complete_units, now)
         return now - self._incomplete[1]
 
+    def _fail(self, failure: SessionFailed) -> None:
+        if failure.farewell and self.drained and self.output.stalled_since is None:  # No frame is partly written.
+            self.output.write(failure.farewell)
+            self.on_session_closed(failure.reason)
+        else:
+            self._abort(failure.reason)
+
     def _abort(self, reason: str) -> None:
         """Closes the connection without a GOAWAY frame, so the client treats the outcome of every call as unknown."""
         self.port.rejected[reason] += 1
@@ -358,6 +392,7 @@ class GrpcConnection(asyncio.Protocol):
         self._idle_connections.pop(self, None)
         self.session.release()
         self.credit.release()
+        self._allotment.release()
         self._input.take(len(self._input.data))
         self._input = None  # The queue refers to this connection.
         self._update_reading()

@@ -21,6 +21,7 @@ from oarlock.api.transport.http2.frames import MAX_OPENING_BYTES, PREFACE, REFUS
 from oarlock.api.transport.http2.port import GrpcPort
 from oarlock.runtime.client_gate import ClientGate
 from oarlock.runtime.clients.client_lifecycle import REJECT, SERVE, Action, Kind
+from oarlock.runtime.sharing.capacity import HTTP2_BYTES
 
 WAIT_SECONDS: Final = 20.0  # gRPC's libraries give a connection attempt up after this time.
 
@@ -89,7 +90,14 @@ class ProtocolDetector(asyncio.Protocol):
 
     def _serve_http2(self) -> None:
         http = self._http
-        connection = GrpcConnection(self._port, http.idle_connections, self._output, http.hand_over())
+        assert http.allotment is not None, "only the client port serves HTTP/2"
+        http.idle_connections.pop(http, None)  # It must not make room by closing itself.
+        if not http.allot(HTTP2_BYTES):
+            self._port.rejected["too_many_connections"] += 1
+            self._output.write(REFUSAL)
+            self._output.close()
+            return
+        connection = GrpcConnection(self._port, http.idle_connections, self._output, http.hand_over(), http.allotment)
         self._output.transport.set_protocol(connection)
         connection.connection_made(self._output.transport)
         connection.data_received(self._received)

@@ -41,13 +41,14 @@ def malformed(message: str) -> Rejected:
     return Rejected("malformed", Code.INTERNAL, f"oarlock: {message}")
 
 
-def overloaded(reason: str, *, streams: bool) -> Rejected:
+def overloaded(reason: str, *, streams: bool, cause: str = "this member is overloaded") -> Rejected:
     """Returns the error for a call that is rejected because the member is overloaded.
 
     A streaming call gets the code `Unavailable`, because etcd's Go client resumes a stream only after that code.
+    Other calls get etcd's exact message instead of `cause`, because etcd's clients match it.
     """
     if streams:
-        return Rejected(reason, Code.UNAVAILABLE, "oarlock: this member is overloaded; retry, or use another member")
+        return Rejected(reason, Code.UNAVAILABLE, f"oarlock: {cause}; retry, or use another member")
     return Rejected(reason, Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests")
 
 

@@ -47,7 +47,6 @@ MAX_UNREAD_BYTES: Final = 64 << 10  # While more of a body is unread, the stream
 # HTTP/2 allows any word as a method, but methods become metric labels (safety rule 33, bounded resources).
 _METHODS: Final = frozenset(method.encode() for method in HTTPMethod) - {b"CONNECT"}
 _NOT_GRPC: Final = "this path is a gRPC method, which requires POST and the content type application/grpc"
-_TOO_MANY: Final = "this member has too many open HTTP/2 requests; send fewer at a time, or use another member"
 
 
 class HttpRequest:
@@ -66,16 +65,16 @@ class HttpRequest:
         self._input_wait: InputWait | None = None
         self._responded_at: float | None = None
 
-    def admit(self, header_bytes: int, oversized: str, *, over_limit: bool) -> bool:
+    def admit(self, header_bytes: int, oversized: str, *, over_limit: str) -> bool:
         """Reserves the request's memory. Responds with an error and returns False if the request exceeds a limit.
 
-        `oversized` is the error message for headers that are too large, and is empty otherwise.
+        `oversized` describes headers that are too large, and `over_limit` a limit on calls. Both are usually empty.
         """
         size = REQUEST_BYTES + 2 * header_bytes
         if oversized:
             self._reject("head_too_large", ApiError("headers_too_large", oversized))
         elif over_limit:
-            self._reject("too_many_streams", to_problem(overloaded(_TOO_MANY)))
+            self._reject("too_many_streams", to_problem(overloaded(f"{over_limit}; retry, or use another member")))
         elif self._owner.account.reserve(size):
             self._reserved_bytes = size
             return True

@@ -9,6 +9,7 @@
 
 from __future__ import annotations
 
+import struct
 import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -38,6 +39,9 @@ STREAM_WINDOW_BYTES: Final = 2 << 20  # With the default limits, this window hol
 DEFAULT_WINDOW_BYTES: Final = 65_535  # See RFC 9113, 6.9.2.
 CONNECTION_WINDOW_BYTES: Final = 4 << 20
 UNCHARGED_BYTES: Final = 4096
+# ngh2 keeps all of a queued piece until its last byte is sent, but reports only the unsent part. Long data is
+# therefore queued in pieces of this size, and one more piece is charged for its stream.
+PIECE_BYTES: Final = 16 << 10
 MAX_HEADER_FIELDS: Final = 128
 FIELD_OVERHEAD_BYTES: Final = 32  # See RFC 9113, 6.5.2.
 # Headers up to this multiple of their limits are still decoded, so that HPACK stays in sync and only their stream
@@ -51,6 +55,7 @@ RESET_BURST: Final = 20_000
 RESETS_PER_SECOND: Final = 5000
 
 _UNLIMITED: Final = 1 << 40
+_GOAWAY: Final = 7
 _SHUTDOWN_PING: Final = b"shutdown"
 _CREDIT_PING: Final = b"uploads?"
 _HTTPX_SETTINGS: Final = {Setting.MAX_CONCURRENT_STREAMS: 100, Setting.MAX_HEADER_LIST_SIZE: 65_536}
@@ -61,9 +66,10 @@ _GRPC_GO_CLOSES: Final = b"GOAWAY: invalid last_stream_id"
 class SessionFailed(Exception):
     """The session cannot continue. `reason` is the label value in the metric for rejected connections."""
 
-    def __init__(self, reason: str) -> None:
+    def __init__(self, reason: str, farewell: bytes = b"") -> None:
+        """`farewell` is a GOAWAY frame that tells the client the cause."""
         super().__init__(reason)
-        self.reason = reason
+        self.reason, self.farewell = reason, farewell
 
 
 class Handler(Protocol):
@@ -96,6 +102,7 @@ class Session:
         self._charged_bytes = 0  # Small responses are charged to the account only if a write leaves them behind.
         self.accepted_bytes = 0  # the output of all streams that has left the queue
         self.queued_bytes = 0  # This session's share of `counts.queued_bytes`.
+        self._long_streams: set[int] = set()  # the streams that may hold a partly sent piece
         self.last_stream = 0
         self._accepting, self._awaits_credit_ping = True, False
         self._client_error = 0  # The error code in the client's own GOAWAY frame.
@@ -207,7 +214,10 @@ class Session:
         refill = (now - self._resets_counted_at) * RESETS_PER_SECOND
         self._resets_left, self._resets_counted_at = min(self._resets_left + refill, RESET_BURST) - 1, now
         if self._resets_left < 0:
-            raise SessionFailed("flood")
+            limit = b"oarlock: the limit is %d canceled calls per second, and %d in a burst"
+            payload = struct.pack(">II", self.last_stream, ErrorCode.ENHANCE_YOUR_CALM)
+            payload += limit % (RESETS_PER_SECOND, RESET_BURST)
+            raise SessionFailed("flood", struct.pack(">IBI", len(payload) << 8 | _GOAWAY, 0, 0) + payload)
 
     def respond(self, stream: int, head: Fields, body: bytes, trailers: Fields) -> None:
         """Queues a complete response."""
@@ -229,7 +239,10 @@ class Session:
 
     def send_data(self, stream: int, data: bytes, *, end: bool = False) -> None:
         try:
-            self._h2.send_data(stream, data, end_stream=end)
+            if len(data) <= PIECE_BYTES:
+                self._h2.send_data(stream, data, end_stream=end)
+            else:
+                self._send_pieces(stream, data, end)
         except NGH2Error:
             return
         self.queued_bytes += len(data)
@@ -237,9 +250,25 @@ class Session:
         if self.queued_bytes - self._charged_bytes > UNCHARGED_BYTES:
             self._charge()
 
+    def _send_pieces(self, stream: int, data: bytes, end: bool) -> None:
+        for start in range(0, len(data), PIECE_BYTES):
+            stop = start + PIECE_BYTES
+            self._h2.send_data(stream, data[start:stop], end_stream=end and stop >= len(data))
+        if stream not in self._long_streams:
+            self._long_streams.add(stream)
+            self._account.add(PIECE_BYTES)
+
     def _charge(self) -> None:
         self._account.add(self.queued_bytes - self._charged_bytes)
         self._charged_bytes = self.queued_bytes
+        if self._long_streams and not self.queued_bytes:
+            self.forget_sent_pieces()
+
+    def forget_sent_pieces(self) -> None:
+        """Releases the extra charge of the streams that have no backlog."""
+        sent = [stream for stream in self._long_streams if not self.queued_bytes or not self.backlog(stream)]
+        self._long_streams.difference_update(sent)
+        self._account.add(-PIECE_BYTES * len(sent))
 
     def interleave(self, stream: int) -> None:
         """Sends the stream's output after small responses, and in turns with the other long streams."""

@@ -185,7 +185,7 @@ async def test_many_cancellations_are_allowed_up_to_the_limit(monkeypatch: pytes
         assert (client.goaways, server.rejected_connections) == ([], {})
         await client.write(canceled_calls(20_000, 1))
         await client.until_disconnected()
-        assert (client.goaways, server.rejected_connections) == ([], {"flood": 1})
+        assert ([code for _, code in client.goaways], server.rejected_connections) == ([11], {"flood": 1})
 
 
 @pytest.mark.parametrize("rest", [frame(HEADERS, 0, 1, b"\x82"), headers_frame(1, UNARY)[:-1], b"\0"], ids=len)
