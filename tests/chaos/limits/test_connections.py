@@ -191,10 +191,11 @@ async def read_to_end(client: raw_http2.Client) -> bytes:
 
 
 async def open_streams(client: raw_http2.Client, count: int) -> list[raw_http2.Response]:
-    """Opens watch streams, and returns when each has been accepted or rejected."""
-    streams = [await client.call(WATCH, create(b"k"), end=False) for _ in range(count)]
-    for stream in streams:
-        await client.until(lambda: stream.body or stream.closed)  # noqa: B023
+    """Opens watch streams in small batches, so that later streams do not take the capacity of earlier watches."""
+    streams: list[raw_http2.Response] = []
+    for start in range(0, count, 50):
+        streams += [await client.call(WATCH, create(b"k"), end=False) for _ in range(min(50, count - start))]
+        await client.until(lambda: all(stream.body or stream.closed for stream in streams[-50:]))  # noqa: B023
     return streams
 
 
@@ -205,6 +206,8 @@ async def test_calls_that_fit_into_the_smallest_member() -> None:
         client, further = await cluster.grpc(), [await cluster.grpc() for _ in range(60)]
         streams = await open_streams(client, 7500)
         assert (streams[-1].code, NO_CAPACITY in streams[-1].text) == (Code.UNAVAILABLE, True)
+        assert await cluster.metric("oarlock_connection_memory_limit_bytes") == 80 * MIB
+        assert await cluster.metric("oarlock_connection_memory_bytes") > 79 * MIB
         assert (await client.complete(RANGE, message(KEY))).code is Code.RESOURCE_EXHAUSTED
         last = [(await open_streams(light, 16))[-1] for light in further]
         assert not last[0].closed

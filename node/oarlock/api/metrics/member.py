@@ -526,6 +526,18 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
             "Memory budget for the requests and responses of clients.",
             read=lambda scrape: scrape.node.memory.limit_bytes,
         ),
+        Metric(
+            "oarlock_connection_memory_bytes",
+            "gauge",
+            "Estimated memory of the open connections, calls and watches of clients.",
+            read=lambda scrape: scrape.node.capacity.used_bytes,
+        ),
+        Metric(
+            "oarlock_connection_memory_limit_bytes",
+            "gauge",
+            "Memory for the connections, calls and watches of clients, or 0 if the member has no memory limit.",
+            read=lambda scrape: scrape.node.capacity.limit_bytes if scrape.node.settings.memory_limit_bytes else 0,
+        ),
     ),
     Section.PEERS: (
         Metric(

@@ -33,7 +33,7 @@ class CapacitySizes(NamedTuple):
 
 class Capacity:
     def __init__(self, budget: MemoryBudget, sizes: CapacitySizes) -> None:
-        self._budget, self._sizes = budget, sizes
+        self._budget, self.limit_bytes = budget, sizes.limit_bytes
         self._own_bytes = max(0, sizes.combined_bytes - budget.limit_bytes)  # Further memory comes from the budget.
         self._borrowed_bytes, self._max_borrowed_bytes = 0, max(0, budget.limit_bytes - MIN_BUDGET_BYTES)
         self._callers = Counter[str]()
@@ -44,15 +44,14 @@ class Capacity:
 
     def free_bytes(self, name: str, *, is_light_connection: bool) -> int:
         """Returns how much more this caller may use. The result is negative if others have used the reserve."""
-        limit_bytes = self._sizes.limit_bytes
-        reserve_bytes = limit_bytes // RESERVE_PARTS
+        reserve_bytes = self.limit_bytes // RESERVE_PARTS
         if not self.is_light(name):
             reserve_bytes = reserve_bytes // 2 if is_light_connection else 0
-        return limit_bytes + reserve_bytes - self.used_bytes
+        return self.limit_bytes + reserve_bytes - self.used_bytes
 
     def affords_wide_tls(self, connections: int) -> bool:
         """Returns True if there are so few connections that their wide TLS buffers need not be counted."""
-        return connections * WIDE_TLS_BYTES <= self._sizes.limit_bytes // RESERVE_PARTS
+        return connections * WIDE_TLS_BYTES <= self.limit_bytes // RESERVE_PARTS
 
     def add(self, name: str, size_bytes: int) -> None:
         """Counts memory, or releases it if `size_bytes` is negative."""
@@ -66,7 +65,7 @@ class Capacity:
 
     def describe_limit(self) -> str:
         """Returns the beginning of the error message for a lack of capacity."""
-        size_mib = self._sizes.limit_bytes >> 20
+        size_mib = self.limit_bytes >> 20
         return f"this member has reached its limit of {size_mib} MiB for connections, calls and watches"
 
 

@@ -240,7 +240,7 @@ async def test_long_keys_count_toward_the_memory_budget(hub):
 
 
 async def put(node, key, value):
-    await node.propose(encode_put(key, value), MEMBER)
+    await node.propose(encode_put(key, value), by=MEMBER)
 
 
 async def test_large_events_wait_while_their_caller_holds_the_budget(node, hub):
