@@ -73,7 +73,7 @@ def use_store(session: Session, number: int) -> None:
     """Puts, reads, watches and takes a lock. Each round has its own lock, because an election can interrupt a round."""
     http, value = session.http, str(number)
     with session.call("put"):
-        revision = checked(http.put("/v1/kv/~quiet/key", content=value)).headers["Oarlock-Revision"]
+        revision = checked(http.put("/v1/kv/~quiet/key", content=value)).json()["revision"]
     with session.call("read"):
         assert checked(http.get("/v1/kv/~quiet/key")).text == value
     query, lines = {"key": "~quiet/key", "from": revision}, {"Accept": "application/x-ndjson"}
