@@ -21,6 +21,7 @@ from urllib.parse import quote
 import httpx
 from pydantic import BaseModel, ValidationError
 
+from oarlock.base.http_clients import AsyncHttpClient
 from oarlock.cluster.copy_time import copy_seconds
 from oarlock.quorum_recovery.steps import AdminCall
 from oarlock.tls import TlsError, client_context, load_pair, pem
@@ -218,7 +219,7 @@ class MemberClient:
                 load_pair(
                     context, *issue(endpoint.signer, names.MANAGER, [names.MANAGER], now, CLIENT_CERTIFICATE_DAYS)
                 )
-            self._tls_clients[cluster] = httpx.AsyncClient(verify=context, trust_env=False)
+            self._tls_clients[cluster] = AsyncHttpClient(verify=context, trust_env=False)
         self._tls_clients.move_to_end(cluster)
         if len(self._tls_clients) > MAX_TLS_CLIENTS:
             await self._tls_clients.popitem(last=False)[1].aclose()

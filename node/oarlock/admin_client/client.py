@@ -19,6 +19,7 @@ import httpx
 from pydantic import BaseModel, ValidationError
 
 from oarlock.admin_client.membership_edits import Edit
+from oarlock.base.http_clients import HttpClient
 from oarlock.client.diagnostics import (
     CONNECT_SECONDS,
     NOT_APPLIED_SENTENCE,
@@ -57,7 +58,7 @@ def http_client(token: str, timeout_seconds: float = 15.0, tls: ssl.SSLContext |
     if token:
         headers["authorization"] = f"Bearer {token}"
     timeout = httpx.Timeout(timeout_seconds, connect=CONNECT_SECONDS)
-    return httpx.Client(headers=headers, timeout=timeout, trust_env=False, verify=tls or trusted_context())
+    return HttpClient(headers=headers, timeout=timeout, trust_env=False, verify=tls or trusted_context())
 
 
 class AdminClient:

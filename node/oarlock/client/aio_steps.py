@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 import httpx
 
+from oarlock.base.http_clients import drop_tracebacks
 from oarlock.client.cancellation import Cancellation, on_cancel, raise_if_canceled
 from oarlock.client.pools import Pools
 from oarlock.client.retries import AttemptResult, AttemptStep, Steps
@@ -75,10 +76,12 @@ async def _attempt(request: AttemptStep, pools: Pools[httpx.AsyncClient]) -> htt
         unused = pools.give_back(http, loop)
         return response
     except httpx.HTTPError as error:
-        return error
+        failure = error
     finally:
         for idle_client in unused:
             await idle_client.aclose()
+    drop_tracebacks(failure)
+    return failure
 
 
 def _drop_closed_loops(pools: Pools[httpx.AsyncClient]) -> None:

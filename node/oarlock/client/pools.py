@@ -25,6 +25,7 @@ from typing import Any, Generic, TypeVar
 
 import httpx
 
+from oarlock.base.http_clients import AsyncHttpClient, HttpClient
 from oarlock.version import __version__
 
 H = TypeVar("H")
@@ -51,7 +52,7 @@ def _lower_own_request(record: logging.LogRecord) -> bool:
 _httpx_log.addFilter(_lower_own_request)
 
 
-class QuietClient(httpx.Client):
+class QuietClient(HttpClient):
     """An httpx client whose requests are logged at the level DEBUG. The application's own requests are unaffected."""
 
     def send(self, request: httpx.Request, **options: Any) -> httpx.Response:
@@ -62,7 +63,7 @@ class QuietClient(httpx.Client):
             _is_own_request.set(False)
 
 
-class QuietAsyncClient(httpx.AsyncClient):
+class QuietAsyncClient(AsyncHttpClient):
     """The asyncio form of `QuietClient`."""
 
     async def send(self, request: httpx.Request, **options: Any) -> httpx.Response:

@@ -250,7 +250,7 @@ class Retrier:
             reply = yield PauseStep(min(remaining, LONGEST_SECONDS), call)
             if reply and (response := call.ended(reply)) is not None:
                 return response
-        raise call.with_outcome(most_informative(list(call.errors.values())))
+        raise call.give_up()
 
 
 class _Call:
@@ -343,6 +343,11 @@ class _Call:
     def _update_write(self) -> None:
         if self._write:
             self._write.may_be_applied = self._unknown or bool(self.open)
+
+    def give_up(self) -> Error:
+        """Returns the error to raise. The call forgets it, because a reference cycle would keep the request's body."""
+        errors, self.errors = self.errors, {}
+        return self.with_outcome(most_informative(list(errors.values())))
 
     def with_outcome(self, error: Error) -> Error:
         error.outcome = "unknown" if self._write and self._write.may_be_applied else "not_applied"

@@ -20,6 +20,7 @@ from typing import Any, TypeAlias, TypeVar
 
 import httpx
 
+from oarlock.base.http_clients import drop_tracebacks
 from oarlock.client.cancellation import Cancellation, on_cancel, raise_if_canceled
 from oarlock.client.pools import Pools, inherited
 from oarlock.client.retries import AttemptResult, AttemptStep, Steps
@@ -93,10 +94,12 @@ class StepExecutor:
         except httpx.HTTPError as error:
             if isinstance(error, httpx.TimeoutException):
                 self._latency = float("inf")
-            return AttemptResult(request, error)
+            failure = error
         finally:
             for idle_client in unused:
                 idle_client.close()
+        drop_tracebacks(failure)
+        return AttemptResult(request, failure)
 
 
 def _next_reply(replies: _Replies, seconds: float) -> AttemptResult | None:

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 import httpx
 import msgspec
 
+from oarlock.base.http_clients import AsyncHttpClient
 from oarlock.peers.handshake import (
     HEADER_NAME,
     BadHandshake,
@@ -246,7 +247,7 @@ def _short_reason(error: BaseException) -> str:
 
 
 def _http(tls: ssl.SSLContext) -> httpx.AsyncClient:
-    return httpx.AsyncClient(
+    return AsyncHttpClient(
         verify=tls,
         trust_env=False,
         follow_redirects=False,

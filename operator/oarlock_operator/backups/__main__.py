@@ -15,9 +15,9 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 
-import httpx
 import structlog
 
+from oarlock.base.http_clients import AsyncHttpClient
 from oarlock.object_store.interface import StoreError
 
 from .. import logs, names
@@ -124,7 +124,7 @@ async def main() -> int:
     task = asyncio.current_task()
     assert task is not None
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
-    progress_server, members = ProgressServer(), MemberClient(httpx.AsyncClient(trust_env=False))
+    progress_server, members = ProgressServer(), MemberClient(AsyncHttpClient(trust_env=False))
     server = await asyncio.start_server(progress_server.respond, None, names.PROGRESS_PORT)
     try:
         log.info("backup_job_started", action=order.action, backup=order.backup)

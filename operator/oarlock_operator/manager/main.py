@@ -15,6 +15,7 @@ import httpx
 import structlog
 from prometheus_client import ProcessCollector
 
+from oarlock.base.http_clients import AsyncHttpClient
 from oarlock.version import __version__
 
 from .. import names
@@ -186,7 +187,7 @@ async def operate(settings: Settings) -> None:
     """
     cancel_on_signals()
     client = await KubeClient.connect()
-    http = httpx.AsyncClient(trust_env=False, limits=httpx.Limits(max_keepalive_connections=50))
+    http = AsyncHttpClient(trust_env=False, limits=httpx.Limits(max_keepalive_connections=50))
     members, metrics, heartbeat = MemberClient(http), Metrics(), EventLoopHeartbeat()
     rollout_limiter = RolloutLimiter(settings.rolling_clusters)
     ProcessCollector(registry=metrics.registry)

@@ -17,6 +17,7 @@ import msgspec
 
 from oarlock.archive.names import split_timeline, timeline_name
 from oarlock.archive.writing.state import now_ms
+from oarlock.base.http_clients import AsyncHttpClient
 from oarlock.client.diagnostics import (
     call_error,
     check_port,
@@ -91,7 +92,7 @@ class Members:
     @asynccontextmanager
     async def _get(self, url: str, path: str, seconds: float) -> AsyncIterator[httpx.Response]:
         if self._client is None:
-            self._client = httpx.AsyncClient(trust_env=False, verify=await asyncio.to_thread(trusted_context))
+            self._client = AsyncHttpClient(trust_env=False, verify=await asyncio.to_thread(trusted_context))
         headers = {"authorization": f"Bearer {self._read_token()}", "user-agent": f"oarlock/{__version__}"}
         timeout = httpx.Timeout(seconds, connect=PAGE_SECONDS)
         try:
