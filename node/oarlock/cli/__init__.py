@@ -31,6 +31,7 @@ def main() -> None:
     if name in WRAPPERS and handles_interrupt():
         signal.signal(signal.SIGINT, signal.SIG_DFL)  # A wrapper is terminated by the signal, as its command would be.
     exit_at_once_on_interrupt()
+    thresholds = gc.get_threshold()
     gc.set_threshold(100_000)  # Imports create many objects but no garbage.
     # httpx would import its own command line tool, with click, rich and pygments, but works without that tool.
     sys.modules.setdefault("httpx._main", None)  # type: ignore[arg-type]
@@ -46,6 +47,8 @@ def main() -> None:
 
     app = build_app(name)
     gc.freeze()  # The collections at exit then skip the objects of the imported modules.
+    if name != "serve":  # A member tunes the collector itself, in `tune_gc`.
+        gc.set_threshold(*thresholds)  # Otherwise, a few objects in a reference cycle could keep large buffers.
     app(prog_name="oarlock")
 
 

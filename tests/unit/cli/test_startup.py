@@ -66,3 +66,11 @@ def test_a_simple_command_imports_no_large_library_that_it_does_not_use(line: st
         result = subprocess.run(command, capture_output=True, text=True)
     assert "cannot be reached" in result.stderr
     assert {"asyncio", "click", "cryptography", "pydantic", "rich", "oarlock.kv"} & set(result.stdout.split()) == set()
+
+
+def test_a_command_runs_with_the_usual_thresholds_of_the_garbage_collector() -> None:
+    program = (
+        "import atexit, gc; from oarlock.cli import main; usual = gc.get_threshold();"
+        " atexit.register(lambda: print(gc.get_threshold() == usual)); main()"
+    )
+    assert subprocess.check_output([sys.executable, "-c", program, "--version"], text=True).split()[-1] == "True"
