@@ -35,6 +35,8 @@ _writers: list[BackgroundWriter] = []
 
 def printable(text: str, keep: str = "") -> str:
     """Returns `text` with its unprintable characters escaped, except for those in `keep`."""
+    if text.isprintable():  # For a large value, the loop below is slow, and needs eight bytes for each character.
+        return text
     return "".join(c if c.isprintable() or c in keep else c.encode("unicode_escape").decode() for c in text)
 
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterator, Mapping
+import sqlite3
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import closing
 from typing import Annotated, Any
 from urllib.parse import quote, urlencode
 
@@ -21,6 +23,7 @@ from oarlock.cli.undo.live_store import LiveStore, bytes_in
 from oarlock.client.diagnostics import call_error
 
 PAGE_CHANGES = 100  # A member returns at most this many changes in one response.
+SORT_KIB = 16 << 10
 
 _COLUMNS = ("REVISION", "TIME", "CALLER", "CHANGE", "BYTES", "VALUE")
 _UNKNOWN = "(unknown)"
@@ -83,7 +86,7 @@ def _read_prefix_history(client: CommandClient, prefix: bytes, before: int | Non
     store = LiveStore(client, [prefix])
     revision = store.revision()
     found = _History([], False, store.compact_revision(), revision, recording=True)
-    for last_revision, key in sorted(store.last_changes(revision), key=lambda pair: (-pair[0], pair[1])):
+    for last_revision, key in _newest_first(store.last_changes(revision)):
         if found.more and found.changes[-1]["mod_revision"] >= last_revision:
             break
         page = _read_history(client, key, before, limit)
@@ -92,6 +95,19 @@ def _read_prefix_history(client: CommandClient, prefix: bytes, before: int | Non
         more = found.more or page.more or len(changes) > limit
         found = msgspec.structs.replace(found, changes=changes[:limit], more=more, recording=page.recording)
     return found
+
+
+def _newest_first(last_changes: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, bytes]]:
+    """Sorts pairs of a revision and a key. SQLite moves them to a private temporary file if they exceed its cache."""
+    try:
+        with closing(sqlite3.connect("")) as database:
+            database.execute(f"PRAGMA cache_size = -{SORT_KIB}")
+            database.execute("CREATE TABLE changes (revision INTEGER, key BLOB)")
+            database.executemany("INSERT INTO changes VALUES (?, ?)", last_changes)
+            yield from database.execute("SELECT revision, key FROM changes ORDER BY revision DESC, key")
+    except sqlite3.Error as error:
+        message = f"the keys cannot be sorted: {error}. Set TMPDIR to a writable directory with enough free space"
+        raise CommandError(message, reason="file_error") from None
 
 
 def _read_history(client: CommandClient, key: bytes, before: int | None, limit: int) -> _History:

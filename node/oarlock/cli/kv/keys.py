@@ -16,6 +16,7 @@ from oarlock.base.stdio import printable
 from oarlock.cli.command_client import CommandClient
 from oarlock.cli.connections import connect
 from oarlock.cli.inputs import argument_bytes, read_body, stdin_is_terminal, too_large
+from oarlock.cli.kv.read_ahead import read_ahead
 from oarlock.cli.options import DEFAULT_ENDPOINTS, ClientTokenOption, EndpointOption, ImpliedPrefixOption, OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_note, print_result, stdout_is_terminal
 from oarlock.cli.safe_text import json_text, number, plural, text_field
@@ -277,8 +278,9 @@ def _delete_prefix(
 
 def _confirm_deletion(client: CommandClient, path: str) -> bool:
     count = _count(client, f"{path}&count_only=true")
-    for item in _items(client, f"{path}&keys_only=true&limit={PREVIEW_KEYS}", PREVIEW_KEYS):
-        print_note(_format_item(msgspec.json.decode(item), keys_only=True))
+    for page in _pages(client, f"{path}&keys_only=true&limit={PREVIEW_KEYS}", PREVIEW_KEYS):
+        for line in _format_page(page, Output.TEXT, keys_only=True):
+            print_note(line)
     if count > PREVIEW_KEYS:
         print_note("... To see all keys, add --dry-run.")
     return typer.confirm(f"Delete all keys with this prefix (now {plural(count, 'key')})?", err=True)
@@ -300,7 +302,8 @@ def list_keys(
 ) -> None:
     """List keys and their values by prefix.
 
-    Each line contains one key and its value, separated by a tab.
+    Each line contains one key and its value, separated by a tab. The command reads all keys before it prints them, so a
+    long listing needs temporary space in TMPDIR.
 
     Examples:
 
@@ -334,13 +337,13 @@ def _count(client: CommandClient, path: str) -> int:
 
 
 def _print_items(client: CommandClient, path: str, limit: int | None, output: Output, *, keys_only: bool) -> None:
-    # Fetch all pages before printing. Otherwise, their revision could be compacted while a slow reader blocks stdout.
-    for item in list(_items(client, path, limit)):
-        print_result(json_text(item) if output is Output.JSON else _format_item(msgspec.json.decode(item), keys_only))
+    for page in read_ahead(_pages(client, path, limit)):
+        if lines := _format_page(page, output, keys_only=keys_only):
+            print_result("\n".join(lines))
 
 
-def _items(client: CommandClient, path: str, limit: int | None) -> Iterator[bytes]:
-    """Yields the JSON of each item. Raises CommandError.
+def _pages(client: CommandClient, path: str, limit: int | None) -> Iterator[bytes]:
+    """Yields the items of each page as a JSON array. Raises CommandError.
 
     The items are requested in pages instead of as one stream, because a proxy can make a truncated stream look
     complete.
@@ -356,10 +359,16 @@ def _items(client: CommandClient, path: str, limit: int | None) -> Iterator[byte
             raise CommandError("the response was truncated: run the command again", reason="no_answer") from None
         items = page.items if limit is None else page.items[: limit - count]
         count += len(items)
-        yield from map(bytes, items)
+        yield msgspec.json.encode(items)
         path = page.next
         if path and "&min_revision=" not in path:  # The next page may come from a member that lags.
             path += f"&min_revision={page.revision}"
+
+
+def _format_page(page: bytes, output: Output, *, keys_only: bool) -> list[str]:
+    if output is Output.JSON:
+        return [json_text(bytes(item)) for item in msgspec.json.decode(page, type=list[msgspec.Raw])]
+    return [_format_item(item, keys_only) for item in msgspec.json.decode(page)]
 
 
 def _format_item(item: dict[str, Any], keys_only: bool) -> str:
