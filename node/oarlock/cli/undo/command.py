@@ -6,6 +6,7 @@ import os
 import sqlite3
 from collections import Counter
 from collections.abc import Iterator
+from itertools import islice
 from typing import Annotated
 
 import typer
@@ -213,10 +214,10 @@ def _steps(plan: Plan, output: Output, *states: State, values: bool = False) -> 
 
 def _preview(plan: Plan, *, values: bool) -> None:
     steps = plan.preview(PREVIEW_KEYS + 1)
-    for state, step in steps[:PREVIEW_KEYS]:
+    for state, step in islice(steps, PREVIEW_KEYS):
         for line in step_lines(step, Output.TEXT, values=values, changed=state == "changed"):
             print_note(line)
-    if len(steps) > PREVIEW_KEYS:
+    if list(steps):
         print_note("... To see the whole plan, add --dry-run.")
 
 

@@ -88,17 +88,24 @@ class Plan:
         rows = self._database.execute("SELECT data FROM steps WHERE state = ? ORDER BY rowid", (state,))
         return (_decode(data) for (data,) in rows)
 
-    def preview(self, limit: int) -> list[tuple[State, Difference]]:
-        """Returns up to `limit` steps. Deletions and updates come first, because they replace current data."""
+    def preview(self, limit: int) -> Iterator[tuple[State, Difference]]:
+        """Yields up to `limit` steps. Deletions and updates come first, because they replace current data."""
         order = "state != 'pending', action = 'create', action, rowid"
-        rows = self._database.execute(f"SELECT state, data FROM steps ORDER BY {order} LIMIT ?", (limit,))
-        return [(state, _decode(data)) for state, data in rows]
+        # The values are read one at a time, because SQLite would keep all of them in memory while it sorts.
+        rows = self._database.execute(f"SELECT state, rowid FROM steps ORDER BY {order} LIMIT ?", (limit,))
+        for state, rowid in rows:
+            (data,) = self._database.execute("SELECT data FROM steps WHERE rowid = ?", (rowid,)).fetchone()
+            yield state, _decode(data)
 
     def next_batch(self) -> list[Difference]:
-        """Returns the pending keys for one transaction. A value that exceeds BATCH_BYTES is alone in its batch."""
+        """Returns the pending keys for one transaction. A value that exceeds BATCH_BYTES is alone in its batch.
+
+        The current values are replaced by empty values, because they are not sent and do not count toward the limit.
+        """
         batch: list[Difference] = []
         size = 0
-        for step in self.steps("pending"):
+        for stored in self.steps("pending"):
+            step = msgspec.structs.replace(stored, current=stored.current and b"")
             if self.header.one_by_one or step.key.startswith(KUBERNETES_PREFIX):
                 return batch or [step]
             size += len(step.key) + len(step.earlier or b"")

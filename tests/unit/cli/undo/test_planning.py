@@ -79,3 +79,16 @@ def test_each_kubernetes_object_gets_its_own_revision(one_by_one: bool, expected
 def test_a_long_listing_reports_its_progress(capsys: pytest.CaptureFixture[str]) -> None:
     assert list(counted("keys", "abc", iter(range(9)).__next__)) == list("abc")
     assert capsys.readouterr().err == "keys: 2\n"
+
+
+def test_a_batch_and_the_preview_do_not_keep_the_current_values() -> None:
+    current = (Version(b"%02d" % number, bytes(100_000), 1, 0) for number in range(40))
+    with open_plan("deletions") as plan:
+        plan.fill("", 1, compare(iter(()), current))
+        tracemalloc.start()
+        try:
+            assert [step.action for step in plan.next_batch()] == ["delete"] * 40
+            assert [len(step.current or b"") for _, step in plan.preview(21)] == [100_000] * 21
+            assert tracemalloc.get_traced_memory()[1] < 1 << 20
+        finally:
+            tracemalloc.stop()
