@@ -7,7 +7,6 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +19,7 @@ from oarlock.archive.objects import load_catalog, read_object, read_text
 from oarlock.object_store.interface import BackupStore, StoreError
 
 PREFETCHED_CHUNKS = 8
+PREFETCHED_BYTES = 16 << 20  # No further download starts once the pending chunks have this size.
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,11 +74,14 @@ class Reader:
 
     def chunks(self, timeline: str, names: Sequence[ChunkName]) -> Generator[Chunk | Unusable, None, None]:
         """Yields each chunk, or the reason why it cannot be used. Raises ArchiveError."""
-        starts = (self._loop.create_task(self._read_chunk(timeline, name)) for name in names)
+        waiting, pending_bytes = deque(names), 0
         downloads: deque[asyncio.Task[bytes | Unusable]] = deque()
         try:
             for name in names:
-                downloads.extend(islice(starts, PREFETCHED_CHUNKS - len(downloads)))
+                while waiting and len(downloads) < PREFETCHED_CHUNKS and pending_bytes < PREFETCHED_BYTES:
+                    pending_bytes += waiting[0].size
+                    downloads.append(self._loop.create_task(self._read_chunk(timeline, waiting.popleft())))
+                pending_bytes -= name.size
                 data = self._loop.run_until_complete(downloads.popleft())
                 try:
                     self._check_identity(name)

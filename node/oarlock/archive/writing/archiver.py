@@ -117,6 +117,7 @@ class Archiver:
                 self.state.resolve("StorageFailed")
                 maintenance.on_uploaded(timeline, name)
                 await spool.remove_oldest()
+            del data  # The next chunk may be a long time away.
 
 
 async def store_chunk(store: BackupStore, timeline: str, name: ChunkName, data: bytes, key: str) -> None:

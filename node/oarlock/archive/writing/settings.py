@@ -17,7 +17,7 @@ class ArchiverSettings:
     note: str = ""
     chunk_bytes: int = 8 << 20  # A chunk of this size is uploaded without waiting for the interval.
     base_log_bytes: int = 64 << 20  # A base is due when the stored log after the last one exceeds it and this size.
-    spool_memory_bytes: int = 32 << 20
+    spool_memory_bytes: int = 16 << 20
     spool_bytes: int = 1 << 30
 
     @property

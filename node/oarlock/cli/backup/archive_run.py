@@ -15,6 +15,7 @@ import typer
 from oarlock.archive.encryption import parse_recipients
 from oarlock.archive.errors import ArchiveError
 from oarlock.archive.writing.settings import ArchiverSettings
+from oarlock.base import system
 from oarlock.cli.backup.archive_access import ArchiveArgument, open_store
 from oarlock.cli.connections import split_endpoints
 from oarlock.cli.inputs import argument_text
@@ -95,6 +96,7 @@ def run(
     os.umask(os.umask(0) | 0o007)  # An archive contains all data, so other users must not read it.
     log_format = log_setup.LogFormat.JSON if output is Output.JSON else log_setup.LogFormat.CONSOLE
     log_setup.configure(log_format, log_setup.LogLevel.INFO)
+    system.return_freed_memory()  # Otherwise, each thread's heap would keep the largest buffers that it has held.
     try:
         asyncio.run(_run_until_signal(archiver, address))
     except OSError as error:
