@@ -7,6 +7,7 @@ import base64
 import itertools
 import time
 from collections.abc import Iterable
+from functools import partial
 from typing import Any
 
 import bcrypt
@@ -15,6 +16,7 @@ import pytest
 from tests.chaos.limits.clients import codes, start_calls, statuses
 from tests.chaos.limits.limited_cluster import MIB, LimitedCluster, limited_cluster
 from tests.support import raw_http2
+from tests.support.waiting import async_wait_until
 
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import authpb
@@ -80,6 +82,11 @@ async def enable_authentication(cluster: LimitedCluster) -> Administrator:
     return Administrator(cluster, token)
 
 
+async def have_same_state(cluster: LimitedCluster, *names: str) -> bool:
+    """The quiet client keeps writing, so the members are only sometimes at the same index."""
+    return len({status["state_hash"] for status in await asyncio.gather(*map(cluster.status, names))}) == 1
+
+
 @pytest.mark.limit("Name of a token, a user or a role", "Permissions of a token", "Password", "Roles")
 async def test_longest_names_and_passwords_and_1000_roles() -> None:
     password, longest = "p" * 72, "é" * 64
@@ -131,13 +138,14 @@ async def test_4096_waiting_logins() -> None:
         grpc = await cluster.grpc(member=(follower := cluster.followers[0]))
         logins = (pb.AuthenticateRequest(name=f"u{n}", password="wrong").SerializeToString() for n in range(4400))
         calls = await start_calls(grpc, f"{AUTH}/Authenticate", logins)
-        await grpc.until(lambda: any(call.code is Code.RESOURCE_EXHAUSTED for call in calls))
+        async with asyncio.timeout(5):
+            await grpc.until(lambda: any(call.code is Code.UNAVAILABLE for call in calls))
         await cluster.kill_leader()
         await grpc.synchronize()
-        rejected = [call for call in calls if call.code is Code.RESOURCE_EXHAUSTED]
+        rejected = [call for call in calls if call.code is Code.UNAVAILABLE]
         assert len(calls) - len(rejected) >= 4096
-        assert {call.text for call in rejected} == {"etcdserver: too many requests"}
-        assert {call.code for call in calls} == {None, Code.INVALID_ARGUMENT, Code.RESOURCE_EXHAUSTED}
+        assert all("4,096" in call.text for call in rejected)
+        assert {call.code for call in calls} == {None, Code.INVALID_ARGUMENT, Code.UNAVAILABLE}
         assert await cluster.metric("oarlock_grpc_streams", follower) > 3500
         leader, cluster.member = cluster.member, follower
         await asyncio.wait_for(admin.log_in("user", "correct"), 5)
@@ -159,29 +167,33 @@ async def test_10000_users_with_different_combinations_of_large_roles() -> None:
     async with limited_cluster() as cluster:
         admin = await enable_authentication(cluster)
         async with cluster.phase("a role gets its permissions"):
-            await admin.change("RoleAdd", ({"name": role} for role in ("large", "spare", *small_roles)))
+            await admin.change("RoleAdd", ({"name": role} for role in ("large", *small_roles)))
             await admin.change("RoleGrantPermission", (prefix_grant(role, role.encode()) for role in small_roles))
             await admin.change("RoleGrantPermission", (prefix_grant("large", prefix) for prefix in prefixes), 8)
             assert "2048 bytes" in await admin.rejection("RoleGrantPermission", **prefix_grant("large", b"k" * 2048))
+        async with cluster.phase("other roles get most of 32 MiB"):
+            # The large role has 4.2 MiB, the users will have 3.1 MiB, and each of these permissions has 4,296 bytes.
+            fill = (prefix_grant(f"fill-{number % 200}", b"%04d" % number + b"k" * 2043) for number in range(7000))
+            await admin.change("RoleAdd", ({"name": f"fill-{number}"} for number in range(200)))
+            await admin.change("RoleGrantPermission", itertools.islice(fill, 6000))
         async with cluster.phase("10,000 users get their roles"):
-            await admin.change("UserAdd", [{"name": users[0], "password": "secret"}])
-            await admin.change("UserAdd", ({"name": user, "options": NO_PASSWORD} for user in users[1:]))
+            pairs = itertools.combinations(small_roles, 2)
+            for start in range(0, len(users), 500):  # The cost of a change grows with the number of users.
+                group = users[start : start + 500]
+                logins = ({"password": "secret"} if user == users[0] else {"options": NO_PASSWORD} for user in group)
+                await admin.change("UserAdd", ({"name": user, **next(logins)} for user in group))
+                grants = ({"user": user, "role": role} for user in group for role in ("large", *next(pairs)))
+                await admin.change("UserGrantRole", grants)
             assert "10000 users" in await admin.rejection("UserAdd", name="next", options=NO_PASSWORD)
-            pairs = zip(users, itertools.combinations(small_roles, 2), strict=False)
-            grants = ({"user": user, "role": role} for user, pair in pairs for role in ("large", *pair))
-            await admin.change("UserGrantRole", grants)
         async with cluster.phase("the role of 10,000 users changes"):
             await admin.change("RoleGrantPermission", [prefix_grant("large", b"last")])
             assert "1024 permissions" in await admin.rejection("RoleGrantPermission", **prefix_grant("large", b"next"))
             assert "1024 permissions" in await admin.rejection("UserGrantRole", user=users[0], role=small_roles[-1])
         async with cluster.phase("other roles fill the rest of 32 MiB"):
-            # The large role has 4.2 MiB, the users have 3.1 MiB, and each further permission has 4,296 bytes.
-            fill = (prefix_grant(f"fill-{number % 200}", b"%04d" % number + b"k" * 2043) for number in range(7000))
-            await admin.change("RoleAdd", ({"name": f"fill-{number}"} for number in range(200)))
-            await admin.change("RoleGrantPermission", itertools.islice(fill, 6000))
             while (response := await admin.call("RoleGrantPermission", **next(fill))).code is Code.OK:
                 pass
             assert "32 MiB" in response.text
+            assert await cluster.metric('oarlock_shared_limit_used{limit="permission_bytes"}') > 32 * MIB - 4296
         async with cluster.phase("the leader is killed, and starts again"):
             killed = cluster.member
             await cluster.kill_leader()
@@ -192,6 +204,7 @@ async def test_10000_users_with_different_combinations_of_large_roles() -> None:
                 assert (await admin.request("PUT", f"/v1/kv/{key}", session)).status_code == status
             assert len((await admin.request("GET", "/v1/permissions", session)).json()["write"]) == 1024
             assert "32 MiB" in await admin.rejection("RoleGrantPermission", **next(fill))
+            await async_wait_until(partial(have_same_state, cluster, killed.name, cluster.member.name), seconds=60)
 
 
 @pytest.mark.long
