@@ -224,9 +224,7 @@ class AuthState:
     @property
     def hash_input(self) -> bytes:
         """The bytes that the authentication state adds to the state hash. They are empty until the first change."""
-        if (
-            not self.switched_at and not self.last and not self.digest
-        ):  # Without tokens, the digest is that of the roles.
+        if not self.switched_at and not self.last and not self.digest:  # The digest also covers the roles.
             return b""
         return _encoder.encode((self.on, self.switched_at, self.last, self.digest.to_bytes(16, "big")))
 
