@@ -24,10 +24,10 @@ from oarlock.embedded.host_server import HostServer
 from oarlock.embedded.readiness import explain_unready
 from oarlock.errors import Error, MachineError
 from oarlock.peers.client import PeerClient
-from oarlock.runtime.clients.request_failures import lack_of_resources
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.node import Node
+from oarlock.runtime.request_failures import lack_of_resources
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.status import state_of
 from oarlock.storage.errors import DirectoryInUse, StorageError

@@ -26,10 +26,10 @@ from oarlock.runtime.clients.client_lifecycle import (
     Kind,
     Phase,
 )
-from oarlock.runtime.clients.request_failures import notify_all
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState, RequestError, no_leader, stopping
 from oarlock.runtime.lifecycle.owner import Lifecycle
+from oarlock.runtime.request_failures import notify_all
 from oarlock.runtime.status import LAG_ENTRIES
 
 POLL_SECONDS: Final = 0.01

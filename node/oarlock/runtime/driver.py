@@ -46,7 +46,6 @@ from oarlock.raft.options import Options
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, HardState, LogBase, NodeId, SnapshotMeta
 from oarlock.runtime.clients.leader_state_requests import LeaderRequests
-from oarlock.runtime.clients.request_failures import notify_all, report_callback_failure
 from oarlock.runtime.context import Context
 from oarlock.runtime.driver_callbacks import ChangeNotifier, DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabled_by, stopping
@@ -63,6 +62,7 @@ from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.pause_recovery import shortest_pause_seconds
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter, Waiter
+from oarlock.runtime.request_failures import notify_all, report_callback_failure
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.sharing.confirmed_reads import serve_reads
 from oarlock.runtime.sharing.scheduler import CHECKING, Scheduler

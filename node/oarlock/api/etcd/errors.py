@@ -18,8 +18,8 @@ from oarlock.machine.auth.permission_sizes import TOO_LARGE
 from oarlock.machine.auth.roles import MAX_BOUND_BYTES, MAX_GRANTS, MAX_ROLES
 from oarlock.machine.auth.tokens import MAX_NAME_BYTES, MAX_TOKENS
 from oarlock.machine.auth.user_commands import Reason, UserError
-from oarlock.runtime.clients.request_failures import lack_of_resources
 from oarlock.runtime.errors import Outcome, RequestError
+from oarlock.runtime.request_failures import lack_of_resources
 from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.errors import CompactedDuringRead, ResultTooLarge
 from oarlock.service.users import SetupNotAllowed

@@ -19,8 +19,8 @@ import msgspec
 from oarlock.api.http.json_values import text_fields
 from oarlock.base.event_logging import log
 from oarlock.cluster.error_codes import http_status
-from oarlock.runtime.clients.request_failures import lack_of_resources
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.request_failures import lack_of_resources
 from oarlock.service import errors as service
 from oarlock.service.deadlines import DeadlineExceeded
 

@@ -41,10 +41,10 @@ from oarlock.base.event_logging import log
 from oarlock.codec import InvalidArguments
 from oarlock.errors import Error, NotYet, Rejected
 from oarlock.machine import Result, Status
-from oarlock.runtime.clients.request_failures import lack_of_resources
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.runtime.queries.jobs import Group
+from oarlock.runtime.request_failures import lack_of_resources
 from oarlock.service.errors import error_for
 from oarlock.service.live.hub import LiveQueryHub
 from oarlock.service.long_operations import WaitingClient

@@ -31,12 +31,12 @@ from oarlock.machine.interface import LeaderState, Trees
 from oarlock.peers.messages import RESULT, Forward, ForwardedCommand, ForwardReply, ForwardResult
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind
-from oarlock.runtime.clients.request_failures import report_callback_failure, request_error
 from oarlock.runtime.context import Context
 from oarlock.runtime.errors import DamagedState, RequestError, leader_changed
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.replica.types import ResultWaiter
+from oarlock.runtime.request_failures import report_callback_failure, request_error
 from oarlock.runtime.sharing.fair_queue import Flow
 
 # the total size of the entries that the `LeaderState` previews in one event loop iteration

@@ -17,7 +17,6 @@ from oarlock.peers.messages import ClusterTime, ExecutionMessage, StopWaiting, W
 from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, EntryKind, NodeId
-from oarlock.runtime.clients.request_failures import request_error
 from oarlock.runtime.context import Context
 from oarlock.runtime.execution.cluster_clock import ANNOUNCE_SECONDS, ClusterClock
 from oarlock.runtime.execution.pipeline import Pipeline, RoundFailed
@@ -25,6 +24,7 @@ from oarlock.runtime.execution.tickets import MAX_WAITING, Tickets
 from oarlock.runtime.host.command_thread import CommandThread, Job
 from oarlock.runtime.replica.forwarding import PendingWrite
 from oarlock.runtime.replica.replica import Replica
+from oarlock.runtime.request_failures import request_error
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.state.state_file import StateFile
 

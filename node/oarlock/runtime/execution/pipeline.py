@@ -31,12 +31,12 @@ from oarlock.machine.execution import OWN, Assignment, Executor, PlannedEntry, R
 from oarlock.machine.thread_reader import ThreadReader
 from oarlock.raft.errors import Busy
 from oarlock.raft.types import EntryKind
-from oarlock.runtime.clients.request_failures import lack_of_resources, request_error
 from oarlock.runtime.context import Context
 from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.host.command_thread import CommandThread, Job
 from oarlock.runtime.replica.forwarding import PendingWrite
 from oarlock.runtime.replica.replica import Replica
+from oarlock.runtime.request_failures import lack_of_resources, request_error
 from oarlock.runtime.state.state_file import StateFile
 from oarlock.runtime.state.write_trial import passes_trial
 

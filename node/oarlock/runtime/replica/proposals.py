@@ -24,7 +24,6 @@ from oarlock.raft.core import Core
 from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, Entry, NodeId
-from oarlock.runtime.clients.request_failures import request_error
 from oarlock.runtime.errors import (
     DamagedState,
     RequestError,
@@ -50,6 +49,7 @@ from oarlock.runtime.replica.outputs import Outputs
 from oarlock.runtime.replica.pause_recovery import PauseRecovery
 from oarlock.runtime.replica.peer_reports import PeerReports
 from oarlock.runtime.replica.types import ReplicaLimits, Waiter
+from oarlock.runtime.request_failures import request_error
 
 NEVER = float("inf")
 

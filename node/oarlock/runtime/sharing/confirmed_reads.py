@@ -9,10 +9,10 @@ from typing import Final
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import ReaderUnavailable
 from oarlock.peers.messages import Forward
-from oarlock.runtime.clients.request_failures import report_callback_failure
 from oarlock.runtime.replica.forwarding import PendingWrite
 from oarlock.runtime.replica.reads import PendingLeaderRequest
 from oarlock.runtime.replica.types import ReadWaiter, Waiter
+from oarlock.runtime.request_failures import report_callback_failure
 from oarlock.runtime.sharing.scheduler import Scheduler
 from oarlock.runtime.sharing.usage import NO_CONNECTION
 

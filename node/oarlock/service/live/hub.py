@@ -24,9 +24,9 @@ from typing import Any, Final
 
 from oarlock.runtime.auth_gate import UNKNOWN
 from oarlock.runtime.clients.client_lifecycle import NO_LEADER_SECONDS, Kind
-from oarlock.runtime.clients.request_failures import request_error
 from oarlock.runtime.errors import RequestError, no_leader
 from oarlock.runtime.queries.jobs import Outcome
+from oarlock.runtime.request_failures import request_error
 from oarlock.runtime.sharing.fair_queue import Flow
 from oarlock.runtime.sharing.scheduler import STEP_SECONDS, WATCHES
 from oarlock.service.auth import Caller, check_still_valid, invalidation_error, is_invalidated

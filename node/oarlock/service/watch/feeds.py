@@ -13,9 +13,9 @@ from typing import Final
 
 from oarlock.kv.reads import history
 from oarlock.machine.errors import DAMAGE_ERRORS
-from oarlock.runtime.clients.request_failures import request_error
 from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.node import Node
+from oarlock.runtime.request_failures import request_error
 from oarlock.runtime.sharing.fair_queue import Flow
 from oarlock.service.watch.fan_out import notify
 from oarlock.service.watch.topics import OBJECT_BYTES, Matcher, Retention, Segment

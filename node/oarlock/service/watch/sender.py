@@ -15,9 +15,9 @@ from oarlock.kv.reads.history import KeyChange
 from oarlock.machine import Trees
 from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.runtime.clients.cold_reads import ColdRead
-from oarlock.runtime.clients.request_failures import request_error
 from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.node import Node
+from oarlock.runtime.request_failures import request_error
 from oarlock.service.errors import WatchCompacted
 from oarlock.service.watch.events import EVENT_BYTES, EventBatch, RevisionCursor
 from oarlock.service.watch.memory_waits import MemoryWaits
