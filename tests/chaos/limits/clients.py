@@ -12,9 +12,11 @@ from tests.support import raw_http2
 from tests.support.raw_http import Response
 
 from oarlock.api.rpc import Code
+from oarlock.etcd_messages import etcdserverpb as pb
 
 RANGE, PUT, TXN = (f"/etcdserverpb.KV/{name}" for name in ("Range", "Put", "Txn"))
 KEEPALIVE = "/etcdserverpb.Lease/LeaseKeepAlive"
+WATCH = "/etcdserverpb.Watch/Watch"
 TXN_WIDTH = 30  # Four levels of this width are within etcd's limit of 128 operations on a path.
 
 
@@ -95,3 +97,7 @@ def _field(number: int, content: bytes) -> bytes:
         prefix.append(size & 127 | 128)
         size >>= 7
     return bytes([*prefix, size]) + content
+
+
+def create_watch(key: bytes, **options: bool) -> bytes:
+    return raw_http2.message(pb.WatchRequest(create_request={"key": key, **options}).SerializeToString())

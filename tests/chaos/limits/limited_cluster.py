@@ -33,6 +33,7 @@ from oarlock.cluster.request_limits import MIN_MEMORY_LIMIT_BYTES
 from oarlock.cluster.versions import LATEST_VERSION
 
 MIB = 1 << 20
+HEADROOM_BYTES = 32 * MIB  # A member needs this much beside its anonymous memory, for its code and its files.
 NAMES = "abc"
 ROOT = Path(__file__).parents[3]
 BUILD = ROOT / "build"  # `tmp_path` may be in memory, where files would count toward the limit.

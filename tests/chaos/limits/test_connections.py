@@ -12,9 +12,20 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from tests.chaos.limits.clients import KEEPALIVE, PUT, RANGE, Http, codes, disconnect, error_of, start_calls, statuses
-from tests.chaos.limits.limited_cluster import MIB, LimitedCluster, limited_cluster, limited_members
-from tests.chaos.limits.test_watches import HEADROOM_BYTES, WATCH, create
+from tests.chaos.limits.clients import (
+    KEEPALIVE,
+    PUT,
+    RANGE,
+    WATCH,
+    Http,
+    codes,
+    create_watch,
+    disconnect,
+    error_of,
+    start_calls,
+    statuses,
+)
+from tests.chaos.limits.limited_cluster import HEADROOM_BYTES, MIB, LimitedCluster, limited_cluster, limited_members
 from tests.support import raw_http2
 from tests.support.client_certificates import new_ca
 from tests.support.grpc_server import serving, until
@@ -194,7 +205,7 @@ async def open_streams(client: raw_http2.Client, count: int) -> list[raw_http2.R
     """Opens watch streams in small batches, so that later streams do not take the capacity of earlier watches."""
     streams: list[raw_http2.Response] = []
     for start in range(0, count, 50):
-        streams += [await client.call(WATCH, create(b"k"), end=False) for _ in range(min(50, count - start))]
+        streams += [await client.call(WATCH, create_watch(b"k"), end=False) for _ in range(min(50, count - start))]
         await client.until(lambda: all(stream.body or stream.closed for stream in streams[-50:]))  # noqa: B023
     return streams
 
@@ -234,7 +245,7 @@ async def test_limits_that_are_reached_together(tmp_path: Path) -> None:
         lagging = await cluster.connections.enter_async_context(raw_http2.connect(loaded.ports[0], 65_535))
         await open_streams(lagging, 1500)
         watching = await cluster.grpc()
-        await watching.call(WATCH, b"".join(create(b"%d" % number) for number in range(10_000)), end=False)
+        await watching.call(WATCH, b"".join(create_watch(b"%d" % number) for number in range(10_000)), end=False)
         await cluster.until("oarlock_watchers", 11_500, 11_501)
         for connection in await connect_many(cluster, 100):
             assert (await connection.request("GET /v1/watch?key=k", b"", "X: " + "x" * 30_000)).status == 200

@@ -11,7 +11,7 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from tests.chaos.limits.clients import PUT, RANGE, TXN, codes, error_of, nest, put_txn, start_calls
+from tests.chaos.limits.clients import PUT, RANGE, TXN, WATCH, codes, error_of, nest, put_txn, start_calls
 from tests.chaos.limits.limited_cluster import MIB, limited_cluster
 from tests.chaos.limits.steady_load import kill_leader_during
 from tests.support.process_cluster import OARLOCK, MemberProcess, cluster
@@ -28,7 +28,6 @@ PATIENT = ("--request-timeout-ms=120000", "--election-timeout-ms=5000")
 RAISED = (f"--max-request-bytes={16 * MIB}", f"--max-txn-ops={OPERATIONS}", *PATIENT)
 MEMORY_BYTES = 3 * 128 * MIB  # This limit gives the budget of 128 MiB that the manual states for both maximums.
 VALUE = Random(0).randbytes(10 * MIB)
-WATCH = "/etcdserverpb.Watch/Watch"
 
 
 def v1_txn(count: int, value: str = "") -> dict[str, object]:

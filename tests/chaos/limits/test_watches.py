@@ -9,22 +9,14 @@ import socket
 import time
 
 import pytest
-from tests.chaos.limits.clients import Http
-from tests.chaos.limits.limited_cluster import MIB, LimitedCluster, limited_cluster
+from tests.chaos.limits.clients import WATCH, Http, create_watch
+from tests.chaos.limits.limited_cluster import HEADROOM_BYTES, MIB, LimitedCluster, limited_cluster
 from tests.support import raw_http2
-from tests.support.raw_http2 import message
 
 from oarlock.cluster.request_limits import MIN_MEMORY_LIMIT_BYTES
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.runtime.memory_sizes import capacity_for
 from oarlock.runtime.sharing.capacity import WATCH_BYTES
-
-WATCH = "/etcdserverpb.Watch/Watch"
-HEADROOM_BYTES = 32 * MIB  # A member needs this much beside its anonymous memory, for its code and its files.
-
-
-def create(key: bytes, **options: bool) -> bytes:
-    return message(pb.WatchRequest(create_request={"key": key, **options}).SerializeToString())
 
 
 def address(number: int) -> str:
@@ -63,7 +55,7 @@ async def lag(cluster: LimitedCluster, protocol: str, source: str, window_bytes:
         connecting = raw_http2.connect(cluster.member.ports[0], window_bytes, source)
         client = await cluster.connections.enter_async_context(connecting)
         for _ in range(300 if protocol == "streams" else 1):
-            await client.call(WATCH, create(b"k", prev_kv=protocol == "previous"), end=False)
+            await client.call(WATCH, create_watch(b"k", prev_kv=protocol == "previous"), end=False)
 
 
 @pytest.mark.parametrize(
@@ -91,7 +83,7 @@ async def test_lagging_watchers(
         count = connections * (300 if protocol == "streams" else 1)
         await cluster.until("oarlock_watchers", count, count + 1)
         writer, reader = await cluster.connect("127.0.0.3", cluster.followers[0]), await cluster.grpc("127.0.0.4")
-        stream = await reader.call(WATCH, create(b"k"), end=False)
+        stream = await reader.call(WATCH, create_watch(b"k"), end=False)
         await reader.until(lambda: stream.body)
         reading = asyncio.create_task(reader.until(lambda: len(stream.body) > 20 * value_bytes or stream.closed))
         for _ in range(20):
@@ -112,7 +104,7 @@ async def test_most_watches(memory_mib: int) -> None:
         loaded = cluster.member = cluster.followers[0]
         client, streams = await cluster.grpc(), []
         while not streams or not responses(streams[-1])[-1].canceled:
-            requests = b"".join(create(b"%d/%d" % (len(streams), number)) for number in range(2000))
+            requests = b"".join(create_watch(b"%d/%d" % (len(streams), number)) for number in range(2000))
             streams.append(await client.call(WATCH, requests, end=False))
             await client.until(lambda: len(streams[-1].body) > 20_000 and len(responses(streams[-1])) == 2000)
         assert "too many requests" in responses(streams[-1])[-1].cancel_reason
