@@ -162,6 +162,22 @@ async def test_sizes_of_keys_and_results_and_the_times_of_timers() -> None:
         assert await ask(http, "ticked") - ticks > 30  # A busy host skips some of the 100 periods.
 
 
+@pytest.mark.long
+@pytest.mark.limit("Stored results of all commands with an idempotency key")
+async def test_256_mib_of_stored_results() -> None:
+    async def produce(http: Http, number: int) -> Response:
+        return await run(http, "produce", f"Idempotency-Key: {number}", size=65_536 - 3)
+
+    async with gates() as cluster, cluster.phase("4,096 stored results of 64 KiB"):
+        http = await cluster.connect()
+        for number in range(4096):
+            assert (await produce(http, number)).status == 200
+        await cluster.kill_leader()
+        http = await cluster.connect()
+        assert error_of(await produce(http, 4096)) == (429, "idempotency_full")
+        assert (await produce(http, 0)).status == 200
+
+
 @pytest.mark.limit("Result of a live query", "Outdated results that slow clients of live queries hold")
 async def test_live_queries_with_results_of_8_mib() -> None:
     """A member with 256 MiB allows 18 MiB for the latest results, and as much for the outdated results."""
