@@ -4213,11 +4213,22 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
+           "expr": "max by (pod) (oarlock_lock_waiters{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} lock waiters",
+           "range": true,
+           "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
            "expr": "sum by (pod) ((last_over_time(oarlock_watchers_cut_off_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_watchers_cut_off_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_watchers_cut_off_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
            "instant": false,
            "legendFormat": "{{pod}} closed",
            "range": true,
-           "refId": "B"
+           "refId": "C"
           },
           {
            "datasource": {
@@ -4228,7 +4239,7 @@ data:
            "instant": false,
            "legendFormat": "leases",
            "range": true,
-           "refId": "C"
+           "refId": "D"
           }
          ],
          "title": "Watches and leases",
@@ -4914,6 +4925,76 @@ data:
          "title": "Request memory",
          "transparent": false,
          "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Estimated memory of the open connections, calls and watches, and its limit, which is 0 for a member without a memory limit. Normal: below the limit. At the limit, the member rejects new connections, calls and watches.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "bytes"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 203
+         },
+         "id": 82,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_connection_memory_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} used",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_connection_memory_limit_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} limit",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Connection memory",
+         "transparent": false,
+         "type": "timeseries"
         }
        ],
        "title": "Overload",
@@ -4925,9 +5006,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 203
+        "y": 211
        },
-       "id": 82,
+       "id": 83,
        "panels": [
         {
          "datasource": {
@@ -4952,9 +5033,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 0,
-          "y": 204
+          "y": 212
          },
-         "id": 83,
+         "id": 84,
          "options": {
           "legend": {
            "calcs": [
@@ -5022,9 +5103,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 12,
-          "y": 204
+          "y": 212
          },
-         "id": 84,
+         "id": 85,
          "options": {
           "legend": {
            "calcs": [
@@ -5090,9 +5171,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 212
+        "y": 220
        },
-       "id": 85,
+       "id": 86,
        "panels": [
         {
          "datasource": {
@@ -5117,9 +5198,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 213
+          "y": 221
          },
-         "id": 86,
+         "id": 87,
          "options": {
           "legend": {
            "calcs": [
@@ -5198,9 +5279,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 213
+          "y": 221
          },
-         "id": 87,
+         "id": 88,
          "options": {
           "legend": {
            "calcs": [
@@ -5257,9 +5338,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 213
+          "y": 221
          },
-         "id": 88,
+         "id": 89,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5361,9 +5442,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 221
+          "y": 229
          },
-         "id": 89,
+         "id": 90,
          "options": {
           "legend": {
            "calcs": [
@@ -5433,9 +5514,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 221
+          "y": 229
          },
-         "id": 90,
+         "id": 91,
          "options": {
           "legend": {
            "calcs": [
@@ -5493,9 +5574,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 221
+          "y": 229
          },
-         "id": 91,
+         "id": 92,
          "options": {
           "legend": {
            "calcs": [
@@ -5539,9 +5620,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 229
+        "y": 237
        },
-       "id": 92,
+       "id": 93,
        "panels": [
         {
          "datasource": {
@@ -5566,9 +5647,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 230
+          "y": 238
          },
-         "id": 93,
+         "id": 94,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5648,9 +5729,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 230
+          "y": 238
          },
-         "id": 94,
+         "id": 95,
          "options": {
           "legend": {
            "calcs": [
@@ -5720,9 +5801,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 230
+          "y": 238
          },
-         "id": 95,
+         "id": 96,
          "options": {
           "legend": {
            "calcs": [
@@ -5767,9 +5848,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 238
+        "y": 246
        },
-       "id": 96,
+       "id": 97,
        "panels": [
         {
          "datasource": {
@@ -5794,9 +5875,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 239
+          "y": 247
          },
-         "id": 97,
+         "id": 98,
          "options": {
           "legend": {
            "calcs": [
@@ -5854,9 +5935,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 239
+          "y": 247
          },
-         "id": 98,
+         "id": 99,
          "options": {
           "legend": {
            "calcs": [
@@ -5914,9 +5995,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 239
+          "y": 247
          },
-         "id": 99,
+         "id": 100,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6007,9 +6088,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 247
+          "y": 255
          },
-         "id": 100,
+         "id": 101,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6067,9 +6148,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 247
+          "y": 255
          },
-         "id": 101,
+         "id": 102,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6138,9 +6219,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 247
+          "y": 255
          },
-         "id": 102,
+         "id": 103,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6198,9 +6279,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 255
+          "y": 263
          },
-         "id": 103,
+         "id": 104,
          "options": {
           "legend": {
            "calcs": [
@@ -6244,9 +6325,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 263
+        "y": 271
        },
-       "id": 104,
+       "id": 105,
        "panels": [
         {
          "datasource": {
@@ -6271,9 +6352,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 264
+          "y": 272
          },
-         "id": 105,
+         "id": 106,
          "options": {
           "legend": {
            "calcs": [
@@ -6331,9 +6412,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 264
+          "y": 272
          },
-         "id": 106,
+         "id": 107,
          "options": {
           "legend": {
            "calcs": [
@@ -6390,9 +6471,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 264
+          "y": 272
          },
-         "id": 107,
+         "id": 108,
          "options": {
           "legend": {
            "calcs": [
@@ -6460,9 +6541,9 @@ data:
           "h": 8,
           "w": 16,
           "x": 0,
-          "y": 272
+          "y": 280
          },
-         "id": 108,
+         "id": 109,
          "options": {
           "legend": {
            "calcs": [
@@ -6519,9 +6600,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 272
+          "y": 280
          },
-         "id": 109,
+         "id": 110,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6566,9 +6647,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 280
+        "y": 288
        },
-       "id": 110,
+       "id": 111,
        "panels": [
         {
          "datasource": {
@@ -6593,9 +6674,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 281
+          "y": 289
          },
-         "id": 111,
+         "id": 112,
          "options": {
           "legend": {
            "calcs": [
@@ -6653,9 +6734,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 281
+          "y": 289
          },
-         "id": 112,
+         "id": 113,
          "options": {
           "legend": {
            "calcs": [
@@ -6723,9 +6804,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 281
+          "y": 289
          },
-         "id": 113,
+         "id": 114,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6783,9 +6864,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 289
+          "y": 297
          },
-         "id": 114,
+         "id": 115,
          "options": {
           "legend": {
            "calcs": [
@@ -6855,9 +6936,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 289
+          "y": 297
          },
-         "id": 115,
+         "id": 116,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6915,9 +6996,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 289
+          "y": 297
          },
-         "id": 116,
+         "id": 117,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6975,9 +7056,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 297
+          "y": 305
          },
-         "id": 117,
+         "id": 118,
          "options": {
           "legend": {
            "calcs": [
@@ -7034,9 +7115,9 @@ data:
           "h": 8,
           "w": 16,
           "x": 8,
-          "y": 297
+          "y": 305
          },
-         "id": 118,
+         "id": 119,
          "interval": "1m",
          "options": {
           "legend": {

@@ -87,6 +87,15 @@ def overload() -> list[Panel]:
             Query(gauge("oarlock_request_memory_bytes"), "{{pod}} used"),
             Query(gauge("oarlock_request_memory_limit_bytes"), "{{pod}} budget"),
         ),
+        graph(
+            "Connection memory",
+            "Estimated memory of the open connections, calls and watches, and its limit, which is 0 for a member "
+            "without a memory limit. Normal: below the limit. At the limit, the member rejects new connections, calls "
+            "and watches.",
+            "bytes",
+            Query(gauge("oarlock_connection_memory_bytes"), "{{pod}} used"),
+            Query(gauge("oarlock_connection_memory_limit_bytes"), "{{pod}} limit"),
+        ),
     ]
 
 

@@ -234,6 +234,7 @@ def http() -> list[Panel]:
             "can resume where it stopped. The leases include those of keys with a TTL.",
             "short",
             Query(gauge("oarlock_watchers"), "{{pod}} watches"),
+            Query(gauge("oarlock_lock_waiters"), "{{pod}} lock waiters"),
             Query(rise(m("oarlock_watchers_cut_off_total")), "{{pod}} closed"),
             Query(f"max({m('oarlock_leases')})", "leases"),
         ),
