@@ -244,8 +244,16 @@ class Lifecycle:
         """Runs `work` to completion, even if the caller is canceled."""
         task = asyncio.create_task(work)
         self._shielded_tasks.add(task)
-        task.add_done_callback(self._shielded_tasks.discard)
-        return asyncio.shield(task)
+        result = asyncio.shield(task)
+
+        def finish(_: object) -> None:
+            self._shielded_tasks.discard(task)
+            error = None if task.cancelled() else task.exception()
+            if error is not None and result.cancelled() and not isinstance(error, RequestError):
+                log.error("request_failed", exc_info=error)  # The caller can no longer report it.
+
+        task.add_done_callback(finish)
+        return result
 
     @contextlib.asynccontextmanager
     async def restarting(self, purpose: str) -> AsyncIterator[None]:
