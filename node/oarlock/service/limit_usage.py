@@ -27,8 +27,6 @@ from oarlock.raft.state import Role
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
-from oarlock.typed import TypedMachine, timers
-from oarlock.typed.rows.stored import stored_length
 
 _EXPIRY = RecordTree(EXPIRY, plain_sizes=(0,))
 
@@ -70,7 +68,10 @@ def _machine_tables(driver: Driver, trees: Trees) -> Iterator[LimitUsage]:
         yield shared_limits.LEASES.usage(total - ttl_keys, leases.MAX_LEASES)
         if driver.environment.cluster_version >= TTL_KEYS_SINCE:  # Until then, these keys count as leases.
             yield shared_limits.TTL_KEYS.usage(ttl_keys, leases.MAX_TTL_KEYS)
-    elif isinstance(driver.context.machine, TypedMachine):
+    elif driver.context.machine.executes_since:
+        from oarlock.typed import timers  # A key-value store does not load this package.
+        from oarlock.typed.rows.stored import stored_length
+
         stored = stored_length(trees, timers.TIMERS) + driver.environment.failed_timers
         yield shared_limits.TIMERS.usage(stored, timers.MAX_TIMERS)
 
