@@ -181,8 +181,8 @@ class Calls:
         """Commits with a granted lease for each TTL, because a member of release 0.7 has rejected `ttl_seconds`."""
         if is_undecided(rejection):
             reason = (
-                "the commit is unconfirmed, and its retry reached a member that has not been upgraded; read the current"
-                " state before you write again"
+                "the commit is unconfirmed, and then reached a member that has not been upgraded; read the current"
+                " state before you retry"
             )
             raise Error(reason, code="version_not_in_force", outcome="unknown", status=503)
         granted = {}
