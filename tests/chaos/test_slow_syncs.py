@@ -23,7 +23,7 @@ async def test_slow_and_hung_disks_beside_an_earlier_release(tmp_path) -> None:
 
     (sources := tmp_path / "released").mkdir()
     released = python(V0_5_0, sources)
-    async with cluster(tmp_path, "a", "b", "old") as running:
+    async with cluster(tmp_path, "a", "b", "old", options=["--hold-cluster-version"]) as running:
         assert running.members["old"].stop() == 0
         running.members["old"].python = released
         running.members["old"].start()

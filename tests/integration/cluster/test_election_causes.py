@@ -98,7 +98,7 @@ async def test_paused_follower_and_stopping_leader_report_themselves(tmp_path: p
 async def test_transfers_and_timelines_work_beside_a_released_member(tmp_path: pathlib.Path) -> None:
     (sources := tmp_path / "released").mkdir()
     released = python(V0_5_0, sources)
-    async with cluster(tmp_path, *"abc") as running:
+    async with cluster(tmp_path, *"abc", options=["--hold-cluster-version"]) as running:
         assert running.members["b"].stop() == 0
         running.members["b"].python = released
         running.members["b"].start()

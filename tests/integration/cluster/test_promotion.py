@@ -57,7 +57,8 @@ class Pair:
 async def obstructed_pair(root: pathlib.Path, leader: list[str], learner: list[str]) -> AsyncIterator[Pair]:
     marker = root / "obstructed"
     marker.touch()
-    async with cluster(root, "old", python=leader) as running:
+    options = [] if learner == CURRENT else ["--hold-cluster-version"]
+    async with cluster(root, "old", options=options, python=leader) as running:
         (await running.http.put(f"{running.members['old'].client_url}/v1/kv/key", content=b"value")).raise_for_status()
         running.python = [*learner, obstructed_member.__file__, str(marker)]
         url = running.add("new").peer_url

@@ -336,8 +336,11 @@ class _End:
         self._watcher.clients.loop.after(0.002, self._watcher._broken, self._connection)
 
 
+ACTORS: Sequence[type[Actor]] = (Mover, Mover, Session, Session, Holder, Holder, Holder)
+
+
 class Coordinators:
-    def __init__(self, scenario: Scenario, count: int, kinds: Sequence[type[Actor]]) -> None:
+    def __init__(self, scenario: Scenario, count: int, kinds: Sequence[type[Actor]] = ACTORS) -> None:
         self.world, self.processes = scenario.world, scenario.processes
         self.ledger: Leases = scenario.oracles.ledger  # type: ignore[assignment]
         self.loop = Loop(self.world, "cli")
@@ -437,7 +440,7 @@ class Coordinators:
 
 class CoordinationScenario(Scenario):
     clients: Coordinators  # type: ignore[assignment]
-    actors: Sequence[type[Actor]] = (Mover, Mover, Session, Session, Holder, Holder, Holder)
+    actors = ACTORS
 
     def _oracles(self) -> Oracles:
         oracles = Oracles(self.world)
