@@ -58,9 +58,9 @@ def tuning_for(limit_bytes: int | None) -> Tuning:
 
 
 def capacity_for(limit_bytes: int | None) -> CapacitySizes:
-    """Returns the memory for connections, calls and watches. It holds 50,000 streams at `FULL_SIZE_BYTES`."""
+    """Returns the memory for connections, calls and watches. It holds 50,000 watch streams at `FULL_SIZE_BYTES`."""
     if limit_bytes is None:
         return CapacitySizes()
     spare_bytes = max(limit_bytes, MIN_MEMORY_LIMIT_BYTES) - FIXED_BYTES
-    # `FIXED_BYTES` has room for the smallest budget for requests, and the buffers need a quarter of the rest.
-    return CapacitySizes(spare_bytes * 5 // 8, MIN_BUDGET_BYTES + spare_bytes * 3 // 4)
+    # `FIXED_BYTES` has room for half of the smallest budget for requests, and the buffers need a sixth of the rest.
+    return CapacitySizes(spare_bytes * 5 // 8, MIN_BUDGET_BYTES // 2 + spare_bytes * 5 // 6)

@@ -277,20 +277,21 @@ async def test_50000_streams_that_disconnect(path: str) -> None:
         async with cluster.phase("50,000 streams open"):
             clients = [await cluster.grpc() for _ in range(5)]
             for client in clients:
-                await start_calls(client, path, [None] * 10_000)
+                await (open_streams(client, 10_000) if path == WATCH else start_calls(client, path, [None] * 10_000))
             await cluster.until(CALLS, 50_000)
-        async with cluster.phase("1,562 more streams open on connections with few calls"):
-            for count in [16] * 97 + [10]:
-                clients.append(await cluster.grpc())
-                await start_calls(clients[-1], path, [None] * count)
+            assert path != WATCH or await cluster.metric("oarlock_watchers") >= 50_000
+        async with cluster.phase("1,568 more streams open for callers with few calls"):
+            for number in range(98):
+                clients.append(await cluster.grpc(f"127.0.1.{number + 1}"))
+                await start_calls(clients[-1], path, [None] * 16)
                 assert (await clients[-1].complete(RANGE, message(KEY))).code is Code.RESOURCE_EXHAUSTED
-            rejected = await clients[-1].complete(path, end=False)
+            rejected = await (await cluster.grpc()).complete(path, end=False)
             assert (rejected.code, "50,000 concurrent calls" in rejected.text) == (Code.UNAVAILABLE, True)
-            await cluster.until(CALLS, 51_562)
+            await cluster.until(CALLS, 51_568)
             await cluster.kill_leader()
             cluster.member = loaded
             assert (await (await cluster.grpc(OTHER_CALLER)).complete(PUT, message(KEY))).code is Code.OK
-            await cluster.until(CALLS, 51_562)
+            await cluster.until(CALLS, 51_568)
         async with cluster.phase("a connection exceeds 10,000 streams, and the others close"):
             await clients[0].write(headers_frame(20_001, path))
             await clients[0].until_disconnected()
