@@ -105,12 +105,15 @@ async def fill_with_live_queries(
     while True:
         bodies = ({"gate": (len(streams) + number) * distinct, "reads": reads} for number in range(100))
         group = await start_requests(cluster, member, "POST /v1/queries/state", bodies, LIVE)
-        responses = {connection: await connection.receive() for connection in group}
-        accepted = [connection for connection in group if responses[connection].status == 200]
+        responses = {}
+        for connection in group:
+            with suppress(ConnectionError):  # A request that arrives after its connection's rejection causes a reset.
+                responses[connection] = await connection.receive()
+        accepted = [connection for connection, response in responses.items() if response.status == 200]
         disconnect(set(group).difference(accepted))
         if not accepted:
             await read_until(streams, b'"closed"')
-            return streams, responses[group[0]]
+            return streams, next(iter(responses.values()))
         streams += accepted
 
 
@@ -353,8 +356,8 @@ async def test_waiting_commands_that_read_many_rows_fill_256_mib() -> None:
                     bodies = ({"gate": gate, "reads": 50} for gate in range(start, start + 200))
                     connections += await start_requests(cluster, follower, ENTER(120), bodies)
                     await until_count(cluster, follower, WAITING, start + 200)
-            excess = await start_requests(cluster, followers[0], ENTER(120), [{"gate": 0}] * 500)
-            rejected = (await excess[-1].receive()).problem
+            await start_requests(cluster, followers[0], ENTER(120), [{"gate": 0}] * 700)
+            rejected = (await (await cluster.connect(member=followers[0])).receive()).problem
             assert (rejected["code"], "MiB" in rejected["detail"]) == ("too_many_connections", True)
             await asyncio.sleep(5)  # After the request timeout, no first attempt is in flight.
         async with cluster.phase("8,000 commands are submitted to a new leader"):
