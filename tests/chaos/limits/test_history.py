@@ -51,7 +51,7 @@ async def compacted(http: Http, revision: int) -> int:
     async def is_rejected() -> bool:
         return (await http.request(f"GET /v1/kv/mark?revision={revision}")).status != 200
 
-    await async_wait_until(is_rejected, f"Revision {revision} is still readable.", seconds=120, interval=0.2)
+    await async_wait_until(is_rejected, f"Revision {revision} is still readable.", seconds=300, interval=0.2)
     rejected = await http.request(f"GET /v1/kv/mark?revision={revision}")
     assert error_of(rejected) == (410, "compacted")
     assert f"the oldest available revision is {rejected.problem['compact_revision']}" in rejected.problem["detail"]

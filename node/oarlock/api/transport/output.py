@@ -20,7 +20,6 @@ from collections.abc import Callable
 from typing import Final
 
 from oarlock.base import system
-from oarlock.runtime.sharing.capacity import must_release
 from oarlock.runtime.sharing.memory import EVICTION_SECONDS, Account
 
 PIECE_BYTES: Final = 64 << 10
@@ -34,7 +33,7 @@ LINGER_SECONDS: Final = 1.0  # After all output has been sent, the client has th
 
 def allowed_stall_seconds(account: Account, stall_seconds: float) -> float:
     """Returns how long a client may stop reading. The time is short if its caller holds most of the memory budget."""
-    return EVICTION_SECONDS if must_release(account) else stall_seconds
+    return EVICTION_SECONDS if account.must_release else stall_seconds
 
 
 class ConnectionOutput:
@@ -89,7 +88,8 @@ class ConnectionOutput:
         self._charge()
 
     def _charge(self) -> None:
-        size = 0 if self.stalled_since is None else self._buffered_bytes()
+        # The transport keeps all of a partly sent piece, but reports only the unsent part.
+        size = 0 if self.stalled_since is None else self._buffered_bytes() + self._piece_bytes
         self.account.add(size - self._charged_bytes)
         self._charged_bytes = size
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final, NamedTuple
 
-from oarlock.runtime.sharing.memory import MIN_BUDGET_BYTES, Account, MemoryBudget
+from oarlock.runtime.sharing.memory import MIN_BUDGET_BYTES, MemoryBudget
 
 CONNECTION_BYTES: Final = 19 << 10  # a connection with one HTTP/1.1 request
 HTTP2_BYTES: Final = 14 << 10  # the further buffers of an HTTP/2 connection
@@ -90,8 +90,3 @@ class Allotment:
 
     def release(self) -> None:
         self.add(-self.size_bytes)
-
-
-def must_release(account: Account) -> bool:
-    """Returns True if unread output is discarded early: the caller holds most of the budget, or nothing is left."""
-    return account.is_heavy or account.budget.used_bytes >= account.budget.limit_bytes

@@ -72,6 +72,7 @@ class MemoryBudget:
     def __init__(self, limit_bytes: int, wait_seconds: float = DEFAULT_ADMISSION_SECONDS) -> None:
         self.limit_bytes, self.wait_seconds = limit_bytes, wait_seconds
         self.wanted_bytes = 0  # the most memory that a waiting read lacks for its page
+        self.delays_events = False  # True while a watch waits for memory although its own caller is not heavy
         self.used_bytes = self.forced_grants = self.turn_bytes = self.waiting_upload_bytes = 0
         self.upload_accounts: WeakValueDictionary[tuple[int, str], Account] = WeakValueDictionary()
         self.callers: WeakValueDictionary[str, CallerMemory] = WeakValueDictionary()
@@ -199,6 +200,20 @@ class Account:
         budget without any of them being heavy.
         """
         return not self.allows(self.budget.wanted_bytes, SCARCE)
+
+    @property
+    def lacks_memory(self) -> bool:
+        """True if the caller is heavy, or if nothing is left for anybody."""
+        return self.is_heavy or self.budget.used_bytes >= self.budget.limit_bytes
+
+    @property
+    def must_release(self) -> bool:
+        """True if unread output is discarded early.
+
+        While other callers' events wait, that applies to every client that does not read. Freeing only enough memory to
+        get below the limit would take minutes for thousands of such clients.
+        """
+        return self.budget.delays_events or self.lacks_memory
 
 
 class Grant:

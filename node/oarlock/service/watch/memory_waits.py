@@ -16,7 +16,7 @@ from typing import Final
 
 from oarlock.runtime.clients.cold_reads import ColdRead
 from oarlock.runtime.errors import overloaded
-from oarlock.runtime.sharing.capacity import must_release
+from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.service.watch.events import ChangeSignal, Event, HistoryReader
 from oarlock.service.watch.watchers import Watcher, WatcherState
 
@@ -36,13 +36,13 @@ class NoMemory(ColdRead):
 
 
 class MemoryWaits:
-    def __init__(self, loop: asyncio.AbstractEventLoop, reader: HistoryReader) -> None:
-        self._loop, self._reader = loop, reader
+    def __init__(self, loop: asyncio.AbstractEventLoop, reader: HistoryReader, budget: MemoryBudget) -> None:
+        self._loop, self._reader, self._budget = loop, reader, budget
         self._waiting: list[tuple[Watcher, Callable[[], None], float]] = []
 
     def check(self, watcher: Watcher, events: Sequence[Event] | None = None) -> None:
         """Raises ColdRead if the watcher must wait. Without `events`, its next message counts as large."""
-        if isinstance(watcher.subscriber, ChangeSignal) or not must_release(watcher.stream.account):
+        if isinstance(watcher.subscriber, ChangeSignal) or not watcher.stream.account.lacks_memory:
             return
         if events is None or not _are_small(events):
             self._reader.interrupted = NoMemory(self, watcher)
@@ -54,8 +54,10 @@ class MemoryWaits:
     def poll(self) -> None:
         """Resumes the streams that have memory again, and ends those that have waited too long."""
         waiting, self._waiting, now = self._waiting, [], self._loop.time()
+        accounts = (watcher.stream.account for watcher, _, _ in waiting if watcher.state is not WatcherState.CLOSED)
+        self._budget.delays_events = any(not account.is_heavy for account in accounts)
         for watcher, resume, deadline in waiting:
-            if watcher.state is not WatcherState.CLOSED and must_release(watcher.stream.account):
+            if watcher.state is not WatcherState.CLOSED and watcher.stream.account.lacks_memory:
                 if now < deadline:
                     self._waiting.append((watcher, resume, deadline))
                     continue

@@ -42,7 +42,7 @@ COUNTED_BYTES: Final = 4 << 10  # A revision counts as at most this large, so th
 class Sender:
     def __init__(self, node: Node, runner: Runner, close: Callable[[Watcher], None]) -> None:
         self._node, self._runner, self._reader, self._close = node, runner, runner.reader, close
-        self.memory_waits = MemoryWaits(node.loop, runner.reader)
+        self.memory_waits = MemoryWaits(node.loop, runner.reader, node.memory)
 
     def fail(self, watcher: Watcher, error: RequestError) -> None:
         self._close(watcher)

@@ -36,7 +36,6 @@ from oarlock.api.transport.http2.port import SMALL_BYTES, GrpcPort
 from oarlock.api.transport.http2.session import Session
 from oarlock.api.transport.http2.upload_credit import InputWait, UploadCredit
 from oarlock.base.event_logging import log
-from oarlock.runtime.sharing.capacity import must_release
 from oarlock.runtime.sharing.memory import EVICTION_SECONDS, REQUEST_COPIES, Account
 from oarlock.runtime.sharing.uploads import Upload
 from oarlock.runtime.sharing.usage import LARGE_BYTES
@@ -542,7 +541,7 @@ class GrpcCall:
         stalled = now - self._stalled_since
         if stalled > self._allowed_stall_seconds():
             reason = "stalled_answer"
-        elif stalled > EVICTION_SECONDS and backlog > SMALL_BYTES and must_release(owner.account):
+        elif stalled > EVICTION_SECONDS and backlog > SMALL_BYTES and owner.account.must_release:
             reason = "too_many_response_bytes"
         else:
             return
