@@ -215,7 +215,7 @@ async def test_calls_that_fit_into_the_smallest_member() -> None:
     async with limited_cluster() as cluster, cluster.phase("one application uses up the calls"):
         loaded = cluster.member = cluster.followers[0]
         client, further = await cluster.grpc(), [await cluster.grpc() for _ in range(60)]
-        streams = await open_streams(client, 7500)
+        streams = await open_streams(client, 7700)
         assert (streams[-1].code, NO_CAPACITY in streams[-1].text) == (Code.UNAVAILABLE, True)
         assert await cluster.metric("oarlock_connection_memory_limit_bytes") == 80 * MIB
         assert await cluster.metric("oarlock_connection_memory_bytes") > 79 * MIB

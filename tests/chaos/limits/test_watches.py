@@ -10,13 +10,11 @@ import time
 
 import pytest
 from tests.chaos.limits.clients import WATCH, Http, create_watch
-from tests.chaos.limits.limited_cluster import HEADROOM_BYTES, MIB, LimitedCluster, limited_cluster
+from tests.chaos.limits.limited_cluster import HEADROOM_BYTES, LimitedCluster, limited_cluster
 from tests.support import raw_http2
 
 from oarlock.cluster.request_limits import MIN_MEMORY_LIMIT_BYTES
 from oarlock.etcd_messages import etcdserverpb as pb
-from oarlock.runtime.memory_sizes import capacity_for
-from oarlock.runtime.sharing.capacity import WATCH_BYTES
 
 
 def address(number: int) -> str:
@@ -96,11 +94,8 @@ async def test_lagging_watchers(
 
 @pytest.mark.long
 @pytest.mark.limit("Watches on one member")
-@pytest.mark.parametrize("memory_mib", [256, 384])
-async def test_most_watches(memory_mib: int) -> None:
-    """With 256 MiB, the memory for connections, calls and watches is the limit."""
-    expected = min(100_000, capacity_for(memory_mib * MIB).limit_bytes // WATCH_BYTES)
-    async with limited_cluster(memory_bytes=memory_mib * MIB) as cluster, cluster.phase(f"{expected:,} watches"):
+async def test_100000_watches() -> None:
+    async with limited_cluster() as cluster, cluster.phase("100,000 watches"):
         loaded = cluster.member = cluster.followers[0]
         client, streams = await cluster.grpc(), []
         while not streams or not responses(streams[-1])[-1].canceled:
@@ -108,17 +103,15 @@ async def test_most_watches(memory_mib: int) -> None:
             streams.append(await client.call(WATCH, requests, end=False))
             await client.until(lambda: len(streams[-1].body) > 20_000 and len(responses(streams[-1])) == 2000)
         assert "too many requests" in responses(streams[-1])[-1].cancel_reason
-        assert expected - 500 < await cluster.metric("oarlock_watchers") <= expected + 1
+        assert 99_999 <= await cluster.metric("oarlock_watchers") <= 100_001
         rejected = await client.fetch("GET", "/v1/watch?key=k")
-        if rejected.status == 429 and memory_mib > 256:
-            assert "100,000 watches" in json.loads(rejected.body)["detail"]
-        else:
-            assert (rejected.status, b"80 MiB for connections, calls and watches" in rejected.body) == (429, True)
+        assert (rejected.status, "100,000 watches" in json.loads(rejected.body)["detail"]) == (429, True)
         await cluster.kill_leader()
         size = len(streams[0].body)
         assert (await (await cluster.connect(member=loaded)).request("PUT /v1/kv/0/7", b"v")).status == 201
         await client.until(lambda: len(streams[0].body) > size)
         assert [(one.watch_id, one.events[0].kv.value) for one in responses(streams[0])[2000:]] == [(7, b"v")]
+        assert cluster.peak_bytes[loaded.name] < MIN_MEMORY_LIMIT_BYTES - HEADROOM_BYTES
 
 
 @pytest.mark.long

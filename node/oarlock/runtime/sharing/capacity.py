@@ -21,7 +21,7 @@ HTTP2_BYTES: Final = 14 << 10  # the further buffers of an HTTP/2 connection
 TLS_BYTES: Final = 120 << 10  # the further state of TLS, with narrow buffers that have been full once
 WIDE_TLS_BYTES: Final = 512 << 10  # the growth of TLS buffers that are not narrow
 OPEN_CALL_BYTES: Final = 10 << 10  # the part of a waiting call or a stream that the budget for requests does not count
-WATCH_BYTES: Final = 1280
+WATCH_BYTES: Final = 800
 LIGHT_CALLER_BYTES: Final = 1 << 20
 RESERVE_PARTS: Final = 8  # The reserve adds an eighth to the capacity.
 
