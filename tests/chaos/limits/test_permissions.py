@@ -198,7 +198,7 @@ async def test_10000_users_with_different_combinations_of_large_roles() -> None:
             killed = cluster.member
             await cluster.kill_leader()
             killed.start()
-            await cluster.ready(killed.name)
+            await cluster.ready(killed.name, seconds=200)  # It applies the slow commands again.
             session = await admin.log_in(users[0], "secret")
             for key, status in (("last/key", 201), (f"{small_roles[1]}/key", 201), (f"{small_roles[2]}/key", 403)):
                 assert (await admin.request("PUT", f"/v1/kv/{key}", session)).status_code == status
