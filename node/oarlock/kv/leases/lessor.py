@@ -58,6 +58,7 @@ MAX_LOADED: Final = 5_000  # the maximum number of new leases that one call to `
 MAX_EXAMINED: Final = 6_000  # the deadlines that one call examines, including those of renewed and revoked leases
 MAX_CLEARED: Final = 2_000  # the checkpoints that one call clears
 MAX_REVOKED: Final = 200  # the revocations in flight, for which every later write has to wait
+MAX_STORED_REVOKED: Final = 100  # the same for stored deadlines; with more, the followers fall behind and delay reads
 MAX_ENDED: Final = 20_000  # If more deadlines belong to ended leases, the next round of checkpoints starts early.
 RECHECK_SECONDS: Final = 1.0  # the delay before checking whether a proposed revocation has taken effect
 LOOKAHEAD_SECONDS: Final = 0.2  # the longest time between calls to `due_commands` while leases exist
@@ -165,8 +166,8 @@ class Lessor:
         commands = self._revoke_expired(trees, time, wait_seconds, on_damage)
         if has_ttl_keys:
             commands += self._revoke_stored(trees, time - wait_seconds, on_damage)
-        if len(self._revoking) >= MAX_REVOKED:
-            self.due_at = now + BATCH_SECONDS
+        if len(self._revoking) >= MAX_STORED_REVOKED:
+            self.due_at = min(self.due_at, now + BATCH_SECONDS)
         renewed = (item for item in self._checkpoints_to_clear.items() if item[0] not in self._in_flight)
         remaining = [(lease, order, 0) for lease, order in islice(renewed, MAX_CLEARED)]
         self._checkpoints_to_clear.clear()  # The other leases are added again when their keepalives are retried.
@@ -342,12 +343,12 @@ class Lessor:
     def _revoke_stored(self, trees: Trees, time: float, on_damage: OnDamage) -> list[bytes]:
         """Returns the revocations of the TTL keys whose stored deadline had passed at `time`.
 
-        They get only the capacity that the other leases have left, so that a million of them delay no lock.
+        They get only a part of the revocations in flight, so that a million of them delay no lock.
         """
         commands: list[bytes] = []
         try:
             for lease, order in islice(self._ttl_keys.expired(trees, time), MAX_EXAMINED):
-                if len(self._revoking) >= MAX_REVOKED:
+                if len(self._revoking) >= MAX_STORED_REVOKED:
                     break
                 if lease in self._in_flight:
                     continue
