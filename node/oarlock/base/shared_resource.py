@@ -1,7 +1,7 @@
 """Keeps a file or a connection open for as long as a thread uses it.
 
 A thread continues after the task that waits for it has been canceled. If that task closed a descriptor, the kernel
-would give its number to the next file or socket, and the thread would read or write that one instead.
+would give its number to the next file or socket, and the thread would read or write the wrong one.
 
 * Only a function that is passed to `call` or `run` gets the resource. It must not keep the resource after it returns.
 * The resource is closed once, when the `with` block has ended and no such function runs anymore. The end of the block

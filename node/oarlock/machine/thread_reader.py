@@ -21,7 +21,7 @@ from oarlock.machine.tree_handles import with_own_trees
 class ThreadReader:
     """A read transaction. Create it with `Environment.thread_reader`.
 
-    `close` frees its reader slot, whoever still refers to `trees`. A read then raises ReferenceError or lmdb.Error.
+    `close` frees its reader slot, even if `trees` is still in use. A read then raises ReferenceError or lmdb.Error.
     """
 
     def __init__(

@@ -103,7 +103,7 @@ class LittleAddressSpace(MemoryLimit):
 
 @pytest.mark.limit("State")
 async def test_full_memory_map_of_one_voter() -> None:
-    """A map of 256 MiB stands in for one of 1 TiB. It holds a state of 160 MiB, after the member's reserves."""
+    """A map of 256 MiB replaces one of 1 TiB. It holds a state of 160 MiB, after the member's reserves."""
     with memory_limit("d", MIN_MEMORY_LIMIT_BYTES) as group:
         async with limited_cluster(shared_errors=["out_of_space"]) as cluster, cluster.phase("a full map"):
             cluster.limits["d"] = LittleAddressSpace(group.group, group.is_v2)

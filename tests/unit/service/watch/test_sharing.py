@@ -267,6 +267,22 @@ async def test_small_event_with_a_large_previous_value_waits_in_a_full_budget(no
     assert (client.error.code, client.revisions, node.metrics.watchers) == ("overloaded", [], 0)
 
 
+async def test_all_unread_output_is_discarded_early_only_while_a_light_caller_waits(node, hub):
+    heavy, idle = node.memory.account("heavy"), node.memory.account("idle")
+    own, light = Client(hub, heavy), Client(hub, node.memory.account("light"))
+    own.watch(b"own"), light.watch(b"light")
+    heavy.add(held_bytes := node.memory.limit_bytes * 9 // 10)
+    await put(node, b"own", bytes(5000))
+    await asyncio.sleep(3 * watch_hub.TICK_SECONDS)
+    assert (own.revisions, idle.must_release) == ([], False)
+    heavy.add(node.memory.limit_bytes - held_bytes)
+    await put(node, b"light", bytes(5000))
+    await until(node, lambda: node.memory.delays_events)
+    heavy.add(-node.memory.limit_bytes)
+    assert idle.must_release
+    await until(node, lambda: light.revisions and not idle.must_release)
+
+
 async def test_watches_share_the_capacity_and_leave_a_reserve(node, hub):
     node.capacity = Capacity(node.memory, CapacitySizes(3200 * WATCH_BYTES))
     clients = [Client(hub, node.memory.account(name)) for name in (*["heavy"] * 4, "light")]
