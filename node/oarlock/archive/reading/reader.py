@@ -85,7 +85,9 @@ class Reader:
                 data = self._loop.run_until_complete(downloads.popleft())
                 try:
                     self._check_identity(name)
-                    yield data if isinstance(data, Unusable) else unpack_chunk(timeline, name, data, self._identities)
+                    chunk = data if isinstance(data, Unusable) else unpack_chunk(timeline, name, data, self._identities)
+                    del data  # A replay can start a second one before it asks for the next chunk.
+                    yield chunk
                 except Unusable as error:
                     yield _unusable(timeline, name, error)
         finally:

@@ -17,6 +17,7 @@ import typer
 from oarlock.archive.encryption import parse_identities
 from oarlock.archive.errors import ArchiveError
 from oarlock.archive.reading.targets import Target
+from oarlock.base import system
 from oarlock.base.times import parse_time, unix_ms
 from oarlock.cli.backup.download_target import exit_on_signals
 from oarlock.cli.inputs import read_up_to
@@ -73,6 +74,7 @@ def reading(url: str, identity: Path | None) -> Iterator[Reader]:
     from oarlock.archive.reading.reader import Reporter, open_archive
     from oarlock.machine.errors import StateOutOfSpace, WrongState
 
+    system.return_freed_memory()  # Otherwise, each thread's heap would keep the chunks that it has read.
     reporter = Reporter(progress_notes, print_note)
     try:
         with exit_on_signals(), open_archive(open_store(url), _read_identities(identity), reporter) as reader:
