@@ -159,7 +159,7 @@ async def test_member_rejects_further_waiters() -> None:
     async with limited_cluster() as cluster, AsyncClient(urls_of(cluster)) as store:
         request = f"POST /v1/locks/{NAME}", {"ttl_seconds": 300, "wait_seconds": 600, "owner": "o" * OWNER_BYTES}
         with_grpc, with_http = cluster.followers
-        client, http = await cluster.grpc(member=with_grpc), await cluster.connect(member=with_http)
+        client = await cluster.grpc(member=with_grpc)
         async with cluster.phase(f"{ON_ONE_MEMBER} waiters on each member"):
             async with store.lock(NAME, ttl=300, wait=0):
                 first = await cluster.connect(member=with_http)
@@ -176,7 +176,7 @@ async def test_member_rejects_further_waiters() -> None:
 
                 await grant(client, range(ON_ONE_MEMBER + 1, ON_ONE_MEMBER + 2))
                 started_at = time.monotonic()
-                rejected = await http.request(*request)
+                rejected = await (await cluster.connect(member=with_http)).request(*request)
                 (call,) = (await start_locks(client, b"job", range(ON_ONE_MEMBER + 1, ON_ONE_MEMBER + 2))).values()
                 assert error_of(rejected) == (429, "overloaded")
                 assert (await client.closed(call)).code is Code.RESOURCE_EXHAUSTED
