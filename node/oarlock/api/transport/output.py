@@ -32,7 +32,7 @@ LINGER_SECONDS: Final = 1.0  # After all output has been sent, the client has th
 
 
 def allowed_stall_seconds(account: Account, stall_seconds: float) -> float:
-    """Returns how long a client may stop reading. The time is short if its caller holds most of the memory budget."""
+    """Returns how long a client may stop reading. The time is short while the member needs its memory back."""
     return EVICTION_SECONDS if account.must_release else stall_seconds
 
 

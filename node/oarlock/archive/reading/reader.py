@@ -86,7 +86,7 @@ class Reader:
                 try:
                     self._check_identity(name)
                     chunk = data if isinstance(data, Unusable) else unpack_chunk(timeline, name, data, self._identities)
-                    del data  # A replay can start a second one before it asks for the next chunk.
+                    del data  # The caller may run a second replay before it asks for the next chunk.
                     yield chunk
                 except Unusable as error:
                     yield _unusable(timeline, name, error)
