@@ -24,9 +24,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.7.0"
+    helm.sh/chart: "oarlock-operator-0.8.0"
 automountServiceAccountToken: false
 
 ---
@@ -42,8 +42,8 @@ metadata:
     app.kubernetes.io/instance: oarlock-operator
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/version: 0.7.0
-    helm.sh/chart: oarlock-operator-0.7.0
+    app.kubernetes.io/version: 0.8.0
+    helm.sh/chart: oarlock-operator-0.8.0
   name: raftclusters.oarlock.dev
 spec:
   group: oarlock.dev
@@ -2562,8 +2562,8 @@ metadata:
     app.kubernetes.io/instance: oarlock-operator
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/version: 0.7.0
-    helm.sh/chart: oarlock-operator-0.7.0
+    app.kubernetes.io/version: 0.8.0
+    helm.sh/chart: oarlock-operator-0.8.0
   name: raftusers.oarlock.dev
 spec:
   group: oarlock.dev
@@ -2763,8 +2763,8 @@ metadata:
     app.kubernetes.io/instance: oarlock-operator
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/version: 0.7.0
-    helm.sh/chart: oarlock-operator-0.7.0
+    app.kubernetes.io/version: 0.8.0
+    helm.sh/chart: oarlock-operator-0.8.0
   name: raftbackups.oarlock.dev
 spec:
   group: oarlock.dev
@@ -3293,8 +3293,8 @@ metadata:
     app.kubernetes.io/instance: oarlock-operator
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: oarlock-operator
-    app.kubernetes.io/version: 0.7.0
-    helm.sh/chart: oarlock-operator-0.7.0
+    app.kubernetes.io/version: 0.8.0
+    helm.sh/chart: oarlock-operator-0.8.0
   name: raftbackupschedules.oarlock.dev
 spec:
   group: oarlock.dev
@@ -3821,9 +3821,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.7.0"
+    helm.sh/chart: "oarlock-operator-0.8.0"
 rules:
   - apiGroups: [oarlock.dev]
     resources: [raftclusters]
@@ -3916,9 +3916,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.7.0"
+    helm.sh/chart: "oarlock-operator-0.8.0"
 rules:
   - apiGroups: [""]
     resources: [nodes]
@@ -3936,9 +3936,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.7.0"
+    helm.sh/chart: "oarlock-operator-0.8.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -3957,9 +3957,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.7.0"
+    helm.sh/chart: "oarlock-operator-0.8.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -3979,9 +3979,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.7.0"
+    helm.sh/chart: "oarlock-operator-0.8.0"
 spec:
   selector:
     app.kubernetes.io/name: oarlock-operator
@@ -4003,9 +4003,9 @@ metadata:
   labels:
     app.kubernetes.io/name: oarlock-operator
     app.kubernetes.io/instance: "oarlock-operator"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/version: "0.8.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: "oarlock-operator-0.7.0"
+    helm.sh/chart: "oarlock-operator-0.8.0"
 spec:
   replicas: 1
   strategy:
@@ -4024,8 +4024,8 @@ spec:
         app.kubernetes.io/instance: oarlock-operator
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: oarlock-operator
-        app.kubernetes.io/version: 0.7.0
-        helm.sh/chart: oarlock-operator-0.7.0
+        app.kubernetes.io/version: 0.8.0
+        helm.sh/chart: oarlock-operator-0.8.0
       annotations:
         prometheus.io/path: /metrics
         prometheus.io/port: "8080"
@@ -4041,14 +4041,14 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: "localhost/oarlock/operator:0.7.0"
+          image: "localhost/oarlock/operator:0.8.0"
           imagePullPolicy: IfNotPresent
           env:
             - name: OARLOCK_OPERATOR_NODE_IMAGE
-              value: "localhost/oarlock/node:0.7.0"
+              value: "localhost/oarlock/node:0.8.0"
             # The backup and restore Jobs run this image too.
             - name: OARLOCK_OPERATOR_IMAGE
-              value: "localhost/oarlock/operator:0.7.0"
+              value: "localhost/oarlock/operator:0.8.0"
             - name: OARLOCK_OPERATOR_NAMESPACE
               valueFrom:
                 fieldRef:

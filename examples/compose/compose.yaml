@@ -7,7 +7,7 @@
 name: oarlock
 
 x-container: &container
-  image: localhost/oarlock/node:0.7.0
+  image: localhost/oarlock/node:0.8.0
   pull_policy: never
   init: true
   secrets: [token]

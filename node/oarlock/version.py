@@ -1,3 +1,3 @@
 """Defines the version of Oarlock. The package's metadata and the default image tags derive from it."""
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"

@@ -6,7 +6,7 @@
 # Use your own registry. With a fixed image, an upgrade of the operator does not change the members' version.
 image:
   repository: localhost/oarlock/node
-  tag: "0.7.0"
+  tag: "0.8.0"
 
 replicas: 3
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
-from oarlock.base.release_version import parse_release_version
+from oarlock.cluster.releases import UNKNOWN_RELEASE, parse_release
 from oarlock_kubectl.doctor.finding import Finding, format_kubectl, format_kubectl_raft
 from oarlock_kubectl.observed_state import ObservedCluster, explain_pod_absence
 from oarlock_operator import names
@@ -144,7 +144,8 @@ def _format_upgrade_command(deployment: ReadOnlyManifest) -> str:
 def _read_version(manifest: ReadOnlyManifest | None) -> tuple[int, ...]:
     """Returns the version in the object's label, or an empty tuple if the label is missing or invalid."""
     label = ((manifest or {}).get("metadata", {}).get("labels") or {}).get(VERSION_LABEL, "")
-    return parse_release_version(label).numbers
+    release = parse_release(label)
+    return () if release == UNKNOWN_RELEASE else release.release
 
 
 def check_pause(observed: ObservedCluster) -> Iterator[Finding]:

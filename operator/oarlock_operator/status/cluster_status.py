@@ -14,8 +14,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from datetime import datetime
 
-from oarlock.base.release_version import parse_release_version
 from oarlock.cluster import problems
+from oarlock.cluster.releases import parse_release
 from oarlock.wire.admin_models import ConfigurationModel, StatusResponse
 from oarlock.wire.leader_losses import explain_election
 from oarlock.wire.machine_summary import summarize_machine
@@ -268,7 +268,7 @@ def _describe_catch_up(node_id: str, diagnosis: Diagnosis) -> CatchUp:
 def _find_lowest_version(members: Iterable[MemberStatus], before: str) -> str:
     """A voter that does not respond may still run the version `before`, so the result cannot rise without it."""
     versions = [member.version or before for member in members if member.suffrage == "Voter"]
-    return min(filter(None, versions), key=parse_release_version, default=before)
+    return min(filter(None, versions), key=parse_release, default=before)
 
 
 def _find_kept_image_message(status: Status) -> str:

@@ -8,7 +8,6 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from oarlock.base.release_version import parse_release_version
 from oarlock.cli.command_base import Group, OutputCommand
 from oarlock.cli.command_client import CommandClient
 from oarlock.cli.connections import connect
@@ -17,6 +16,7 @@ from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_chang
 from oarlock.cli.safe_text import escaped, json_text, plural, table
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import query_of
+from oarlock.cluster.releases import parse_release
 from oarlock.errors import CallError, WrongEndpoint
 
 PAGE_TIMERS = 100  # A member returns at most this many timers in one response.
@@ -147,7 +147,7 @@ def _request(client: CommandClient, path: str, *, write: bool) -> _Page:
             raise
         message = "the member does not serve failed timers: they exist only for a custom state machine (--machine)"
         version = status.json()["version"] if status.status_code == 200 else ""
-        if (0, 1) <= parse_release_version(version).numbers < (0, 4):
+        if (0, 1) <= parse_release(version).release < (0, 4):
             message = f"the member runs Oarlock {version}, which does not keep failed timers; upgrade it first"
         raise CommandError(message, reason="no_such_route") from None
     if response.status_code != 200:
