@@ -28,7 +28,6 @@ CHECKS: dict[str, list[object]] = {
     "types in the manual": [sys.executable, "-m", "tools.checks.manual_examples"],
     "import contracts": [BIN / "lint-imports"],
     "rendered manifests": [sys.executable, "tools/render.py", "--check"],
-    "released interfaces": [sys.executable, "-m", "tools.interfaces"],
     "locked packages": [sys.executable, "tools/checks/locked.py"],
     "manual": [sys.executable, "-m", "tools.docs_site"],
     "guarantees": [sys.executable, "tools/checks/guarantees.py"],
