@@ -11,8 +11,6 @@ from tests.support.node_control import crash
 from tests.support.settings import override
 
 from oarlock.kv import KvMachine, encode_put, get
-from oarlock.machine.integrity.verify import inspect
-from oarlock.runtime.checkpoints.durable_state import roll_back_offline
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.runtime.startup.log_summary import peek_log_summary
@@ -87,10 +85,6 @@ async def test_quorum_recovery_rejects_a_damaged_state_and_keeps_it(crashed: Pat
         assert state.exists()
     finally:
         await node.stop()
-
-
-def test_state_can_be_read_offline_after_a_power_loss(crashed: Path) -> None:
-    assert inspect(roll_back_offline(crashed / "m" / "state"), KvMachine()).content.keys >= len(KEYS) - 1
 
 
 def test_summary_of_a_copied_volume_takes_its_configuration_from_the_record(crashed: Path) -> None:

@@ -29,10 +29,9 @@ from oarlock.machine.integrity.verify import inspect
 from oarlock.machine.interface import StateMachine
 from oarlock.runtime.state.crash_check import check_before_opening
 from oarlock.runtime.state.files import COPY_CHUNK_BYTES, open_copy
-from oarlock.storage.checkpoint_record import COPIES, Checkpoint, RecordFiles, read_checkpoint
+from oarlock.storage.checkpoint_record import COPIES, Checkpoint, RecordFiles
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import WalFailed
-from oarlock.storage.filesystem import RealFiles
 
 
 class DurableState:
@@ -210,19 +209,6 @@ def roll_back(directory: DataDirectory, record: Checkpoint) -> Path:
     finally:
         directory.files.close(handle)
     return path
-
-
-def roll_back_offline(state: Path) -> Path:
-    """Returns the recorded file in a copy of a `state` directory, after undoing everything since its checkpoint.
-
-    No member may be using the directory. Raises WrongState, NewerFormat or OSError.
-    """
-    record = read_checkpoint(state, RealFiles())
-    if record is None:
-        raise WrongState(f"{state} has no intact checkpoint record; read a state file or a snapshot directly")
-    with (state / record.file).open("r+b") as file:
-        file.write(meta_page.restored_pages(record.meta_page))
-    return state / record.file
 
 
 def open_checkpoint(directory: DataDirectory, record: Checkpoint, machine: StateMachine) -> Environment:

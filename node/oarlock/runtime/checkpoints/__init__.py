@@ -1,1 +1,0 @@
-"""Keeps an import path that release 0.4.0 documents. The checkpoints are implemented in `oarlock.runtime.state`."""
