@@ -1,7 +1,6 @@
 """Builds the manual's site in build/site (`make docs`), and fails on a broken link or anchor.
 
-The site is built from a copy of docs/ without the pages for contributors and without the stubs. Its navigation comes
-from docs/README.md, and its redirects come from docs/redirects.toml.
+The site is built from a copy of docs/ without the pages for contributors. Its navigation comes from docs/README.md.
 """
 
 from __future__ import annotations
@@ -13,9 +12,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tools.generators import redirects
-from tools.generators.redirects import DEVELOPMENT, DOCS
-
+DOCS = Path(__file__).resolve().parents[1] / "docs"
+DEVELOPMENT = "development/"  # The site omits the pages in this directory.
 BUILD = DOCS.parent / "build"
 INDEX = "README.md"
 
@@ -23,8 +21,7 @@ INDEX = "README.md"
 def pages() -> set[str]:
     """Returns the paths below docs/ of the site's pages."""
     names = {file.relative_to(DOCS).as_posix() for file in DOCS.rglob("*.md")}
-    stubs = {redirect.page for redirect in redirects.load() if redirect.has_stub} | {"guides/README.md"}
-    return {name for name in names - stubs if not name.startswith(DEVELOPMENT)}
+    return {name for name in names if not name.startswith(DEVELOPMENT)}
 
 
 def navigation(index: str) -> dict[str, list[str]]:
@@ -41,13 +38,8 @@ def configuration() -> str:
     return text.replace("[project]\n", f'[project]\nnav = ["{INDEX}"{entries}]\n')
 
 
-def _headings(file: Path) -> list[str]:
-    """Returns the anchors of a built page. A page that the site omits has none."""
-    return re.findall(r'<h[2-6] id="([^"]+)"', file.read_text()) if file.exists() else []
-
-
 def main() -> int:
-    copy, site = BUILD / "manual", BUILD / "site"
+    copy = BUILD / "manual"
     shutil.rmtree(copy, ignore_errors=True)
     shutil.copytree(DOCS / "images", copy / "images")
     for name in pages():
@@ -55,14 +47,7 @@ def main() -> int:
         shutil.copy(DOCS / name, copy / name)
     (BUILD / "zensical.toml").write_text(configuration())
     zensical = Path(sys.executable).parent / "zensical"
-    if status := subprocess.run([zensical, "build", "--strict", "--clean"], cwd=BUILD).returncode:
-        return status
-    omitted = [f"{DEVELOPMENT}{file.name}" for file in (DOCS / DEVELOPMENT).glob("*.md")]
-    for redirect in (*redirects.load(), *(redirects.Redirect(name, name, {}, has_stub=False) for name in omitted)):
-        file = (site / redirect.page).with_suffix(".html")
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(redirects.html(redirect, _headings((site / redirect.target_page).with_suffix(".html"))))
-    return 0
+    return subprocess.run([zensical, "build", "--strict", "--clean"], cwd=BUILD).returncode
 
 
 if __name__ == "__main__":

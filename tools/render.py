@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Writes or checks the generated files that are committed.
 
-They are the CRDs, manifests, alerts, the dashboard, reference pages, the stubs of moved pages, and the protobuf
-descriptors with their type stubs.
+They are the CRDs, manifests, alerts, the dashboard, reference pages, and the protobuf descriptors with their type
+stubs.
 
     render.py --write     write the files
     render.py --check     list the files that are out of date, and fail if there are any
@@ -30,7 +30,6 @@ from tools.generators import (  # noqa: E402
     metrics,
     protos,
     python_reference,
-    redirects,
     reference,
     route_reference,
     values,
@@ -129,7 +128,6 @@ def main(arguments: list[str]) -> int:
         (CHART / "files/dashboards/oarlock.json", dashboard.render),
         (ROOT / "manifests/grafana-dashboard.yaml", lambda: dashboard.config_map(dashboard.render())),
         (ROOT / "manifests/install.yaml", install),
-        *((redirects.DOCS / one.page, partial(redirects.stub, one)) for one in redirects.load() if one.has_stub),
     ):
         try:
             rendered = render()
