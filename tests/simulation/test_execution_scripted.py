@@ -23,7 +23,7 @@ from oarlock.machine import Command, Result, Status, execution
 from oarlock.machine.auth.tokens import RevokeToken, SwitchAuth
 from oarlock.machine.command import MEMBER
 from oarlock.raft import election
-from oarlock.runtime.execution import coordinator
+from oarlock.runtime.custom.commands import coordinator
 from oarlock.runtime.node import Node
 from oarlock.typed import TypedMachine, parts
 from oarlock.typed.call_encoding import submitted_call

@@ -16,8 +16,8 @@ import pytest
 from tests.simulation.scripted import running_cluster
 
 from oarlock.raft import resignation
-from oarlock.runtime.clients.client_lifecycle import SERVE, Kind
 from oarlock.runtime.health.impairment_monitor import ImpairmentMonitor
+from oarlock.runtime.lifecycle.client_lifecycle import SERVE, Kind
 
 STEP_SECONDS, RUN_SECONDS, SECOND_FAULT_AT, PASSING_SECONDS, TTL_SECONDS = 0.25, 20, 1.5, 7, 6
 HANDOVER_CALLS = round(2 * 1.5 / STEP_SECONDS)

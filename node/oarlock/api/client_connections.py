@@ -14,8 +14,8 @@ from typing import Final
 
 from oarlock.api.transport.connections import Connection
 from oarlock.base.event_logging import log
-from oarlock.runtime.clients.client_lifecycle import REJECT, Kind, Phase
 from oarlock.runtime.errors import RequestError, no_leader, stopping
+from oarlock.runtime.lifecycle.client_lifecycle import REJECT, Kind, Phase
 from oarlock.runtime.node import Node
 
 POLL_SECONDS: Final = 0.01

@@ -36,8 +36,8 @@ from oarlock.api.metrics.client_metrics import ClientMetrics
 from oarlock.api.routing.base_app import CALLER_KEY, RawApp
 from oarlock.api.rpc import Code
 from oarlock.runtime.auth_gate import UNKNOWN
-from oarlock.runtime.clients.client_lifecycle import WAIT, Kind
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.lifecycle.client_lifecycle import WAIT, Kind
 from oarlock.runtime.node import Node
 from oarlock.runtime.replica.types import ReplicaLimits
 from oarlock.service.auth import CERTIFICATE_REQUIRED, Caller, check_certificate

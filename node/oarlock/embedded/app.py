@@ -16,7 +16,7 @@ from oarlock.api.http.asgi_stream import serve_with_streams
 from oarlock.api.limits import Limits
 from oarlock.api.peer_port import PeerApp
 from oarlock.runtime.auth_gate import UNKNOWN
-from oarlock.runtime.clients.client_lifecycle import WAIT, Kind
+from oarlock.runtime.lifecycle.client_lifecycle import WAIT, Kind
 from oarlock.runtime.node import Node
 
 NO_TOKEN = "members without a token speak on loopback only"  # sent as the bearer token, so it must not change

@@ -33,9 +33,9 @@ from oarlock.machine.idempotency import uuid7_ms
 from oarlock.machine.interface import Trees
 from oarlock.machine.shared_transaction import Reader
 from oarlock.raft.types import NOBODY
+from oarlock.runtime.custom.queries.jobs import Group
 from oarlock.runtime.errors import DamagedState, RequestError, no_leader, unknown_outcome
 from oarlock.runtime.node import Node
-from oarlock.runtime.queries.jobs import Group
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.machines.calls import LAST_ATTEMPT, MAX_WAIT_SECONDS, MachineCalls

@@ -35,8 +35,8 @@ from oarlock.base.event_logging import log
 from oarlock.embedded.node_runner import DirectoryBusy, NodeRunner, stopped_error
 from oarlock.errors import Error, Outcome
 from oarlock.peers.handshake import BadHandshake, split_url
+from oarlock.runtime.custom.queries.threads import QueryThread
 from oarlock.runtime.node import Node
-from oarlock.runtime.queries.threads import QueryThread
 
 T = TypeVar("T")
 _Replies: TypeAlias = queue.SimpleQueue[tuple[object, BaseException | None]]  # receives one call's result or exception

@@ -47,10 +47,11 @@ from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, HardState, LogBase, NodeId, SnapshotMeta
 from oarlock.runtime.clients.leader_state_requests import LeaderRequests
 from oarlock.runtime.context import Context
+from oarlock.runtime.custom.commands.coordinator import ExecutionCoordinator
+from oarlock.runtime.custom.user_threads import UserThreads
 from oarlock.runtime.driver_callbacks import ChangeNotifier, DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabled_by, stopping
 from oarlock.runtime.event_history import EventHistory
-from oarlock.runtime.execution.coordinator import ExecutionCoordinator
 from oarlock.runtime.health.impairment_monitor import ImpairmentMonitor
 from oarlock.runtime.health.slowness import SlownessMeter
 from oarlock.runtime.host.injected_dependencies import Host
@@ -102,6 +103,7 @@ class Driver:
         recovered: StartupState,
         callbacks: DriverCallbacks,
         host: Host,
+        user_threads: UserThreads,
         scheduler: Scheduler,
     ) -> None:
         self.now, self.started_at = host.monotonic, host.monotonic()
@@ -161,9 +163,8 @@ class Driver:
         self._configure_replica()
         self.execution: ExecutionCoordinator | None = None
         if machine.executes_since:
-            self.execution = ExecutionCoordinator(
-                context, replica, self.state, cast(ExecutingMachine, machine).executor
-            )
+            thread, new_executor = user_threads.commands(loop, self.wake), cast(ExecutingMachine, machine).executor
+            self.execution = ExecutionCoordinator(context, replica, self.state, thread, new_executor)
         self.data.start(recovered)
         self.wake()
 

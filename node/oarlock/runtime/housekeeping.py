@@ -20,7 +20,6 @@ from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.admin import cluster_operations, restore
 from oarlock.runtime.clients.cold_reads import FaultBudget
 from oarlock.runtime.clients.pins import Pins
-from oarlock.runtime.disk_usage import DiskUsage
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.lifecycle.owner import Lifecycle
@@ -31,6 +30,7 @@ from oarlock.runtime.settings import MIN_HISTORY_SECONDS
 from oarlock.runtime.sharing.scheduler import REBUILDING, STEP_SECONDS, SWEEPING
 from oarlock.runtime.snapshots.schedule import LogBytes
 from oarlock.runtime.state.disk_space import ballast_fits, is_low, state_budget
+from oarlock.runtime.state.disk_usage import DiskUsage
 from oarlock.runtime.state.space_reserve import reserve_space
 from oarlock.runtime.status import state_of, why_version_waits
 from oarlock.storage.wal import Wal
@@ -66,6 +66,10 @@ class Housekeeping:
         self._files_checked_for: int | None = None
         self._files_checked_at = 0.0
 
+    @property
+    def _data(self) -> LocalData | None:
+        return self._lifecycle.driver.data if self._lifecycle.driver is not None else None
+
     def forget_data(self) -> None:
         """Discards the findings about a data directory that may have been replaced."""
         self._parts.disk.quarantines, self._parts.disk.quarantines_known = (), False
@@ -95,7 +99,7 @@ class Housekeeping:
         await attempt("record the load", self._record_load())
         await attempt("measure free disk space", self._measure_disk())
         if checks_files := self._start_file_check():
-            discarding = self._parts.disk.discard_quarantines(self._lifecycle.driver, self._wanted_bytes())
+            discarding = self._parts.disk.discard_quarantines(self._data, self._wanted_bytes())
             await attempt("delete expendable quarantines", discarding)
         await attempt("delete an unused backup", restore.discard_unused_backup(self._parts))
         if (driver := self._lifecycle.running_driver) is not None:
@@ -145,7 +149,7 @@ class Housekeeping:
 
     async def _measure_disk(self) -> None:
         self._parts.identity_writer.save_divergence(self._lifecycle.participation.disabled)
-        await self._parts.disk.measure(self._lifecycle.driver)
+        await self._parts.disk.measure(self._data)
 
     def _wanted_bytes(self) -> int:
         """Returns how much disk space should be free. If less is free, old quarantines may be deleted.

@@ -34,9 +34,11 @@ from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.snapshots.fetcher import download
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
 from oarlock.runtime.startup.crash_recovery import StartupState
+from oarlock.runtime.state.disk_usage import Losses
 from oarlock.runtime.state.scrubber import Scrubber
 from oarlock.runtime.state.state_file import StateCallbacks, StateFile
 from oarlock.runtime.state.write_trial import TrialProposer
+from oarlock.storage import integrity_record
 from oarlock.storage.segment import RAISED_FORMAT_VERSION
 
 
@@ -137,6 +139,11 @@ class LocalData:
     def is_sweep_blocked(self) -> bool:
         return self.state.is_sweep_blocked(is_log_full=self.log_tail.disk_full)
 
+    @property
+    def reserved_bytes(self) -> int:
+        """The free space that compression has saved, and that is kept for the next snapshot."""
+        return self.snapshots.compressor.saved_bytes
+
     # -- the driver's inputs ----------------------------------------------------------------------------------------
 
     def applied(self, entries: Sequence[Entry], results: Sequence[Sequence[Result]]) -> None:
@@ -218,6 +225,35 @@ class LocalData:
             self._callbacks.must_jump()
         else:
             self._callbacks.replaced()
+
+    # -- deleted files ----------------------------------------------------------------------------------------------
+
+    def find_losses(self) -> Losses:
+        """Blocks. Raises OSError."""
+        directory, checkpoints = self._context.directory, self.state.checkpoints
+        return Losses(
+            environment=self.state.environment,
+            log=self.log_tail.find_loss(),
+            checkpoint_record=checkpoints.is_record_lost(),
+            integrity_record=not directory.files.exists(directory.state / integrity_record.NAME),
+            snapshots=self.snapshots.inventory.may_have_lost_files(),
+            state=checkpoints.is_file_lost(),
+        )
+
+    def handle_losses(self, losses: Losses) -> None:
+        if self._context.halted:
+            return
+        self.state.note_lost(losses.environment, is_lost=losses.state)
+        self.log_tail.note_loss(losses.log)
+        if losses.checkpoint_record and not losses.state:  # A new state file gets a new record.
+            self.state.checkpoints.rewrite_record()
+        if losses.integrity_record:
+            self.scrubber.note_lost_record()
+        if losses.snapshots:
+            self.snapshots.replace_lost()
+
+    def fail(self, error: BaseException) -> None:
+        self._context.fail(error)
 
     # -- checkpoints ------------------------------------------------------------------------------------------------
 

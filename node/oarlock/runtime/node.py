@@ -29,22 +29,22 @@ from oarlock.runtime.admin.freeze import FreezeResult, freeze, unfreeze, wait_un
 from oarlock.runtime.admin.reset import reset
 from oarlock.runtime.admin.restore import RestoreSource, receive_backup, restore_cluster
 from oarlock.runtime.bootstrap_guard import BootstrapGuard
-from oarlock.runtime.client_gate import ADMIN_DRAIN, OWN_DRAIN, ClientDrain, ClientGate
 from oarlock.runtime.clients.cold_reads import ColdReads, PageLoader
 from oarlock.runtime.clients.pins import Pins
-from oarlock.runtime.disk_usage import DiskUsage
+from oarlock.runtime.custom.queries.runner import QueryRunner
+from oarlock.runtime.custom.user_threads import UserThreads
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import RequestError, disk_error, no_leader
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.housekeeping import Housekeeping
 from oarlock.runtime.identity_writer import IdentityWriter
+from oarlock.runtime.lifecycle.client_gate import ADMIN_DRAIN, OWN_DRAIN, ClientDrain, ClientGate
 from oarlock.runtime.lifecycle.owner import Lifecycle, LifecycleCallbacks
 from oarlock.runtime.lifecycle.participation import Participation
 from oarlock.runtime.lifecycle.parts import Parts
 from oarlock.runtime.memory_sizes import capacity_for
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.peer_events import PeerEvents, note_cluster
-from oarlock.runtime.queries.runner import QueryRunner
 from oarlock.runtime.replacement.defragmenter import Defragmented
 from oarlock.runtime.replica.types import ReadWaiter, ResultWaiter
 from oarlock.runtime.settings import NodeSettings
@@ -54,6 +54,7 @@ from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.runtime.sharing.scheduler import Scheduler
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.runtime.state import result_check
+from oarlock.runtime.state.disk_usage import DiskUsage
 from oarlock.runtime.status import NodeStatus, is_ready, status_of
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.identity import KnownCluster, RestoreRecord
@@ -70,6 +71,7 @@ class Node:
         directory: DataDirectory,
         on_fatal: Callable[[str], None],
         host: Host,
+        user_threads: UserThreads,
     ) -> None:
         self.host = host
         self.settings = settings
@@ -93,6 +95,7 @@ class Node:
             machine,
             directory,
             host,
+            user_threads,
             self.metrics,
             self.scheduler,
             identity_writer,
@@ -118,7 +121,7 @@ class Node:
         self.pins = Pins(lambda: self.active_driver().environment, host.monotonic)
         self.cold_reads = ColdReads(host, PageLoader(self.pins.environment, self.metrics))
         self.queries: QueryRunner = QueryRunner(
-            host.query_threads, self.scheduler, self.metrics, self.pins.environment, settings.query_timeout_seconds
+            user_threads.queries, self.scheduler, self.metrics, self.pins.environment, settings.query_timeout_seconds
         )
         self.housekeeping: Housekeeping = Housekeeping(self.lifecycle, self.pins)
 
@@ -187,7 +190,12 @@ class Node:
 
     @classmethod
     async def start(
-        cls, settings: NodeSettings, machine: StateMachine, on_fatal: Callable[[str], None], host: Host | None = None
+        cls,
+        settings: NodeSettings,
+        machine: StateMachine,
+        on_fatal: Callable[[str], None],
+        host: Host | None = None,
+        user_threads: UserThreads | None = None,
     ) -> Node:
         """Opens the data directory and starts crash recovery in the background.
 
@@ -206,7 +214,7 @@ class Node:
             )
         open_directory = functools.partial(DataDirectory.open, new_incarnation=host.token)
         directory = await asyncio.to_thread(open_directory, settings.data_dir, settings.name, host.files)
-        node = cls(settings, machine, directory, on_fatal, host)
+        node = cls(settings, machine, directory, on_fatal, host, user_threads or UserThreads())
         node.lifecycle.start()
         return node
 

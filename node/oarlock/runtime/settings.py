@@ -15,6 +15,7 @@ from oarlock.runtime.options import Section, Unit, option
 
 DEFAULT_KEEP_REVISIONS = 10_000
 MIN_HISTORY_SECONDS = 300
+STREAM_END_SECONDS = 0.5  # Open streams poll the member's phase, and all end if it rejects them for this long.
 DEFAULT_REQUEST_MEMORY_BYTES = 512 << 20  # the memory budget of a member whose memory is not limited
 DEFAULT_COMMAND_TIMEOUT_SECONDS = 30.0
 DEFAULT_QUERY_TIMEOUT_SECONDS = 5.0  # less than a client's default timeout, so that the client receives the error

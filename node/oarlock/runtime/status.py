@@ -16,13 +16,12 @@ from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState
 from oarlock.runtime.health.impairment import REASONS
 from oarlock.runtime.lifecycle.owner import Lifecycle
-from oarlock.runtime.lifecycle.participation import Participation, State
+from oarlock.runtime.lifecycle.participation import LAG_ENTRIES, Participation, State
 from oarlock.runtime.startup.log_summary import LogSummary
 from oarlock.storage.identity import KnownCluster
 from oarlock.storage.quarantine import Quarantine
 
 _READY_STATES = ("Participating", "Isolated")
-LAG_ENTRIES = 10_000  # A voter is Lagging if it is more than this many entries behind the known commit index.
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ from tests.support.curl import Curl
 from tests.support.raw_http2 import MAX_WINDOW, Client, connect
 
 from oarlock.api.transport.http2.http_response import MAX_QUEUED_BYTES
-from oarlock.runtime.clients.client_lifecycle import Phase
+from oarlock.runtime.lifecycle.client_lifecycle import Phase
 
 
 @contextlib.contextmanager

@@ -17,8 +17,8 @@ from oarlock.api.limits import Limits
 from oarlock.api.transport.http2 import detection
 from oarlock.api.transport.http2.frames import PREFACE
 from oarlock.machine.errors import StateDamaged
-from oarlock.runtime import client_gate
-from oarlock.runtime.clients.client_lifecycle import Kind, Phase
+from oarlock.runtime.lifecycle import client_gate
+from oarlock.runtime.lifecycle.client_lifecycle import Kind, Phase
 from oarlock.runtime.lifecycle.owner import Lifecycle
 
 BOUND_SECONDS = 1.5

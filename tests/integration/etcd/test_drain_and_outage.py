@@ -16,9 +16,9 @@ from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.leases.lessor import Renew, encode_lease_request
 from oarlock.machine import Status
-from oarlock.runtime import client_gate
-from oarlock.runtime.clients.client_lifecycle import Phase
 from oarlock.runtime.errors import no_leader
+from oarlock.runtime.lifecycle import client_gate
+from oarlock.runtime.lifecycle.client_lifecycle import Phase
 from oarlock.service import auth
 from oarlock.service.kv import elections, locks
 from oarlock.service.watch import hub as watch_hub

@@ -8,9 +8,9 @@ from tests.support.raw_http2 import connect, message
 
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
-from oarlock.runtime import client_gate
-from oarlock.runtime.clients.client_lifecycle import Phase
 from oarlock.runtime.errors import no_leader, unknown_outcome
+from oarlock.runtime.lifecycle import client_gate
+from oarlock.runtime.lifecycle.client_lifecycle import Phase
 
 PUT = "/etcdserverpb.KV/Put", message(pb.PutRequest(key=b"k").SerializeToString())
 DELETE = "/etcdserverpb.KV/DeleteRange", message(pb.DeleteRangeRequest(key=b"k").SerializeToString())

@@ -110,7 +110,7 @@ async def test_failed_round_rejects_its_commands(member: RunningMember, error: t
 
 
 async def test_executed_command_is_logged_once_there_is_memory(member: RunningMember) -> None:
-    with patch("oarlock.runtime.execution.pipeline.encode_batch", side_effect=MemoryError) as encode:
+    with patch("oarlock.runtime.custom.commands.pipeline.encode_batch", side_effect=MemoryError) as encode:
         adding = asyncio.create_task(run(member, "add"))
         await until(member.node, lambda: encode.call_count > 1)
     assert (await adding).json()["result"] == 1

@@ -17,7 +17,7 @@ from oarlock.api.limits import Limits
 from oarlock.api.server import Listeners, Servers, bind
 from oarlock.kv import KvMachine
 from oarlock.raft.types import Member
-from oarlock.runtime.clients.client_lifecycle import Phase
+from oarlock.runtime.lifecycle.client_lifecycle import Phase
 from oarlock.runtime.node import Node
 
 eventually = partial(async_wait_until, seconds=30, interval=0.01)

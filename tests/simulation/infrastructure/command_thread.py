@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 from tests.simulation.infrastructure.scheduler import Loop
 
-from oarlock.runtime.host.command_thread import CommandInterrupted, Job
+from oarlock.runtime.custom.commands.command_thread import CommandInterrupted, Job
 
 
 def draw_delay(rng: random.Random) -> float:

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from oarlock.api.http.asgi import WRITER_KEY, ResponseStream
 from oarlock.api.http.header_bytes import HeaderBytes, decode_headers, encode_headers
 from oarlock.machine.command import Command
-from oarlock.runtime.clients.client_lifecycle import WAIT, Kind
+from oarlock.runtime.lifecycle.client_lifecycle import WAIT, Kind
 from oarlock.runtime.node import Node
 from oarlock.runtime.replica.types import ReplicaLimits, ResultWaiter
 

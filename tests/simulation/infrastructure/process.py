@@ -37,6 +37,7 @@ from oarlock.kv.machine import KvMachine, KvSession
 from oarlock.kv.metadata import KV
 from oarlock.machine import ApplyContext, Result, StateMachine, StateOutOfSpace, StateSummary, Trees
 from oarlock.machine.environment import Environment
+from oarlock.runtime.custom.user_threads import UserThreads
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.host.verifier import verify_in_thread
 from oarlock.runtime.node import Node
@@ -262,8 +263,6 @@ class Process:
             election_rng=self.world.rng,
             files=self.disk,
             log_thread=log_thread_of(self.disk),
-            command_thread=command_thread,  # type: ignore[arg-type]
-            query_threads=SimulatedQueryThreads,  # type: ignore[arg-type]
             peer_client=lambda tokens: Client(self.network, self, tokens),
             verify=verify_in_thread,
             trace_faults=nullcontext,
@@ -294,8 +293,9 @@ class Process:
             keep_revisions=KEEP_REVISIONS,
             command_timeout_seconds=COMMAND_TIMEOUT_SECONDS,
         )
+        threads = UserThreads(command_thread, SimulatedQueryThreads)  # type: ignore[arg-type]
         try:
-            node = await Node.start(override(settings, **self.settings), self.machine(self), self._fatal, host)
+            node = await Node.start(override(settings, **self.settings), self.machine(self), self._fatal, host, threads)
         except (Corrupt, StorageError) as error:
             self.start_error = error
             self.world.note(self.name, f"does not start: {error}")

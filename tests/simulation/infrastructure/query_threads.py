@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from tests.simulation.infrastructure.scheduler import Loop
 
-from oarlock.runtime.queries.jobs import Batch
+from oarlock.runtime.custom.queries.jobs import Batch
 
 DELAYS = (0, 0, 0, 0, 0, 0.01, 0, 0, 0, 0, 0, 0.15)
 

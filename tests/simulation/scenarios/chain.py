@@ -10,7 +10,7 @@ from tests.simulation.checks.execution import CAPACITY, PAGES, History, Link, Ro
 from tests.simulation.infrastructure.command_thread import take_time
 
 from oarlock import Index, Machine, NotYet, Rejected, Table, Value, command, query
-from oarlock.runtime.host.command_thread import CommandInterrupted
+from oarlock.runtime.custom.commands.command_thread import CommandInterrupted
 
 SMALL_PART_BYTES = 300  # With this size of a part, only `fill` and the migration are large changes.
 SMALL_ENTRY_BYTES = 400

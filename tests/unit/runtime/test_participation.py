@@ -6,8 +6,8 @@ import re
 import pytest
 from tests.support import manual
 
-from oarlock.runtime.clients.client_lifecycle import ACTIONS, SERVE, Kind, Phase
 from oarlock.runtime.errors import FROZEN, Disabled
+from oarlock.runtime.lifecycle.client_lifecycle import ACTIONS, SERVE, Kind, Phase
 from oarlock.runtime.lifecycle.participation import (
     FINAL_STAGES,
     TRANSITIONS,

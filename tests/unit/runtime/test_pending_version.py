@@ -10,8 +10,8 @@ from tests.integration.support.threaded_members import configured, local_urls
 from tests.support.in_process_member import running_member, until
 from tests.support.waiting import wait_until
 
-from oarlock.runtime import client_gate
-from oarlock.runtime.clients.client_lifecycle import Kind
+from oarlock.runtime.lifecycle import client_gate
+from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.runtime.replica.replica import MemberVersions, Replica
 
 

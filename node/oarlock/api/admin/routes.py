@@ -36,7 +36,7 @@ from oarlock.peers.handshake import BadHandshake, split_url
 from oarlock.peers.log_page import CLUSTER_HEADER
 from oarlock.raft.types import Member
 from oarlock.runtime.admin.restore import RestoreSource
-from oarlock.runtime.client_gate import ADMIN_DRAIN
+from oarlock.runtime.lifecycle.client_gate import ADMIN_DRAIN
 from oarlock.runtime.node import Node
 from oarlock.service.auth import CLUSTER, audit
 from oarlock.tls import peer_names

@@ -37,7 +37,7 @@ from oarlock.machine.auth.tokens import (
 )
 from oarlock.machine.command import Command
 from oarlock.machine.permissions import Permissions
-from oarlock.runtime.clients.client_lifecycle import Kind
+from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.auth import ANONYMOUS, CLUSTER, Caller, audit

@@ -25,8 +25,8 @@ from oarlock.api.rpc import Call, Code, Method, RpcError
 from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES
 from oarlock.etcd_messages import POOL
 from oarlock.etcd_messages import etcdserverpb as pb
-from oarlock.runtime.clients.client_lifecycle import Kind, Phase
 from oarlock.runtime.errors import RequestError, no_leader
+from oarlock.runtime.lifecycle.client_lifecycle import Kind, Phase
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.memory import REQUEST_COPIES, out_of_memory
 from oarlock.runtime.sharing.usage import CALL_BYTES

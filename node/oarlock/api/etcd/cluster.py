@@ -17,8 +17,8 @@ from oarlock.api.limits import Limits
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.raft.types import Member
-from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.runtime.status import NodeStatus
 from oarlock.service.auth import audit
 from oarlock.service.consensus import Consensus

@@ -8,7 +8,7 @@ from __future__ import annotations
 from oarlock.api.etcd.headers import Headers
 from oarlock.api.etcd.request import Procedure, Response, Rpc
 from oarlock.etcd_messages import etcdserverpb as pb
-from oarlock.runtime.clients.client_lifecycle import Kind
+from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.service.store import Store
 
 

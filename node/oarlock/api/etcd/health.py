@@ -13,7 +13,7 @@ from oarlock.api.etcd.errors import own_error
 from oarlock.api.etcd.request import Procedure, Rpc
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages.healthpb import HealthCheckRequest, HealthCheckResponse
-from oarlock.runtime.clients.client_lifecycle import Kind
+from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.scheduler import CHECKING
 

@@ -32,8 +32,8 @@ from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import MAX_KEY_BYTES, KeyValue
 from oarlock.kv.commands import DeleteRange, RangePut
 from oarlock.kv.leases.lease_ids import unsigned
-from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.clients.cold_reads import ColdRead
+from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.runtime.sharing.memory import WAITING, out_of_memory
 from oarlock.runtime.sharing.usage import LARGE_BYTES, RequestUsage
 from oarlock.service.auth import check_still_valid

@@ -17,8 +17,8 @@ from oarlock.api.rpc import Code
 from oarlock.etcd_messages import mvccpb, v3electionpb, v3lockpb
 from oarlock.kv.commands import queue_key
 from oarlock.kv.leases.lease_ids import signed, unsigned
-from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.service.errors import invalid_argument
 from oarlock.service.kv.locks import MAX_NAME_BYTES, TooManyWaiters
 from oarlock.service.store import Store

@@ -20,10 +20,10 @@ from oarlock.api.etcd.large_txn import NESTING_LIMIT
 from oarlock.api.http.recording import RequestRecorder
 from oarlock.api.rpc import Call, Code, NotProposed, RpcError
 from oarlock.api.transport.http2.encoding import TIMEOUT, timeout_seconds
-from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.clients.cold_reads import ColdRead
 from oarlock.runtime.clients.pins import Pin
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.usage import CALL_BYTES
 from oarlock.service.auth import ANONYMOUS, check_still_valid, current_caller

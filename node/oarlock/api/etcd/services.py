@@ -23,7 +23,7 @@ from oarlock.api.etcd.watch_stream import WatchService
 from oarlock.api.limits import Limits
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import FILES
-from oarlock.runtime.clients.client_lifecycle import Kind
+from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.service.consensus import Consensus
 from oarlock.service.kv.first_revision import FirstRevision
 from oarlock.service.store import Store

@@ -19,8 +19,8 @@ from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.etcd_snapshot.export_process import ExportFailed, RunningExport, SnapshotDamaged, running_export
 from oarlock.etcd_snapshot.layout import SHA256_BYTES
 from oarlock.raft.types import SnapshotMeta
-from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError, overloaded
+from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.runtime.node import Node
 from oarlock.service.backups import opened_backup
 from oarlock.service.long_operations import Disconnected

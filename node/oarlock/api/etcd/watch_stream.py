@@ -23,8 +23,8 @@ from oarlock.api.rpc import RpcError
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.key_ranges import NO_END, ONE_KEY
 from oarlock.kv.reads import history
-from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.service.errors import WatchCompacted
 from oarlock.service.store import Store
 from oarlock.service.watch.sender import must_read_again, read_again_error

@@ -4,7 +4,7 @@
   could therefore produce a valid request. To prevent such cross-site requests, the member rejects every POST request
   from a different origin, unless authentication is enabled and the request has an Authorization header.
 * Arguments are validated before a command is proposed.
-* A query runs in a thread, which also encodes its result (see `runtime.queries`).
+* A query runs in a thread, which also encodes its result (see `runtime.custom.queries`).
 """
 
 from __future__ import annotations
@@ -41,9 +41,9 @@ from oarlock.base.event_logging import log
 from oarlock.codec import InvalidArguments
 from oarlock.errors import Error, NotYet, Rejected
 from oarlock.machine import Result, Status
+from oarlock.runtime.custom.queries.jobs import Group
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
-from oarlock.runtime.queries.jobs import Group
 from oarlock.runtime.request_failures import lack_of_resources
 from oarlock.service.errors import error_for
 from oarlock.service.live.hub import LiveQueryHub

@@ -40,8 +40,8 @@ from oarlock.api.limits import Limits
 from oarlock.api.routing.dispatch import Endpoint, Request
 from oarlock.api.routing.route import QueryCheck
 from oarlock.cluster.request_limits import DEFAULT_REQUEST_BYTES
-from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.errors import no_leader
+from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.usage import NO_CONNECTION, RequestUsage
 from oarlock.service.auth import (

@@ -81,8 +81,9 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
     from oarlock.api.server import Listeners, Servers, TlsPolicies, bind
     from oarlock.base.event_logging import log
     from oarlock.peers.client import PeerClient
-    from oarlock.runtime.host.command_thread import ExitingCommandThread
-    from oarlock.runtime.host.freeze_record import FreezeRecord
+    from oarlock.runtime.custom.commands.command_thread import ExitingCommandThread
+    from oarlock.runtime.custom.commands.freeze_record import FreezeRecord
+    from oarlock.runtime.custom.user_threads import UserThreads
     from oarlock.runtime.host.injected_dependencies import Host
     from oarlock.runtime.memory_sizes import is_scarce
     from oarlock.runtime.node import Node
@@ -109,13 +110,14 @@ async def _run(configuration: ServeConfiguration, machine: StateMachine, limits:
         raise CommandError(str(e)) from None
     freezes = FreezeRecord(settings.data_dir)
     suspend_frozen(machine, freezes.previous())
-    host, policies = Host(command_thread=partial(ExitingCommandThread, record=freezes)), TlsPolicies()
+    user_threads = UserThreads(commands=partial(ExitingCommandThread, record=freezes))
+    host, policies = Host(), TlsPolicies()
     if certificates is not None:
         present = certificates
         host = dataclasses.replace(host, peer_client=lambda tokens: PeerClient(tokens, present.now.peer_client))
         policies = TlsPolicies.of(configuration.modes, lambda: present.now)
     try:
-        node = await Node.start(settings, machine, _end_process, host)
+        node = await Node.start(settings, machine, _end_process, host, user_threads)
     except (StorageError, OSError) as e:
         listeners.close()
         raise CommandError(f"the data directory {settings.data_dir} cannot be used: {e}") from None

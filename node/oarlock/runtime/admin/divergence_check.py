@@ -13,12 +13,12 @@ from contextlib import suppress
 from oarlock.base.event_logging import log
 from oarlock.machine.errors import StateOutOfSpace
 from oarlock.machine.integrity.scrub import Scrub
-from oarlock.runtime.clients.client_lifecycle import STREAM_END_SECONDS
 from oarlock.runtime.clients.cold_reads import FaultBudget
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.lifecycle.owner import Lifecycle
 from oarlock.runtime.lifecycle.participation import Stage
+from oarlock.runtime.settings import STREAM_END_SECONDS
 from oarlock.runtime.sharing.scheduler import SCRUBBING
 from oarlock.runtime.state.result_check import DIVERGED, raise_alarm
 from oarlock.runtime.state.scrubber import STEP_BYTES, store_record

@@ -2,6 +2,6 @@
 
 `Host` bundles these dependencies. A simulation supplies its own `Host`, and can therefore reproduce the run of a whole
 cluster from one seed. The real implementations keep slow work off the event loop: `WalThread` writes the log with group
-commit, `CommandThread` runs a user's commands, and `verify_file` checks a large state file in a child process. `Timer`
-wakes the driver at its next deadline. See safety rule 11 (heartbeats before data).
+commit, and `verify_file` checks a large state file in a child process. `Timer` wakes the driver at its next deadline.
+See safety rule 11 (heartbeats before data).
 """

@@ -6,7 +6,6 @@ reproduce the run of a whole cluster from one seed.
 
 from __future__ import annotations
 
-import asyncio
 import faulthandler
 import gc
 import os
@@ -23,10 +22,8 @@ from oarlock.machine.integrity.verify import Check, Verdict
 from oarlock.machine.interface import Inspector
 from oarlock.peers.client import PeerClient
 from oarlock.peers.tokens import ClusterTokens
-from oarlock.runtime.host.command_thread import CommandThread
 from oarlock.runtime.host.verifier import verify_file
 from oarlock.runtime.host.wal_thread import WalThread
-from oarlock.runtime.queries.threads import QueryThreads
 from oarlock.storage.filesystem import FileSystem, RealFiles
 from oarlock.storage.frame import NONCE_BYTES
 
@@ -82,8 +79,6 @@ class Host:
     election_rng: random.Random = field(default_factory=random.Random)
     files: FileSystem = field(default_factory=RealFiles)
     log_thread: type[WalThread] = WalThread
-    command_thread: Callable[[asyncio.AbstractEventLoop, Callable[[], None]], CommandThread] = CommandThread
-    query_threads: type[QueryThreads] = QueryThreads
     peer_client: Callable[[ClusterTokens], PeerClient] = PeerClient
     verify: Callable[[Check, Inspector, bool], Awaitable[Verdict]] = verify_file
     trace_faults: Callable[[Path], AbstractContextManager[object]] = trace_faults

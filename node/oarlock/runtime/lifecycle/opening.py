@@ -155,6 +155,7 @@ class Opener:
                         recovered=recovered,
                         callbacks=callbacks,
                         host=self._parts.host,
+                        user_threads=self._parts.user_threads,
                         scheduler=self._parts.scheduler,
                     )
                 except OSError as e:

@@ -7,9 +7,11 @@ from dataclasses import dataclass, replace
 from enum import StrEnum, auto
 from typing import Final, Literal
 
-from oarlock.runtime.clients.client_lifecycle import Phase
 from oarlock.runtime.errors import Disabled, RequestError, member_failed, not_running, removed
+from oarlock.runtime.lifecycle.client_lifecycle import Phase
 from oarlock.runtime.startup.log_summary import LogSummary
+
+LAG_ENTRIES = 10_000  # A voter is Lagging if it is more than this many entries behind the known commit index.
 
 State = Literal[
     "Idle",

@@ -7,12 +7,13 @@ from dataclasses import dataclass, field
 
 from oarlock.machine.interface import StateMachine
 from oarlock.runtime.bootstrap_guard import BootstrapGuard
-from oarlock.runtime.disk_usage import DiskUsage
+from oarlock.runtime.custom.user_threads import UserThreads
 from oarlock.runtime.host.injected_dependencies import Host
 from oarlock.runtime.identity_writer import IdentityWriter
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.sharing.scheduler import Scheduler
+from oarlock.runtime.state.disk_usage import DiskUsage
 from oarlock.storage.directory import DataDirectory
 
 
@@ -28,6 +29,7 @@ class Parts:
     machine: StateMachine
     directory: DataDirectory
     host: Host
+    user_threads: UserThreads
     metrics: Counters
     scheduler: Scheduler
     identity_writer: IdentityWriter

@@ -15,10 +15,10 @@ from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateDamaged
 from oarlock.machine.fence import NO_FENCE
 from oarlock.raft.types import NodeId
-from oarlock.runtime.clients.client_lifecycle import STREAM_END_SECONDS
 from oarlock.runtime.context import Context
 from oarlock.runtime.replacement.replacer import Replacer, StateSource
 from oarlock.runtime.replica.replica import Replica
+from oarlock.runtime.settings import STREAM_END_SECONDS
 from oarlock.runtime.state import result_check
 from oarlock.runtime.state.result_check import describe_difference, is_sole_voter, mark_of
 from oarlock.runtime.state.state_file import StateFile

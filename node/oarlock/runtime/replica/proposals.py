@@ -88,7 +88,7 @@ class Proposals:
         self._unreachable_leader: NodeId = NOBODY
         self._leader_is_full = False  # whether that leader has returned writes because it has too many
         self._log_is_full = False  # The Raft core has rejected a batch, which waits for the next commit or tick.
-        # The next four attributes concern state machines whose commands the leader executes (runtime/execution).
+        # The next four attributes concern state machines whose commands the leader executes (runtime/custom/commands).
         self.may_conflict = False  # whether the leader can execute the commands of this state machine
         self.executes = False  # If this is set, the leader's queue is emptied by `take` instead of `flush`.
         self.executor_busy = False

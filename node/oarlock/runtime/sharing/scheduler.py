@@ -31,7 +31,7 @@ THREADS_SECONDS: Final = 0.004  # the interval at which continuous work lets oth
 MAX_DEBT_SECONDS: Final = 0.003
 
 APPLYING: Final[Flow] = ("applying",)
-QUERYING: Final[Flow] = ("queries",)  # `runtime.queries.waiting` divides this share among the callers.
+QUERYING: Final[Flow] = ("queries",)  # `runtime.custom.queries.waiting` divides this share among the callers.
 SWEEPING: Final[Flow] = ("maintenance", "sweep")
 SCRUBBING: Final[Flow] = ("maintenance", "scrub")
 CHECKING: Final[Flow] = ("maintenance", "time limits")

@@ -25,7 +25,7 @@ from oarlock.machine.file.map_size import map_bytes
 from oarlock.machine.interface import StateMachine
 from oarlock.raft.log import base_of
 from oarlock.raft.types import NOBODY, Entry, HardState, LogBase, SnapshotMeta
-from oarlock.runtime.legacy import replay_check
+from oarlock.runtime.custom import old_calls
 from oarlock.runtime.startup.lost_log_end import check_log_end
 from oarlock.runtime.startup.opened_log import Base, OpenedLog, continues_from, discard_states, newest_in_log, open_log
 from oarlock.runtime.startup.start_choice import Evidence, Start, choose_start
@@ -186,8 +186,8 @@ def recover(
 
 
 def _replays_calls(machine: StateMachine, base: Base | None, entries: Sequence[Entry]) -> bool:
-    """Returns whether a replay executes commands again. `replay_check` makes the comparison in that case."""
-    return bool(machine.executes_since) and replay_check.has_legacy_calls(machine, base, entries)
+    """Returns whether a replay executes commands again. `old_calls` makes the comparison in that case."""
+    return bool(machine.executes_since) and old_calls.has_legacy_calls(machine, base, entries)
 
 
 def _open_state(
@@ -254,7 +254,7 @@ def _examine_checkpoint(
 
 def _why_rebuild(directory: DataDirectory, machine: StateMachine, record: Checkpoint, entries: Sequence[Entry]) -> str:
     """Returns why a rebuilt state would be better than the checkpoint, or "" if the checkpoint should be used."""
-    if machine.executes_since and not record.is_final and replay_check.has_legacy_calls(machine, record, entries):
+    if machine.executes_since and not record.is_final and old_calls.has_legacy_calls(machine, record, entries):
         # Rolling the file back would destroy the results that the replay must be compared with.
         return f"the replay of calls from before cluster version {machine.executes_since} must be checked"
     if is_live_copy(directory, record):
@@ -398,11 +398,11 @@ def _is_reproduced(
     why = "the previous state file is damaged, or its last applied entry is not among the entries to replay"
     try:
         drop_states(directory, keep=previous)
-        if (before := replay_check.verified_state(previous, machine, entries)) is not None:
+        if (before := old_calls.verified_state(previous, machine, entries)) is not None:
             if snapshot is not None:
                 copy_snapshot(store, snapshot, trial)
             with contextlib.closing(Environment.open(trial, machine)) as replay:
-                if replay_check.check_replay(replay, entries, before, previous):
+                if old_calls.check_replay(replay, entries, before, previous):
                     return True
     except StateOutOfSpace as error:
         why = str(error)
@@ -424,7 +424,7 @@ def _reject_retired_calls(machine: StateMachine, store: SnapshotStore, entries: 
     may have changed since the snapshot was taken, so the calls could now have different effects. See safety rule 40
     (execution on the leader).
     """
-    end = replay_check.activation_index(machine, entries)
+    end = old_calls.activation_index(machine, entries)
     for name in store.damaged():
         index = name.rpartition("-")[2]
         if end is not None and index.isdigit() and int(index) >= end:

@@ -4,6 +4,7 @@ Start reading at `StateFile`. It holds the open file, and consists of three part
 `Checkpointer` makes the file durable without copying it, using the steps of `DurableState`. `Integrity` collects the
 reports of damage, and determines what the member may still serve. `Scrubber` searches for damage in the background,
 with the checks of `oarlock.machine.integrity`. `files.py` names, copies and deletes state files.
+`DiskUsage` measures the disk, and `disk_space.py` decides what the measurements allow.
 
 LMDB commits are not synced. Instead, a read transaction, called the pin, keeps LMDB from overwriting the pages of the
 last checkpoint. After a crash, the member rolls the file back to the checkpoint and replays the log.

@@ -33,8 +33,8 @@ from oarlock.kv.leases.leases import QueueEntry, entry_before, queue_of, token_o
 from oarlock.kv.leases.lessor import Renew, TimeLeft, encode_lease_request
 from oarlock.machine import Result, Status
 from oarlock.machine.command import MEMBER
-from oarlock.runtime.clients.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.service.auth import with_current_permissions
 from oarlock.service.consensus import Consensus, check_version
 from oarlock.service.context import RequestContext

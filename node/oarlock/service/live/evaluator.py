@@ -21,8 +21,8 @@ from oarlock.base.event_logging import log
 from oarlock.codec import InvalidArguments
 from oarlock.errors import Rejected
 from oarlock.machine.environment import Environment
+from oarlock.runtime.custom.queries.jobs import Group, Outcome, QueryJob
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.queries.jobs import Group, Outcome, QueryJob
 from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError, invalid_argument
 from oarlock.service.live.subscriptions import QueryFailed, QueryResult, SharedQuery
 from oarlock.service.machines.calls import MachineCalls

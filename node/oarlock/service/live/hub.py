@@ -23,9 +23,9 @@ from math import inf
 from typing import Any, Final
 
 from oarlock.runtime.auth_gate import UNKNOWN
-from oarlock.runtime.clients.client_lifecycle import NO_LEADER_SECONDS, Kind
+from oarlock.runtime.custom.queries.jobs import Outcome
 from oarlock.runtime.errors import RequestError, no_leader
-from oarlock.runtime.queries.jobs import Outcome
+from oarlock.runtime.lifecycle.client_lifecycle import NO_LEADER_SECONDS, Kind
 from oarlock.runtime.request_failures import request_error
 from oarlock.runtime.sharing.fair_queue import Flow
 from oarlock.runtime.sharing.scheduler import STEP_SECONDS, WATCHES

@@ -17,9 +17,9 @@ from oarlock.machine import Result, Status
 from oarlock.machine.environment import Environment
 from oarlock.machine.interface import Trees
 from oarlock.machine.thread_reader import ThreadReader
-from oarlock.runtime.clients.client_lifecycle import Kind
-from oarlock.runtime.execution.coordinator import ExecutionCoordinator
-from oarlock.runtime.queries.jobs import Group, Outcome, QueryJob
+from oarlock.runtime.custom.commands.coordinator import ExecutionCoordinator
+from oarlock.runtime.custom.queries.jobs import Group, Outcome, QueryJob
+from oarlock.runtime.lifecycle.client_lifecycle import Kind
 from oarlock.service.auth import with_current_permissions
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext

@@ -18,8 +18,8 @@ from oarlock.kv.metadata import read_metadata
 from oarlock.kv.reads import history
 from oarlock.machine import Environment
 from oarlock.runtime.auth_gate import UNKNOWN
-from oarlock.runtime.clients.client_lifecycle import NO_LEADER_SECONDS, Kind
 from oarlock.runtime.errors import RequestError, no_leader, overloaded
+from oarlock.runtime.lifecycle.client_lifecycle import NO_LEADER_SECONDS, Kind
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.capacity import WATCH_BYTES
 from oarlock.runtime.sharing.usage import RequestUsage

@@ -9,7 +9,7 @@ import pytest
 from tests.support.in_process_member import running_member, until
 from tests.support.queue_machine import Jobs
 
-from oarlock.runtime.execution import tickets
+from oarlock.runtime.custom.commands import tickets
 from oarlock.typed import TypedMachine
 
 

@@ -19,9 +19,9 @@ from tests.support.live_board import LiveBoard, Recorder
 from tests.support.slow_queries import Control, Reports
 from tests.support.waiting import async_wait_until
 
-from oarlock.runtime.queries.jobs import Group, Outcome, QueryJob
-from oarlock.runtime.queries.threads import QueryInterrupted
-from oarlock.runtime.queries.waiting import MAX_GROUP_THREADS, MAX_THREADS, WaitingJobs, may_start
+from oarlock.runtime.custom.queries.jobs import Group, Outcome, QueryJob
+from oarlock.runtime.custom.queries.threads import QueryInterrupted
+from oarlock.runtime.custom.queries.waiting import MAX_GROUP_THREADS, MAX_THREADS, WaitingJobs, may_start
 from oarlock.service.auth import ANONYMOUS
 from oarlock.typed import TypedMachine
 
@@ -112,7 +112,7 @@ async def test_endless_queries_are_paused_and_then_interrupted(bench: Bench, kin
 
 @pytest.mark.parametrize("name", ENDLESS)
 async def test_aborted_query_ends_and_cleans_up(bench: Bench, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
-    monkeypatch.setattr("oarlock.runtime.queries.abort_points.GRACE_SECONDS", 0.05)
+    monkeypatch.setattr("oarlock.runtime.custom.queries.abort_points.GRACE_SECONDS", 0.05)
 
     def work(_: object) -> None:
         bench.control.started.append(threading.current_thread())
@@ -186,7 +186,7 @@ async def test_member_stops_without_waiting_for_queries(bench: Bench) -> None:
 
 
 async def test_reading_query_is_interrupted_without_preemption(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("oarlock.runtime.queries.threads.QueryThread.preempt", lambda _: None)
+    monkeypatch.setattr("oarlock.runtime.custom.queries.threads.QueryThread.preempt", lambda _: None)
     slow = bench.send("endless", kind="reads")
     await bench.started()
     bench.expire()
@@ -200,7 +200,7 @@ async def test_query_can_be_retried_if_no_thread_can_start(bench: Bench, monkeyp
         raise RuntimeError("can't start new thread")
 
     with monkeypatch.context() as patch:
-        patch.setattr("oarlock.runtime.queries.threads.QueryThread.start", refuse)
+        patch.setattr("oarlock.runtime.custom.queries.threads.QueryThread.start", refuse)
         assert (await bench.send("get")).json()["code"] == "not_ready"
     assert await bench.query("get") == 1
 

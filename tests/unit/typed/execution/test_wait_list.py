@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from oarlock.machine.execution import ALL_TICKETS, NEVER_MS, Ticket
-from oarlock.runtime.execution.tickets import MAX_WOKEN, Tickets
+from oarlock.runtime.custom.commands.tickets import MAX_WOKEN, Tickets
 from oarlock.typed.execution import wait_list
 from oarlock.typed.execution.wait_list import CLOCK_MS, RETURN_MS, SWEEP_MS, Waiter, WaitList
 from oarlock.typed.rows.reads import SMALL_READ_SET_BYTES, SPAN_BYTES, RecordingRows, size_of_spans

@@ -19,8 +19,8 @@ from oarlock.api.transport.http1.connection import BoundedProtocol
 from oarlock.api.transport.http2.connection import GrpcConnection
 from oarlock.api.transport.http2.frames import MAX_OPENING_BYTES, PREFACE, REFUSAL, has_request
 from oarlock.api.transport.http2.port import GrpcPort
-from oarlock.runtime.client_gate import ClientGate
-from oarlock.runtime.clients.client_lifecycle import REJECT, SERVE, Action, Kind
+from oarlock.runtime.lifecycle.client_gate import ClientGate
+from oarlock.runtime.lifecycle.client_lifecycle import REJECT, SERVE, Action, Kind
 from oarlock.runtime.sharing.capacity import HTTP2_BYTES
 
 WAIT_SECONDS: Final = 20.0  # gRPC's libraries give a connection attempt up after this time.

@@ -18,10 +18,10 @@ from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, EntryKind, NodeId
 from oarlock.runtime.context import Context
-from oarlock.runtime.execution.cluster_clock import ANNOUNCE_SECONDS, ClusterClock
-from oarlock.runtime.execution.pipeline import Pipeline, RoundFailed
-from oarlock.runtime.execution.tickets import MAX_WAITING, Tickets
-from oarlock.runtime.host.command_thread import CommandThread, Job
+from oarlock.runtime.custom.commands.cluster_clock import ANNOUNCE_SECONDS, ClusterClock
+from oarlock.runtime.custom.commands.command_thread import CommandThread, Job
+from oarlock.runtime.custom.commands.pipeline import Pipeline, RoundFailed
+from oarlock.runtime.custom.commands.tickets import MAX_WAITING, Tickets
 from oarlock.runtime.replica.forwarding import PendingWrite
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.request_failures import request_error
@@ -49,12 +49,17 @@ BLAME_SECONDS = 5.0
 
 class ExecutionCoordinator:
     def __init__(
-        self, context: Context, replica: Replica, state: StateFile, new_executor: Callable[[int], Executor]
+        self,
+        context: Context,
+        replica: Replica,
+        state: StateFile,
+        thread: CommandThread,
+        new_executor: Callable[[int], Executor],
     ) -> None:
         self.tickets = Tickets(context.loop, context.host.rng.getrandbits(56), self._on_ticket_canceled)
         self._context, self._replica, self._state, self._new_executor = context, replica, state, new_executor
         self._now = context.host.monotonic
-        self._thread = context.host.command_thread(context.loop, context.wake)
+        self._thread = thread
         self._clock = ClusterClock()
         self._pipeline: Pipeline | None = None
         self._orphan: tuple[Job, Executor] | None = None  # a round of an earlier term that is still running

@@ -3,7 +3,7 @@
 Until the cluster version `StateMachine.executes_since` is active, the log of a custom state machine holds command
 calls, which every member executes. They are known as legacy calls. Rebuilding the state runs these calls again
 with the member's current state machine class. If the code of a command has changed, the replay could silently change
-acknowledged results.
+acknowledged results. During crash recovery, `check_replay` therefore compares a trial replay with the previous state.
 
 Invariants (safety rule 40, execution on the leader):
 * The previous state file is used only for the comparison. It is never modified, and never becomes the member's state.

@@ -24,10 +24,10 @@ from types import FrameType
 from typing import Any, Final
 
 from oarlock.machine import interruption
+from oarlock.runtime.custom.queries.abort_points import AbortPoints
+from oarlock.runtime.custom.queries.jobs import Batch, QueryJob
+from oarlock.runtime.custom.queries.preemption import Preemption
 from oarlock.runtime.errors import thread_failure_as_os_error
-from oarlock.runtime.queries.abort_points import AbortPoints
-from oarlock.runtime.queries.jobs import Batch, QueryJob
-from oarlock.runtime.queries.preemption import Preemption
 
 INLINE_SECONDS: Final = 0.005
 TURN_SECONDS: Final = 0.003

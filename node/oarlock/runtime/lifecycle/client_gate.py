@@ -14,7 +14,9 @@ from typing import Final, Literal, TypeAlias
 from oarlock.base.event_logging import log
 from oarlock.raft.state import Role
 from oarlock.runtime.auth_gate import UNKNOWN
-from oarlock.runtime.clients.client_lifecycle import (
+from oarlock.runtime.driver import Driver
+from oarlock.runtime.errors import DamagedState, RequestError, no_leader, stopping
+from oarlock.runtime.lifecycle.client_lifecycle import (
     ACTIONS,
     ACTIVATION_SECONDS,
     DISCOVERY_SECONDS,
@@ -26,11 +28,9 @@ from oarlock.runtime.clients.client_lifecycle import (
     Kind,
     Phase,
 )
-from oarlock.runtime.driver import Driver
-from oarlock.runtime.errors import DamagedState, RequestError, no_leader, stopping
 from oarlock.runtime.lifecycle.owner import Lifecycle
+from oarlock.runtime.lifecycle.participation import LAG_ENTRIES
 from oarlock.runtime.request_failures import notify_all
-from oarlock.runtime.status import LAG_ENTRIES
 
 POLL_SECONDS: Final = 0.01
 ADMIN_DRAIN: Final = "admin"

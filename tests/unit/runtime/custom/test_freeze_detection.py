@@ -10,8 +10,8 @@ import pytest
 from tests.support.in_process_member import running_member, until
 
 from oarlock import Machine, command
-from oarlock.runtime.execution.coordinator import TimeLimit
-from oarlock.runtime.host.command_thread import INLINE_SECONDS, CommandThread
+from oarlock.runtime.custom.commands.command_thread import INLINE_SECONDS, CommandThread
+from oarlock.runtime.custom.commands.coordinator import TimeLimit
 from oarlock.runtime.settings import NodeSettings
 from oarlock.typed import TypedMachine
 

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
-from oarlock.runtime.queries.jobs import Group, QueryJob
+from oarlock.runtime.custom.queries.jobs import Group, QueryJob
 from oarlock.runtime.sharing.fair_queue import FairQueue
 
 MAX_THREADS: Final = 32  # Each thread needs one of LMDB's 126 reader slots.

@@ -20,11 +20,11 @@ from typing import Final
 from oarlock.base.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import is_damage
+from oarlock.runtime.custom.queries.jobs import Batch, Outcome, QueryJob
+from oarlock.runtime.custom.queries.threads import QueryThreads
+from oarlock.runtime.custom.queries.waiting import MAX_GROUP_THREADS, MAX_THREADS, WaitingJobs
 from oarlock.runtime.errors import RequestError, stopping
 from oarlock.runtime.metrics import Counters
-from oarlock.runtime.queries.jobs import Batch, Outcome, QueryJob
-from oarlock.runtime.queries.threads import QueryThreads
-from oarlock.runtime.queries.waiting import MAX_GROUP_THREADS, MAX_THREADS, WaitingJobs
 from oarlock.runtime.request_failures import lack_of_resources
 from oarlock.runtime.sharing.scheduler import QUERYING, Scheduler
 

@@ -17,7 +17,6 @@ ACTIVATION_SECONDS: Final = 2.5  # A leader normally activates a pending cluster
 DISCOVERY_SECONDS: Final = 0.5  # A running leader normally reaches a restarted member within this time.
 ELECTION_TIMEOUTS: Final = 3  # After this many election timeouts without a leader, the member reports that it has none.
 NO_LEADER_SECONDS: Final = 6.0  # After this long without a leader, the watches and live queries of /v1 end.
-STREAM_END_SECONDS: Final = 0.5  # Open streams poll the phase, and all end if it rejects them for this long.
 
 
 class Phase(Enum):

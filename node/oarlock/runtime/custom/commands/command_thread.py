@@ -19,8 +19,8 @@ from collections.abc import Callable
 
 from oarlock.base import system
 from oarlock.machine.execution import Round
+from oarlock.runtime.custom.commands.freeze_record import FreezeRecord
 from oarlock.runtime.errors import thread_failure_as_os_error
-from oarlock.runtime.host.freeze_record import FreezeRecord
 
 INLINE_SECONDS = 0.02
 RECORD_SECONDS = 1.0  # how long before its exit a frozen process records its stacks

@@ -3,22 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from oarlock.base.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import out_of_space
-from oarlock.runtime.driver import Driver
-from oarlock.storage import integrity_record
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import DirectoryInUse
 from oarlock.storage.quarantine import Quarantine
 from oarlock.storage.wal import LogLoss
 
 
-class _Losses(NamedTuple):
-    """The files that are missing. See safety rule 51 (damage never spreads)."""
+class Losses(NamedTuple):
+    """The files that were missing while `environment` was in use. See safety rule 51 (damage never spreads)."""
 
+    environment: Environment
     log: LogLoss
     checkpoint_record: bool
     integrity_record: bool
@@ -26,27 +25,14 @@ class _Losses(NamedTuple):
     state: bool
 
 
-def _find_losses(driver: Driver) -> _Losses:
-    """Blocks. Raises OSError."""
-    directory, checkpoints = driver.context.directory, driver.state.checkpoints
-    return _Losses(
-        log=driver.data.log_tail.find_loss(),
-        checkpoint_record=checkpoints.is_record_lost(),
-        integrity_record=not directory.files.exists(directory.state / integrity_record.NAME),
-        snapshots=driver.data.snapshots.inventory.may_have_lost_files(),
-        state=checkpoints.is_file_lost(),
-    )
+class OpenData(Protocol):
+    """The files of a participating member. `LocalData` implements this protocol."""
 
-
-def _handle_losses(driver: Driver, environment: Environment, losses: _Losses) -> None:
-    driver.state.note_lost(environment, is_lost=losses.state)
-    driver.data.log_tail.note_loss(losses.log)
-    if losses.checkpoint_record and not losses.state:  # A new state file gets a new record.
-        driver.state.checkpoints.rewrite_record()
-    if losses.integrity_record:
-        driver.data.scrubber.note_lost_record()
-    if losses.snapshots:
-        driver.data.snapshots.replace_lost()
+    @property
+    def reserved_bytes(self) -> int: ...
+    def find_losses(self) -> Losses: ...
+    def handle_losses(self, losses: Losses) -> None: ...
+    def fail(self, error: BaseException) -> None: ...
 
 
 class DiskUsage:
@@ -60,7 +46,7 @@ class DiskUsage:
         # The operator reads this before the first housekeeping round, to decide whether the volume has ever held data.
         self.quarantines_known = not directory.has_quarantines()
 
-    async def measure(self, driver: Driver | None) -> None:
+    async def measure(self, data: OpenData | None) -> None:
         """Measures the free disk space, minus the space saved by snapshot compression, and looks for deleted files.
 
         The saved space is reserved for the next snapshot, under safety rule 19 (snapshot retention). The result is
@@ -68,13 +54,12 @@ class DiskUsage:
         most of their cost on an idle member.
         """
         directory = self._directory
-        environment = driver.environment if driver is not None else None
-        losses: _Losses | None = None
+        losses: Losses | None = None
 
         def measure() -> int:
             nonlocal losses
-            if driver is not None:
-                losses = _find_losses(driver)
+            if data is not None:
+                losses = data.find_losses()
             try:
                 directory.restore_files()
                 if losses is not None and (losses.state or directory.has_lost_identity()):
@@ -86,16 +71,16 @@ class DiskUsage:
 
         try:
             free = await asyncio.to_thread(measure)
-            self.free_bytes = free - (driver.data.snapshots.compressor.saved_bytes if driver is not None else 0)
+            self.free_bytes = free - (data.reserved_bytes if data is not None else 0)
         except DirectoryInUse as error:  # Another process has taken the deleted lock.
-            if driver is not None:
-                driver.context.fail(error)
+            if data is not None:
+                data.fail(error)
             raise
         finally:  # The measurement fails if the whole data directory is gone.
-            if driver is not None and environment is not None and losses is not None and not driver.halted:
-                _handle_losses(driver, environment, losses)
+            if data is not None and losses is not None:
+                data.handle_losses(losses)
 
-    async def discard_quarantines(self, driver: Driver | None, wanted_bytes: int) -> None:
+    async def discard_quarantines(self, data: OpenData | None, wanted_bytes: int) -> None:
         """Deletes quarantines, oldest first, until `wanted_bytes` are free.
 
         Only the quarantines that may be deleted automatically are considered (see storage/quarantine.py).
@@ -117,4 +102,4 @@ class DiskUsage:
                 why="the disk is low on space, and the quarantined data is not needed",
             )
             self.quarantines = tuple(kept for kept in self.quarantines if kept is not quarantine)
-            await self.measure(driver)
+            await self.measure(data)

@@ -32,8 +32,8 @@ from oarlock.machine.thread_reader import ThreadReader
 from oarlock.raft.errors import Busy
 from oarlock.raft.types import EntryKind
 from oarlock.runtime.context import Context
+from oarlock.runtime.custom.commands.command_thread import CommandThread, Job
 from oarlock.runtime.errors import DamagedState, RequestError
-from oarlock.runtime.host.command_thread import CommandThread, Job
 from oarlock.runtime.replica.forwarding import PendingWrite
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.request_failures import lack_of_resources, request_error
