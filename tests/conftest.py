@@ -15,7 +15,7 @@ from hypothesis import HealthCheck, settings
 TESTS = Path(__file__).parent
 ETCD, INTEGRATION = TESTS / "etcd", TESTS / "integration"
 
-pytest_plugins = ["tests.support.levels", "tests.support.hidden_failures"]
+pytest_plugins = ["tests.support.levels", "tests.support.hidden_failures", "tests.support.previous_manual.fixtures"]
 collect_ignore = ["console"]  # These tests have their own pytest.ini, which applies only to `pytest tests/console`.
 
 # With these variables, Typer and Rich write terminal styles even to a pipe. Typer reads them when it is imported.

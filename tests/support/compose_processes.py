@@ -13,6 +13,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import httpx
 import pytest
@@ -21,17 +22,26 @@ from tests.support import fork_server, manual
 from tests.support.process_cluster import free_ports
 from tests.support.waiting import wait_until
 
+
+def compose_file(edition: manual.Edition) -> dict[str, Any]:
+    return yaml.safe_load((edition.root / "examples/compose/compose.yaml").read_text())
+
+
+def guide(edition: manual.Edition) -> list[str]:
+    return manual.code_blocks(manual.sections(edition.page("run/hosts.md"))["Run with Docker Compose"], "sh")
+
+
 ROOT = manual.DOCS.parent
-COMPOSE = yaml.safe_load((ROOT / "examples/compose/compose.yaml").read_text())
-SERVICES = COMPOSE["services"]
+SERVICES = compose_file(manual.CURRENT)["services"]
 MEMBERS = [name for name, service in SERVICES.items() if "profiles" not in service]
-GUIDE = manual.sections(manual.page("run/hosts.md"))["Run with Docker Compose"]
-BUILD, TOKEN, START, USE = manual.code_blocks(GUIDE, "sh")
+BUILD, TOKEN, _, _ = guide(manual.CURRENT)
 
 
 class Project:
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, edition: manual.Edition = manual.CURRENT) -> None:
         self.root = root
+        self._file = compose_file(edition)
+        self._services = self._file["services"]
         self._processes: dict[str, fork_server.Forked] = {}
         ports = iter(free_ports(3 * len(MEMBERS)))
         self.addresses = {
@@ -40,19 +50,19 @@ class Project:
 
     def _localize(self, name: str, text: str) -> str:
         text = re.sub(r"(\w*)(:23\d\d)", lambda found: self.addresses[(found[1] or name) + found[2]], text)
-        for volume, path in (mount.split(":") for mount in SERVICES[name].get("volumes", ())):
-            assert volume in COMPOSE["volumes"]
+        for volume, path in (mount.split(":") for mount in self._services[name].get("volumes", ())):
+            assert volume in self._file["volumes"]
             text = text.replace(path, str(self.root / "volumes" / volume))
-        for secret in SERVICES[name]["secrets"]:
-            text = text.replace(f"/run/secrets/{secret}", str(self.root / COMPOSE["secrets"][secret]["file"]))
+        for secret in self._services[name]["secrets"]:
+            text = text.replace(f"/run/secrets/{secret}", str(self.root / self._file["secrets"][secret]["file"]))
         assert not text.startswith("/") or text.startswith(str(self.root)), f"nothing is mounted at {text}"
         return text
 
     def _arguments(self, name: str) -> list[str]:
-        return [self._localize(name, word) for word in shlex.split(SERVICES[name]["command"])]
+        return [self._localize(name, word) for word in shlex.split(self._services[name]["command"])]
 
     def _environment(self, name: str) -> dict[str, str]:
-        return {key: self._localize(name, value) for key, value in SERVICES[name]["environment"].items()}
+        return {key: self._localize(name, value) for key, value in self._services[name]["environment"].items()}
 
     @contextlib.contextmanager
     def up(self) -> Iterator[None]:
@@ -71,7 +81,7 @@ class Project:
 
     def is_healthy(self, name: str) -> bool:
         """Runs the service's health check once."""
-        form, program, options, script = SERVICES[name]["healthcheck"]["test"]
+        form, program, options, script = self._services[name]["healthcheck"]["test"]
         assert (form, program) == ("CMD", "python")
         script = self._localize(name, script.replace("127.0.0.1", name))
         return subprocess.run([sys.executable, options, script], timeout=60).returncode == 0

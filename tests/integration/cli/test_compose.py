@@ -9,7 +9,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.support.compose_processes import BUILD, MEMBERS, ROOT, SERVICES, START, TOKEN, USE, Project
+from tests.support.compose_processes import BUILD, MEMBERS, ROOT, SERVICES, Project, guide
+from tests.support.manual import Edition
 from tests.support.waiting import wait_until
 from tools.laptop import commands, dashboard
 
@@ -31,13 +32,16 @@ def test_services_use_the_local_image_and_none_starts_the_bootstrap() -> None:
 
 
 @pytest.mark.slow
-def test_cluster_is_formed_once_and_is_not_replaced_after_it_has_lost_its_volumes(tmp_path: Path) -> None:
-    project, (up, bootstrap) = Project(tmp_path), START.splitlines()
-    subprocess.run(["bash", "-ec", TOKEN], cwd=tmp_path, check=True)
+def test_cluster_is_formed_once_and_is_not_replaced_after_it_has_lost_its_volumes(
+    tmp_path: Path, edition: Edition
+) -> None:
+    _, token, start, use = guide(edition)
+    project, (up, bootstrap) = Project(tmp_path, edition), start.splitlines()
+    subprocess.run(["bash", "-ec", token], cwd=tmp_path, check=True)
     assert up == "docker compose up --detach"
     with project.up():
         project.run(bootstrap)
-        assert "".join(map(project.run, USE.splitlines())).count(" voter ") == 3
+        assert "".join(map(project.run, use.splitlines())).count(" voter ") == 3
     with project.up():
         project.wait_for_state("Participating")
         assert project.run("docker compose exec m3 oarlock get greeting").strip() == "hello"

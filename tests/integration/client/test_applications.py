@@ -304,8 +304,8 @@ def test_expiry_of_something_absent_is_an_error(local: LocalStore) -> None:
             expire(name)
 
 
-def test_fixture_of_the_guide_works_under_xdist(tmp_path: Path) -> None:
-    (block,) = manual.code_blocks(manual.sections(manual.page("use/python.md"))["Test your application"], "python")
+def test_fixture_of_the_guide_works_under_xdist(tmp_path: Path, edition: manual.Edition) -> None:
+    (block,) = manual.code_blocks(manual.sections(edition.page("use/python.md"))["Test your application"], "python")
     for name in ("one", "two"):
         (tmp_path / f"test_{name}.py").write_text(block)
     command = [sys.executable, "-m", "pytest", "-n2", "-Werror", "-p", "no:schemathesis", "-p", "no:asyncio"]

@@ -26,18 +26,21 @@ from tests.support.waiting import wait_until
 
 from oarlock.client import Client, uuid7
 
-BLOCKS = manual.code_blocks(manual.sections(manual.page("use/python.md"))["Recipes"], "python")
-PROGRAMS = {re.match(r'"""(\w+)\.py', text)[1]: text for text in BLOCKS}  # type: ignore[index]
 SECONDS = float(os.environ.get("OARLOCK_RECIPES_SECONDS", "12"))
 PATIENCE_SECONDS = 120.0
 
 
+def recipes(edition: manual.Edition) -> dict[str, str]:
+    blocks = manual.code_blocks(manual.sections(edition.page("use/python.md"))["Recipes"], "python")
+    return {re.match(r'"""(\w+)\.py', text)[1]: text for text in blocks}  # type: ignore[index]
+
+
 class Programs:
-    def __init__(self, root: pathlib.Path, endpoints: str) -> None:
+    def __init__(self, root: pathlib.Path, endpoints: str, edition: manual.Edition) -> None:
         self.root = root
         self.running: dict[str, subprocess.Popen[bytes]] = {}
         self._environment = {**os.environ, "OARLOCK_ENDPOINTS": endpoints}
-        for name, text in PROGRAMS.items():
+        for name, text in recipes(edition).items():
             (root / f"{name}.py").write_text(text)
 
     def start(self, program: str, *arguments: str, name: str = "") -> subprocess.Popen[bytes]:
@@ -57,8 +60,10 @@ class Programs:
 
 
 @contextlib.contextmanager
-def programs(root: pathlib.Path, running: ProcessCluster) -> Iterator[Programs]:
-    made = Programs(root, ",".join(member.client_url for member in running.members.values()))
+def programs(
+    root: pathlib.Path, running: ProcessCluster, edition: manual.Edition = manual.CURRENT
+) -> Iterator[Programs]:
+    made = Programs(root, ",".join(member.client_url for member in running.members.values()), edition)
     try:
         yield made
     finally:
@@ -83,19 +88,25 @@ async def disturb(running: ProcessCluster, made: Programs, rng: random.Random) -
 
 
 def test_recipes_have_at_most_30_lines() -> None:
-    assert len(PROGRAMS) == 7
-    for name, text in PROGRAMS.items():
+    found = recipes(manual.CURRENT)
+    assert len(found) == 7
+    for name, text in found.items():
         assert len(text.splitlines()) <= 30, name
 
 
 @pytest.mark.slow
-async def test_every_recipe_stays_correct_while_members_and_programs_are_killed(tmp_path: pathlib.Path) -> None:
+async def test_every_recipe_stays_correct_while_members_and_programs_are_killed(
+    tmp_path: pathlib.Path, edition: manual.Edition
+) -> None:
     file = tmp_path / "ledger"
     file.write_text("0 0")
     rounds = int(SECONDS)
     often = ("--snapshot-entries", "1000")  # or in an hour each start would read a longer log
     async with cluster(tmp_path, "a", "b", "c", options=often) as running:
-        with programs(tmp_path, running) as made, Client(*made._environment["OARLOCK_ENDPOINTS"].split(",")) as store:
+        with (
+            programs(tmp_path, running, edition) as made,
+            Client(*made._environment["OARLOCK_ENDPOINTS"].split(",")) as store,
+        ):
             for who in ("a", "b"):
                 made.start("leader", who, name=who)
                 made.start("worker", who, name=who)

@@ -35,7 +35,6 @@ from oarlock.tls import ca
 
 pytestmark = pytest.mark.slow
 
-SECTIONS = manual.sections(manual.page("machines/embed.md"))
 FASTAPI = "Run in FastAPI or another ASGI application"
 
 
@@ -44,11 +43,15 @@ def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(discovery, "PAUSE_SECONDS", 0.05)
 
 
-def run_example(directory: Path, script: str) -> str:
+def sections(edition: manual.Edition) -> dict[str, str]:
+    return manual.sections(edition.page("machines/embed.md"))
+
+
+def run_example(edition: manual.Edition, directory: Path, script: str) -> str:
     """Saves the page's modules without any change, and returns the output of a shell script that uses them."""
-    shutil.copy(manual.DOCS.parent / "examples/bank.py", directory)
+    shutil.copy(edition.root / "examples/bank.py", directory)
     for module, title in {"cluster": "Configure the member", "app": FASTAPI, "test_app": "Test the routes"}.items():
-        (directory / f"{module}.py").write_text(manual.code_blocks(SECTIONS[title], "python")[0])
+        (directory / f"{module}.py").write_text(manual.code_blocks(sections(edition)[title], "python")[0])
     environment = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "UVICORN_ACCESS_LOG": "false"}
     environment["PYTHONPATH"] = str(manual.DOCS.parent / "node")
     with subprocess.Popen(
@@ -63,16 +66,16 @@ def run_example(directory: Path, script: str) -> str:
     return output
 
 
-def test_the_example_runs_as_three_processes(tmp_path: Path) -> None:
-    (script,), ports = manual.code_blocks(SECTIONS[FASTAPI], "sh"), free_ports(3)
+def test_the_example_runs_as_three_processes(tmp_path: Path, edition: manual.Edition) -> None:
+    (script,), ports = manual.code_blocks(sections(edition)[FASTAPI], "sh"), free_ports(3)
     script = re.sub("800([123])", lambda match: str(ports[int(match[1]) - 1]), script)
-    (stop,) = re.findall("`(kill .*?)`", SECTIONS[FASTAPI])
-    assert run_example(tmp_path, f"{script}{stop}; wait") == '"ready"' * 3 + "100" * 2
+    (stop,) = re.findall("`(kill .*?)`", sections(edition)[FASTAPI])
+    assert run_example(edition, tmp_path, f"{script}{stop}; wait") == '"ready"' * 3 + "100" * 2
 
 
-def test_the_tests_of_the_example_pass_without_touching_its_data(tmp_path: Path) -> None:
+def test_the_tests_of_the_example_pass_without_touching_its_data(tmp_path: Path, edition: manual.Edition) -> None:
     script = f"BANK_URLS={','.join(local_urls(3))} BANK_DATA=data PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 pytest"
-    assert "2 passed" in run_example(tmp_path, script)
+    assert "2 passed" in run_example(edition, tmp_path, script)
     assert not (tmp_path / "data").exists()
 
 

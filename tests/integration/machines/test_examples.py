@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 import pytest
+from tests.support.manual import Edition
 from tests.support.process_cluster import free_ports
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
@@ -22,9 +23,9 @@ ELLIPSIS = "..."
 SERVERS = ("oarlock dev", "python ")
 
 
-def lines_of(example: str) -> list[tuple[str, str]]:
+def lines_of(example: pathlib.Path) -> list[tuple[str, str]]:
     """(command, what it prints) of each line with a dollar sign."""
-    text = (ROOT / "examples" / example).read_text().split('"""')[1]
+    text = example.read_text().split('"""')[1]
     found: list[tuple[str, str]] = []
     for line in (line.strip() for line in text.splitlines()):
         if line.startswith("$ "):
@@ -42,11 +43,11 @@ def moved(command: str, home: pathlib.Path, port: int) -> str:
 
 
 @contextmanager
-def server(command: str, log: pathlib.Path) -> Iterator[None]:
+def server(command: str, root: pathlib.Path, log: pathlib.Path) -> Iterator[None]:
     """Until it serves; its members end with it."""
     with log.open("wb") as out:
         process = subprocess.Popen(
-            shlex.split(command), cwd=ROOT, env=_environment(), stdin=subprocess.DEVNULL, stdout=out, stderr=out
+            shlex.split(command), cwd=root, env=_environment(), stdin=subprocess.DEVNULL, stdout=out, stderr=out
         )
     try:
         end = time.monotonic() + PATIENCE_SECONDS
@@ -72,12 +73,25 @@ def _fits(actual: str, expected: str) -> bool:
 @pytest.mark.parametrize("example", sorted(path.name for path in (ROOT / "examples").glob("*.py")))
 def test_example_prints_the_output_that_its_header_shows(example: str, tmp_path: pathlib.Path) -> None:
     assert len((ROOT / "examples" / example).read_text().splitlines()) < 125
+    follow(ROOT / "examples" / example, tmp_path)
+
+
+@pytest.mark.slow
+def test_examples_of_the_previous_release_print_the_same_output(previous: Edition, tmp_path: pathlib.Path) -> None:
+    examples = sorted(previous.root.glob("examples/*.py"))
+    assert examples
+    for example in examples:
+        (tmp_path / example.stem).mkdir()
+        follow(example, tmp_path / example.stem)
+
+
+def follow(example: pathlib.Path, home: pathlib.Path) -> None:
     port = free_ports(1)[0]
     with ExitStack() as servers:
         for number, (command, expected) in enumerate(lines_of(example)):
-            command = moved(command, tmp_path, port)
+            command = moved(command, home, port)
             if command.startswith(SERVERS):
-                servers.enter_context(server(command, tmp_path / f"{number}.log"))
+                servers.enter_context(server(command, example.parents[1], home / f"{number}.log"))
                 continue
             end = time.monotonic() + PATIENCE_SECONDS
             while True:  # a server answers a moment before its member has joined
@@ -86,6 +100,6 @@ def test_example_prints_the_output_that_its_header_shows(example: str, tmp_path:
                 )
                 if _fits(done.stdout, expected):
                     break
-                assert example == "raftd.py", f"{command}\nsays {done.stdout}{done.stderr}\nnot  {expected}"
+                assert example.name == "raftd.py", f"{command}\nsays {done.stdout}{done.stderr}\nnot  {expected}"
                 assert time.monotonic() < end, done.stdout + done.stderr
                 time.sleep(0.2)

@@ -1,40 +1,35 @@
 """Runs the classes and tests that the README and the state machine guides show."""
 
-import re
 import sys
-import textwrap
 import types
-from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.support.manual import Edition, code_blocks
 
 from oarlock import Rejected, command
 from oarlock.testing import LocalMember
 
-GUIDES = Path(__file__).parents[3] / "docs/machines"
 
-
-def run_snippet(page: str, marker: str, scope: dict[str, Any]) -> None:
+def run_snippet(edition: Edition, page: str, marker: str, scope: dict[str, Any]) -> None:
     """Executes the only Python block of the page that contains `marker`."""
-    blocks = re.findall(r"```python\n(.*?)```", (GUIDES / page).read_text(), re.DOTALL)
-    (block,) = [block for block in blocks if marker in block]
-    exec(textwrap.dedent(block), scope)
+    (block,) = [block for block in code_blocks(edition.page(f"machines/{page}"), "python") if marker in block]
+    exec(block, scope)
 
 
 @pytest.fixture
-def scope(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
+def scope(edition: Edition, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     """Returns the namespace of the quick start's module `seats`."""
     module = types.ModuleType("seats")
     monkeypatch.setitem(sys.modules, "seats", module)
-    run_snippet("write.md", "class Seats", vars(module))
+    run_snippet(edition, "write.md", "class Seats", vars(module))
     return vars(module)
 
 
-def test_class_in_the_readme_sells_each_seat_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_class_in_the_readme_sells_each_seat_once(edition: Edition, monkeypatch: pytest.MonkeyPatch) -> None:
     module = types.ModuleType("tickets")
     monkeypatch.setitem(sys.modules, "tickets", module)
-    run_snippet("../../README.md", "class Tickets", vars(module))
+    run_snippet(edition, "../../README.md", "class Tickets", vars(module))
     tickets = module.Tickets
     with LocalMember(tickets) as member:
         member.do(tickets.buy, "a1", "ann")
@@ -44,22 +39,22 @@ def test_class_in_the_readme_sells_each_seat_once(monkeypatch: pytest.MonkeyPatc
             assert dict(state.owners.items()) == {"a1": "ann"}
 
 
-def test_quick_start_passes_the_test_in_the_guide(scope: dict[str, Any]) -> None:
-    run_snippet("write.md", "def test_", scope)
+def test_quick_start_passes_the_test_in_the_guide(edition: Edition, scope: dict[str, Any]) -> None:
+    run_snippet(edition, "write.md", "def test_", scope)
     scope["test_a_hold_expires"]()
 
 
-def test_upgrade_passes_the_test_in_the_guide(scope: dict[str, Any]) -> None:
+def test_upgrade_passes_the_test_in_the_guide(edition: Edition, scope: dict[str, Any]) -> None:
     scope.update(OldSeats=scope["Seats"], LocalMember=LocalMember)
-    run_snippet("upgrade.md", "class Seats", scope)
-    run_snippet("upgrade.md", "def test_the_migration", scope)
-    run_snippet("upgrade.md", "def test_the_release", scope)
+    run_snippet(edition, "upgrade.md", "class Seats", scope)
+    run_snippet(edition, "upgrade.md", "def test_the_migration", scope)
+    run_snippet(edition, "upgrade.md", "def test_the_release", scope)
     scope["test_the_release_can_be_rolled_back"]()
     scope["test_the_migration_counts_existing_holds"]()
 
 
-def test_periodic_command_expires_sessions(scope: dict[str, Any]) -> None:
-    run_snippet("write.md", "class Sessions", scope)
+def test_periodic_command_expires_sessions(edition: Edition, scope: dict[str, Any]) -> None:
+    run_snippet(edition, "write.md", "class Sessions", scope)
 
     class Sessions(scope["Sessions"]):
         @command
@@ -73,8 +68,8 @@ def test_periodic_command_expires_sessions(scope: dict[str, Any]) -> None:
         assert member.do(Sessions.touch) == 1
 
 
-def test_indexes_find_users(scope: dict[str, Any]) -> None:
-    run_snippet("write.md", "class Users", scope)
+def test_indexes_find_users(edition: Edition, scope: dict[str, Any]) -> None:
+    run_snippet(edition, "write.md", "class Users", scope)
 
     class Users(scope["Users"]):
         @command
